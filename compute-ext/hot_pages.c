@@ -326,6 +326,40 @@ read_list(StringInfo content, HotRun **runs)
 	return (content->len - sizeof(version)) / sizeof(HotRun);
 }
 
+/*
+ * The list is sorted twice, for the buffer pool and for the file cache: in each
+ * part the pages of a database follow each other, and are counted by themselves.
+ */
+Oid
+hot_pages_database(void)
+{
+	StringInfoData content;
+	HotRun	   *runs = NULL;
+	int			nruns = ogel_hot_pages == 0 ? 0 : read_list(&content, &runs);
+	Oid			counted = InvalidOid;
+	Oid			best = InvalidOid;
+	uint64		pages = 0;
+	uint64		most = 0;
+
+	for (int i = 0; i < nruns; i++)
+	{
+		if (runs[i].relNumber < FirstNormalObjectId)
+			continue;
+		if (runs[i].dbOid != counted)
+			pages = 0;
+		counted = runs[i].dbOid;
+		pages += runs[i].nblocks;
+		if (pages > most)
+		{
+			most = pages;
+			best = counted;
+		}
+	}
+	if (runs != NULL)
+		pfree(content.data);
+	return best;
+}
+
 static void
 finish_loading(int code, Datum arg)
 {

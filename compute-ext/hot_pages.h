@@ -37,6 +37,9 @@ extern void hot_pages_shmem_init(void);
 /* somebody reads or adds pages of a relation */
 extern void hot_pages_touched(const RelFork *key);
 
+/* the database with the most pages of tables in the list of the server before */
+extern Oid	hot_pages_database(void);
+
 /* for the state keeper, whose latch is set when there is something to begin */
 extern void hot_pages_begin_if_due(void);
 extern void hot_pages_log(void);

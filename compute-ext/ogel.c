@@ -46,6 +46,7 @@
 #include "storage/shmem.h"
 #include "supervisor.h"
 #include "utility.h"
+#include "wal_arrival.h"
 
 PG_MODULE_MAGIC;
 
@@ -164,6 +165,8 @@ shmem_startup(void)
 	hot_pages_shmem_init();
 	first_pages_shmem_init();
 	LWLockRelease(AddinShmemInitLock);
+	if (!IsUnderPostmaster)
+		wal_arrival_await();
 }
 
 void

@@ -20,6 +20,7 @@
 #include "access/xlog.h"
 #include "aux_file.h"
 #include "file_cache.h"
+#include "first_database.h"
 #include "fmgr.h"
 #include "guc.h"
 #include "hot_pages.h"
@@ -182,6 +183,7 @@ state_keeper_main(Datum arg)
 
 	CurrentResourceOwner = ResourceOwnerCreate(NULL, "ogel state keeper");
 	MemoryContextSwitchTo(context);
+	first_database_prepare();
 	slot_state_keep_lost();
 	file_cache_resize();
 	saved_up_to = GetLastImportantRecPtr();

@@ -2,11 +2,13 @@
 
 use std::{
     fs,
+    io::{self, PipeReader, PipeWriter, Write},
     path::Path,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context, anyhow, ensure};
+use futures::FutureExt;
 use ogel_ids::Lsn;
 use ogel_service::disk_space;
 use quorum::{Victory, proposer::NodeState};
@@ -79,6 +81,20 @@ pub struct Starter<'a> {
     pub life: &'a Life,
 }
 
+/// A Postgres that was started, and waits for its WAL.
+struct Waiting<'a> {
+    started: &'a mut Postmaster,
+    plan: StartPlan,
+    /// Where the WAL of earlier terms ends.
+    end: Lsn,
+    /// From where on replication slots need WAL.
+    slots_from: Option<Lsn>,
+    /// Postgres ends when this is dropped without a word.
+    wal_arrival: PipeWriter,
+    /// Where its part of the log begins.
+    log_start: u64,
+}
+
 impl Starter<'_> {
     /// Starts Postgres into `postmaster`; returns when clients can connect. The end of the reign shows elsewhere: then this
     /// waits for ever and is dropped.
@@ -95,15 +111,42 @@ impl Starter<'_> {
         let segment_size_bytes = u64::from(victory.wal_segment_size_bytes);
         let local = LocalWal::new(self.life.wal_dir.clone(), segment_size_bytes, self.run_user)
             .context("making a folder for WAL")?;
-        // The segment in which the term starts is nearly always the one that is needed: it comes at the same time.
+        // The segment in which the term starts is nearly always the one that is needed. It comes beside the basebackup, and beside the part of
+        // Postgres' start that needs no WAL.
         let segment_start = victory.start_lsn.segment_start(segment_size_bytes);
-        let fetched = async {
-            tokio::join!(self.basebackup(&victory), self.copy_wal(&victory, segment_start, victory.start_lsn, &local)).0
-        };
-        let manifest = tokio::select! {
-            manifest = fetched => manifest?,
+        let copied = self.copy_wal(&victory, segment_start, victory.start_lsn, &local);
+        let spawned = self.spawn_on_basebackup(&victory, &local, postmaster);
+        let (waiting, ()) = tokio::select! {
+            both = async { tokio::try_join!(spawned, copied.map(Ok)) } => both?,
             () = self.start_stays_uncommitted() => return Err(StartOver(victory).into()),
         };
+
+        let Waiting { started, plan, end, slots_from, mut wal_arrival, log_start } = waiting;
+        let needed_from = slots_from.map_or(plan.checkpoint_lsn, |lsn| lsn.min(plan.checkpoint_lsn));
+        self.copy_wal(&victory, needed_from.segment_start(segment_size_bytes), segment_start, &local).await;
+        local.install(&self.life.pgdata.join("pg_wal")).context("moving WAL into the data directory")?;
+        if let Some(from) = slots_from {
+            let (pgdata, owner) = (self.life.pgdata.clone(), self.run_user);
+            let restore = move || slots::restore_mappings(&pgdata, (from, end), segment_size_bytes, owner);
+            tokio::task::spawn_blocking(restore).await?.context("preparing the replication slots")?;
+        }
+
+        self.board.phase(State::Starting, "postgres start");
+        // When it has ended already, the wait for it says why.
+        let _ended = wal_arrival.write_all(b"!");
+        started.wait_ready(READY_WITHIN).await.map_err(|error| self.explain(error, log_start))?;
+        self.let_clients_in(started.pid(), &plan, log_start).await
+    }
+
+    /// Fetches the basebackup, completes all of the folder but `pg_wal`, and starts Postgres on it.
+    async fn spawn_on_basebackup<'p>(
+        &self,
+        victory: &Victory,
+        local: &LocalWal,
+        postmaster: &'p mut Option<Postmaster>,
+    ) -> anyhow::Result<Waiting<'p>> {
+        let manifest = self.basebackup(victory).await?;
+        let segment_size_bytes = u64::from(victory.wal_segment_size_bytes);
         ensure!(
             (manifest.system_identifier, manifest.wal_segment_size) == (victory.system_identifier, segment_size_bytes),
             "the pageserver has database {} with WAL segments of {} bytes under this timeline, the safekeepers have {} with {segment_size_bytes}: \
@@ -112,11 +155,11 @@ impl Starter<'_> {
             manifest.wal_segment_size,
             victory.system_identifier
         );
+
+        self.board.phase(State::Starting, "start checkpoint");
         let control_path = self.life.pgdata.join("global/pg_control");
         let control = fs::read(&control_path).context("reading the basebackup's pg_control")?;
         let plan = start_checkpoint::plan(&manifest, &control, now_s())?;
-
-        self.board.phase(State::Starting, "wal prefix");
         let mut limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         if slots::lack_room(&self.life.pgdata, &limit) {
             // An earlier life may still take it.
@@ -124,23 +167,19 @@ impl Starter<'_> {
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         }
         let slots_from = slots::restore(&self.life.pgdata, &limit)?.filter(|lsn| *lsn < manifest.lsn);
-        let needed_from = slots_from.map_or(plan.checkpoint_lsn, |lsn| lsn.min(plan.checkpoint_lsn));
-        self.copy_wal(&victory, needed_from.segment_start(segment_size_bytes), segment_start, &local).await;
-
-        self.board.phase(State::Starting, "start checkpoint");
         if !plan.append.is_empty() {
             self.reign.append(manifest.lsn, plan.append.clone());
             local.write(manifest.lsn, &plan.append).context("writing the start checkpoint to pg_wal")?;
         }
-        local.install(&self.life.pgdata.join("pg_wal")).context("moving WAL into the data directory")?;
-        if let Some(from) = slots_from {
-            let (pgdata, owner, range) = (self.life.pgdata.clone(), self.run_user, (from, manifest.lsn));
-            let restore = move || slots::restore_mappings(&pgdata, range, segment_size_bytes, owner);
-            tokio::task::spawn_blocking(restore).await?.context("preparing the replication slots")?;
-        }
         fs::write(&control_path, &plan.control_file).context("completing pg_control")?;
         self.write_files(&plan)?;
-        self.launch(&victory, &plan, postmaster).await
+
+        self.board.phase(State::Starting, "wal prefix");
+        let log_start = fs::metadata(self.data_dir.log_path()).map_or(0, |metadata| metadata.len());
+        let (awaited, wal_arrival) = io::pipe().context("making a pipe to Postgres")?;
+        let started = postmaster.insert(self.spawn(victory, awaited)?);
+        self.board.update(|shown| shown.pid = Some(started.pid()));
+        Ok(Waiting { started, plan, end: manifest.lsn, slots_from, wal_arrival, log_start })
     }
 
     fn slot_limit(&self, end: Lsn, segment_size_bytes: u64) -> anyhow::Result<SlotLimit> {
@@ -153,19 +192,8 @@ impl Starter<'_> {
         })
     }
 
-    /// Starts the process on a complete folder.
-    async fn launch(
-        &self,
-        victory: &Victory,
-        plan: &StartPlan,
-        postmaster: &mut Option<Postmaster>,
-    ) -> anyhow::Result<()> {
-        self.board.phase(State::Starting, "postgres start");
-        let log_start = fs::metadata(self.data_dir.log_path()).map_or(0, |metadata| metadata.len());
-        let started = postmaster.insert(self.spawn(victory)?);
-        self.board.update(|shown| shown.pid = Some(started.pid()));
-        started.wait_ready(READY_WITHIN).await.map_err(|error| self.explain(error, log_start))?;
-
+    /// Connects the proposer and the supervisor's own session to a Postgres that is ready, then opens the gate.
+    async fn let_clients_in(&self, postmaster: i32, plan: &StartPlan, log_start: u64) -> anyhow::Result<()> {
         self.board.phase(State::Starting, "first connection");
         let socket = self.life.socket_path(self.sql_listen.port);
         self.reign.attach(socket.clone(), plan.end_lsn);
@@ -177,7 +205,7 @@ impl Starter<'_> {
         }
         session.map_err(|error| self.explain(error, log_start))?;
         if let Some((_, gate)) = self.clients {
-            gate.open(started.pid())?;
+            gate.open(postmaster)?;
         }
         self.board.update(|shown| shown.socket = Some(socket.clone()));
         tokio::spawn(missing_extensions::look(socket, self.board.clone()));
@@ -302,7 +330,7 @@ impl Starter<'_> {
         file(&format!("pg_replslot/{}/state", slot_file::SLOT_NAME), &slot_file::encode(plan.checkpoint_lsn))
     }
 
-    fn spawn(&self, victory: &Victory) -> anyhow::Result<Postmaster> {
+    fn spawn(&self, victory: &Victory, wal_arrival: PipeReader) -> anyhow::Result<Postmaster> {
         let arguments = settings::command_line(&LifeSettings {
             tenant: self.config.tenant,
             timeline: self.config.timeline,
@@ -322,6 +350,7 @@ impl Starter<'_> {
             ticket_secret: self.config.ticket_secret.as_ref(),
             memory_bytes: self.config.limits.memory_bytes,
             clients: self.clients.map(|(socket, _)| socket),
+            wal_arrival: Some(wal_arrival),
             log: self.data_dir.open_log()?,
         })
     }

@@ -109,6 +109,7 @@ async fn postgres_starts_without_redo_and_keeps_wal_for_the_slot() -> anyhow::Re
         memory_bytes: None,
         run_user: owner,
         clients: None,
+        wal_arrival: None,
         log: fs::File::create(&log_path)?,
     })?;
     let ready = postmaster.wait_ready(Duration::from_secs(60)).await;

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-from cluster import Cluster
+import psycopg
+from cluster import Cluster, wait_until
 
 
 def test_a_start_touches_little_of_its_shared_memory(make_cluster: Callable[..., Cluster]) -> None:
@@ -38,3 +39,33 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
 
     together, one_by_one = single_questions(), single_questions("--pg-setting", "ogel.hot_pages=0")
     assert together < one_by_one - 60
+
+
+def test_the_database_that_was_used_is_ready_before_its_first_client(make_cluster: Callable[..., Cluster]) -> None:
+    """Its catalogs are described in the file that spares each connection most of its work."""
+    cluster = make_cluster().up()
+    cluster.sql("CREATE DATABASE shop")
+    with psycopg.connect(cluster.url(), dbname="shop") as client:
+        client.execute("CREATE TABLE t AS SELECT generate_series(1, 100000) AS a")
+    # The supervisor looks into all databases soon after a start, but for such a one.
+    cluster.sql("ALTER DATABASE shop IS_TEMPLATE true")
+    ((shop,),) = cluster.sql("SELECT oid FROM pg_database WHERE datname = 'shop'")
+    cluster.ogel("compute", "stop", "main")
+    cluster.ogel("compute", "start", "main")
+    described = f"compute-main/lives/*/pgdata/base/{shop}/pg_internal.init"
+    wait_until(lambda: any(cluster.dir.glob(described)), "the catalogs of shop are described", 20)
+
+
+def test_postgres_waits_for_wal_that_comes_long_after_its_start(make_cluster: Callable[..., Cluster]) -> None:
+    """The segments that a slot needs take longer than all that Postgres can do without them."""
+    cluster = make_cluster(wal_level="logical").up()
+    cluster.sql("CREATE TABLE t (a int)")
+    cluster.sql("SELECT pg_create_logical_replication_slot('behind', 'test_decoding')")
+    cluster.sql("INSERT INTO t VALUES (7)")
+    cluster.sql(
+        "SELECT count(pg_logical_emit_message(false, 'filler', repeat('x', 1 << 20))) FROM generate_series(1, 100)"
+    )
+    cluster.ogel("compute", "stop", "main")
+    cluster.ogel("compute", "start", "main")
+    changes = cluster.sql("SELECT data FROM pg_logical_slot_get_changes('behind', NULL, NULL) WHERE data LIKE 'table%'")
+    assert changes == [("table public.t: INSERT: a[integer]:7",)]

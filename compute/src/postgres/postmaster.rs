@@ -2,8 +2,8 @@
 
 use std::{
     fs,
-    io::Write,
-    os::unix::process::ExitStatusExt,
+    io::{PipeReader, Write},
+    os::{fd::AsRawFd, unix::process::ExitStatusExt},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::{Duration, Instant},
@@ -44,6 +44,8 @@ pub struct PostmasterSpec<'a> {
     pub memory_bytes: Option<u64>,
     /// Where clients wait; without one it listens by itself.
     pub clients: Option<&'a ClientSocket>,
+    /// It makes its shared memory, and then waits for a byte from here, which says that `pg_wal` is complete (`compute-ext/wal_arrival.c`).
+    pub wal_arrival: Option<PipeReader>,
     /// Takes standard output and error.
     pub log: fs::File,
 }
@@ -96,6 +98,10 @@ impl Postmaster {
         if let Some(number) = clients {
             command.env("OGEL_LISTEN_FD", number.to_string());
         }
+        let wal_arrival = spec.wal_arrival.as_ref().map(AsRawFd::as_raw_fd);
+        if let Some(number) = wal_arrival {
+            command.env("OGEL_WAL_ARRIVAL_FD", number.to_string());
+        }
         let (supervisor, memory_bytes) = (std::process::id(), spec.memory_bytes);
         // SAFETY: only async-signal-safe system calls. They run after the change of user, which would clear the setting.
         unsafe {
@@ -103,8 +109,9 @@ impl Postmaster {
                 if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGQUIT) != 0 {
                     return Err(std::io::Error::last_os_error());
                 }
-                // Other programs that this one starts do not get it.
-                if clients.is_some_and(|number| libc::fcntl(number, libc::F_SETFD, 0) != 0) {
+                // Other programs that this one starts do not get them.
+                if [clients, wal_arrival].into_iter().flatten().any(|number| libc::fcntl(number, libc::F_SETFD, 0) != 0)
+                {
                     return Err(std::io::Error::last_os_error());
                 }
                 if let Some(bytes) = memory_bytes {

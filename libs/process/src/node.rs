@@ -5,6 +5,7 @@ use std::{
     fmt,
     fs::{self, OpenOptions},
     net::TcpListener,
+    ops::RangeInclusive,
     os::fd::AsRawFd,
     path::PathBuf,
     process::{ExitStatus, Stdio},
@@ -35,8 +36,8 @@ const EXIT_FENCED: i32 = 41;
 
 /// How long a node may take to serve; long enough for a machine under load.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Between two looks at a node that is not ready yet.
-const POLL: Duration = Duration::from_millis(5);
+/// Between two looks at a node that is not ready yet. A client may be waiting for it: so the looks of the first moments follow each other closely.
+const POLL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(5);
 /// One that was restarted this often while somebody waits for it will not start.
 const PATIENCE_RESTARTS: u32 = 3;
 
@@ -160,7 +161,7 @@ impl Node {
                 let last_words = last_words.filter(|_| has_ended).unwrap_or_else(|| log::last_line(&self.spec.log));
                 return Err(NotReady { has_ended, exit: last_exit, last_words });
             }
-            sleep(POLL).await;
+            sleep((since.elapsed() / 100).clamp(*POLL.start(), *POLL.end())).await;
         }
         Ok(())
     }
