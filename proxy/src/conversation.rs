@@ -37,6 +37,7 @@ use ogel_pgwire::{ServerMessage, put_server_message, sqlstate};
 
 use asked::{Asked, Awaited, Owed};
 use meaning::Settings;
+pub use reading::Passed;
 use reading::Reading;
 pub use refusing::Refusing;
 pub use report::{DEFAULTS, Defaults, REPORT, Remains, Report, read_defaults};

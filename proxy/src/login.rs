@@ -1,6 +1,6 @@
 //! Is the client who it says?
 
-use std::io;
+use std::{io, time::Duration};
 
 use bytes::{BufMut, BytesMut};
 use ogel_pgwire::{
@@ -12,6 +12,8 @@ use tokio::io::AsyncWriteExt;
 
 use crate::greeting::Stream;
 
+/// PostgreSQL's own `authentication_timeout`.
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// PostgreSQL's own limit: tokens used as passwords can be long.
 const LONGEST_ANSWER: usize = 65_535;
 const PASSWORD: u32 = 3;

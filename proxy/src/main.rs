@@ -14,12 +14,16 @@
 //! - [`server`]: the compute's end.
 //! - [`cancel`]: cancelling queries.
 //! - [`certificate`]: the one that clients are shown.
-//! - [`entry`]: all of it, up to the login.
+//! - [`shared`]: what all connections have in common.
+//! - [`connection`]: from the first byte to the start-up packet.
+//! - [`entry`]: from there to the login.
 //! - [`session`]: from there on.
+//! - [`identity`], [`wake`]: how a client gets a server, also of a database that sleeps.
+//! - [`notices`]: what the proxy itself tells clients.
 //! - [`relay`], [`conversation`]: bytes both ways, and what they mean.
-//! - [`pool`]: the servers that clients share.
+//! - [`pool`], [`key`]: the servers that clients share, and who may share one.
 //! - [`activity`]: who is used.
-//! - [`console`]: for people who look.
+//! - [`admin`], [`clients`]: for people who look.
 //! - [`http_sql`]: SQL for those who speak HTTP.
 //! - [`admission`]: who may have how many connections.
 //! - [`proxy_header`]: whose connection it is, behind a load balancer.
@@ -28,25 +32,32 @@
 //! Nobody who is not logged in wakes anything, but for a branch of `ogel up`, which has to tell its roles. When the control plane is away, databases that are awake are still reached.
 
 mod activity;
+mod admin;
 mod admission;
 mod cancel;
 mod certificate;
+mod clients;
 mod config;
-mod console;
+mod connection;
 mod conversation;
 mod directory;
 mod entry;
 mod greeting;
 mod http_sql;
+mod identity;
+mod key;
 mod login;
 mod metrics;
+mod notices;
 mod pool;
 mod port;
 mod proxy_header;
 mod relay;
 mod server;
 mod session;
+mod shared;
 mod target;
+mod wake;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
@@ -68,7 +79,7 @@ use tokio::{
 };
 
 use config::Config;
-use entry::Proxy;
+use shared::Proxy;
 
 /// Of four descriptors, clients may have so many. The rest is for servers, which they share when there are many.
 const FILES_OF_CLIENTS: u64 = 3;
@@ -177,7 +188,7 @@ async fn accept(listener: TcpListener, proxy: Arc<Proxy>, places: Arc<Semaphore>
         };
         let (proxy, place) = (proxy.clone(), places.clone().try_acquire_owned().ok());
         tokio::spawn(async move {
-            entry::serve(&proxy, stream, peer, place.is_some()).await;
+            connection::serve(&proxy, stream, peer, place.is_some()).await;
             drop(place);
         });
     }

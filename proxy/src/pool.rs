@@ -4,7 +4,7 @@
 //! has one for a transaction at a time.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     sync::{
         Arc, LazyLock, Weak,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
@@ -12,7 +12,6 @@ use std::{
     time::Duration,
 };
 
-use ogel_pgwire::scram::Keys;
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore, oneshot},
@@ -21,6 +20,7 @@ use tokio::{
 
 use crate::{
     conversation::Taken,
+    key::Key,
     server::{Server, Ticket, Welcome},
 };
 
@@ -34,31 +34,6 @@ const LONG_ANSWERS: usize = 4;
 const FREE_FOR: Duration = Duration::from_secs(3);
 /// A server, or a greeting, that is older does not go to somebody who has just logged in: roles and databases have settings, which SQL may have changed.
 const YOUNG: Duration = Duration::from_secs(60);
-
-/// What servers must have in common for a client to go on with another one.
-#[derive(PartialEq, Eq)]
-pub struct Key {
-    /// Start-up parameters, user and database among them: `RESET` goes back to them. Whoever shares servers tells them its own `application_name`.
-    pub parameters: BTreeMap<String, String>,
-    /// What was proven: an old password opens nothing.
-    pub keys: Keys,
-}
-
-impl Key {
-    /// The database and the role.
-    pub fn names(&self) -> (String, String) {
-        let role = self.parameters.get("user").cloned().unwrap_or_default();
-        (self.parameters.get("database").unwrap_or(&role).clone(), role)
-    }
-
-    /// The same for all who only call themselves differently, and how this client does. PostgreSQL changes other names than these.
-    pub fn without_name(&self) -> (Self, String) {
-        let is_plain = |name: &&mut String| name.len() < 64 && name.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-        let (mut parameters, keys) = (self.parameters.clone(), self.keys.clone());
-        let name = parameters.get_mut("application_name").filter(is_plain).map(std::mem::take);
-        (Self { parameters, keys }, name.unwrap_or_default())
-    }
-}
 
 /// What PostgreSQL allows only so many connections, beside the server itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -563,6 +538,8 @@ impl Pools {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use ogel_pgwire::scram::Verifier;
 
     use super::*;

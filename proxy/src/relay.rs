@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    pin::pin,
     sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
@@ -10,15 +11,18 @@ use bytes::BytesMut;
 use ogel_pgwire::{ALWAYS_TAKEN_BYTES, must_acknowledge};
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt, split},
-    net::{TcpStream, tcp::WriteHalf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
+    net::{
+        TcpStream,
+        tcp::{ReadHalf, WriteHalf},
+    },
     sync::Notify,
     time::{Instant, sleep_until},
 };
 
 use crate::{
     activity::Mark,
-    conversation::Conversation,
+    conversation::{Conversation, Passed},
     greeting::Stream,
     pool::{Holder, Pool},
 };
@@ -27,7 +31,7 @@ use crate::{
 const BUFFER_BYTES: usize = 8 << 10;
 const LARGEST_BUFFER_BYTES: usize = 64 << 10;
 
-/// Why it ended.
+/// Why a relay has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum End {
     /// The client has gone, or the server: the other one has everything.
@@ -40,9 +44,8 @@ pub enum End {
 
 /// Who may need the server.
 pub struct Others<'a> {
-    /// All of them.
     pub pool: &'a Pool,
-    /// What they see of this client.
+    /// What the pool sees of this client.
     pub holder: &'a Holder,
     /// A client that does nothing for so long needs none.
     pub idle_after: Option<Duration>,
@@ -56,51 +59,30 @@ fn grow(buffer: &mut Vec<u8>, filled: usize) {
     }
 }
 
-/// The server's end of it, as far as it hears.
-struct Ear<'a> {
-    stream: WriteHalf<'a>,
+/// What both directions share. They run in one task, so nothing here is ever contended.
+struct Relay<'a> {
     talk: &'a Mutex<Conversation>,
-    /// Counts bytes that are said, but may not have arrived: until then the server cannot be given away.
-    under_way: &'a AtomicUsize,
-    /// The server has answered something.
-    answered: &'a Notify,
-    /// Bytes that it may not have read yet.
+    others: Others<'a>,
+    /// When the client has said something last.
+    heard: Mutex<Instant>,
+    /// Counts writes that are begun, but may not have arrived: until then the server cannot be given away.
+    under_way: AtomicUsize,
+    /// The server has answered something that the client's next words wait for.
+    answered: Notify,
+    /// Why the server does not hear. What it has said before can still be read.
+    deafness: Mutex<Option<io::Error>>,
+}
+
+/// The direction to the server.
+struct Upstream<'a> {
+    stream: WriteHalf<'a>,
+    /// Bytes that the server may not have read yet.
     unread: usize,
     /// Whether its machine has to acknowledge them in time; not decided at first.
     is_pressed: Option<bool>,
 }
 
-impl Ear<'_> {
-    /// Has the server hear what the client has said, after what the proxy must say itself.
-    async fn hear(&mut self, mut own: BytesMut, mut said: &[u8]) -> io::Result<()> {
-        self.under_way.fetch_add(1, Ordering::Relaxed);
-        loop {
-            let ((passed, taken), checks) = {
-                let mut talk = self.talk.lock();
-                if talk.is_answered() {
-                    self.unread = 0;
-                }
-                (talk.client_says(said), talk.checks())
-            };
-            self.press(own.len() + passed.of(said).len())?;
-            if own.is_empty() {
-                self.stream.write_all(passed.of(said)).await?;
-            } else {
-                own.extend_from_slice(passed.of(said));
-                self.stream.write_all_buf(&mut own).await?;
-            }
-            if !checks {
-                break;
-            }
-            said = &said[taken..];
-            while self.talk.lock().checks() {
-                self.answered.notified().await;
-            }
-        }
-        self.under_way.fetch_sub(1, Ordering::Relaxed);
-        Ok(())
-    }
-
+impl Upstream<'_> {
     /// Notices a machine that has vanished before it hears so many bytes more.
     fn press(&mut self, bytes: usize) -> io::Result<()> {
         self.unread += bytes;
@@ -121,145 +103,204 @@ pub async fn pass(
     first: Vec<u8>,
     others: Others<'_>,
 ) -> io::Result<End> {
-    let (mut client_reads, mut client_writes) = split(client);
-    let (mut server_reads, server_writes) = server.split();
-    let heard = Mutex::new(Instant::now());
-    let Others { pool, holder, idle_after, mark } = others;
-    let (under_way, answered) = (AtomicUsize::new(0), Notify::new());
-    let (under_way, answered) = (&under_way, &answered);
-    let mut ear = Ear { stream: server_writes, talk, under_way, answered, unread: 0, is_pressed: None };
-    let is_free = || under_way.load(Ordering::Relaxed) == 0 && talk.lock().is_free();
+    let relay = Relay {
+        talk,
+        others,
+        heard: Mutex::new(Instant::now()),
+        under_way: AtomicUsize::new(0),
+        answered: Notify::new(),
+        deafness: Mutex::new(None),
+    };
     // A client that has said nothing must not keep what others have left there until it does.
     let closings = talk.lock().closings(first.is_empty());
-    let is_silent = first.is_empty() && closings.is_empty();
-    // Why the server does not hear. What it has said before can still be read.
-    let deafness = Mutex::new(None);
-    let up = async {
-        if !is_silent && let Err(error) = ear.hear(closings, &first).await {
-            *deafness.lock() = Some(error);
-            return Ok(());
-        }
-        drop(first);
-        let mut bytes = vec![0; BUFFER_BYTES];
-        while !talk.lock().has_left() {
-            let count = client_reads.read(&mut bytes).await?;
-            if count == 0 {
-                talk.lock().client_leaves();
-                break;
-            }
-            *heard.lock() = Instant::now();
-            holder.works();
-            mark.speaks();
-            if let Err(error) = ear.hear(BytesMut::new(), &bytes[..count]).await {
-                *deafness.lock() = Some(error);
-                return Ok(());
-            }
-            grow(&mut bytes, count);
-        }
-        // The server would wait for the rest, and keep its locks. This way it answers what it can, and rolls back.
-        if !talk.lock().is_complete() {
-            let _it_may_have_ended = ear.stream.shutdown().await;
-        }
-        io::Result::Ok(())
-    };
-    // What there is to do after an answer.
-    let next = |talk: &Conversation| match (talk.is_free(), talk.has_left()) {
-        _ if under_way.load(Ordering::Relaxed) > 0 => None,
-        (true, _) if !talk.farewell().is_empty() => Some(End::Idle),
-        (true, has_left) if has_left || pool.is_wanted(talk.may_miss()) => Some(End::Free),
-        (true, _) => {
-            holder.rests(talk.may_miss());
-            None
-        }
-        // It wants something that nobody will send, or has answered all that it can.
-        (false, true) if talk.waits_for_client() || talk.is_answered() => Some(End::Gone),
-        _ => None,
-    };
-    let down = async {
-        let mut bytes = vec![0; BUFFER_BYTES];
-        loop {
-            // One whose machine has vanished ends with an error, after a while.
-            let read = server_reads.read(&mut bytes).await;
-            let count = *read.as_ref().unwrap_or(&0);
-            if count == 0 && talk.lock().is_free() {
-                return Ok(End::Idle);
-            }
-            if count == 0 {
-                let mut last_words = talk.lock().last_words(read.err().or_else(|| deafness.lock().take()));
-                client_writes.write_all_buf(&mut last_words).await?;
-                client_writes.shutdown().await?;
-                return io::Result::Ok(End::Gone);
-            }
-            let passed = {
-                let mut talk = talk.lock();
-                if talk.checks() {
-                    answered.notify_one();
-                }
-                let passed = talk.server_says(&bytes[..count]);
-                // Before the client hears of it, and somebody logs in.
-                if talk.take_new_settings() {
-                    pool.note_new_settings();
-                }
-                if let Some(name) = talk.take_database_to_empty() {
-                    pool.empty_database(&name);
-                }
-                passed
-            };
-            let passed = passed.of(&bytes[..count]);
-            if !passed.is_empty() {
-                under_way.fetch_add(1, Ordering::Relaxed);
-                client_writes.write_all(passed).await?;
-                client_writes.flush().await?;
-                mark.hears(passed.len() as u64);
-                under_way.fetch_sub(1, Ordering::Relaxed);
-            }
-            if let Some(end) = next(&talk.lock()) {
-                return Ok(end);
-            }
-            grow(&mut bytes, count);
-        }
-    };
-    let idle = async {
-        let Some(after) = idle_after else { return std::future::pending().await };
-        loop {
-            let due = *heard.lock() + after;
-            sleep_until(due).await;
-            if *heard.lock() + after > due {
-                continue;
-            }
-            if is_free() {
-                return;
-            }
-            // It waits for a long statement, or has something that only this server has.
-            *heard.lock() = Instant::now();
-        }
-    };
-    let wanted = async {
-        loop {
-            holder.wanted.notified().await;
-            if is_free() {
-                return;
-            }
-        }
-    };
-    if is_silent && let Some(end) = next(&talk.lock()) {
+    let opening = (!first.is_empty() || !closings.is_empty()).then_some((closings, first));
+    if opening.is_none()
+        && let Some(end) = relay.next()
+    {
         return Ok(end);
     }
-    tokio::pin!(up, down);
+    let (client_reads, client_writes) = split(client);
+    let (server_reads, server_writes) = server.split();
+    let mut upstream = Upstream { stream: server_writes, unread: 0, is_pressed: None };
+    let mut down = pin!(relay.down(server_reads, client_writes));
     tokio::select! {
         biased;
         // A client that has said good-bye is still owed the answers to what it asked before.
-        left = &mut up => {
+        left = relay.up(client_reads, &mut upstream, opening) => {
             left?;
-            let end = next(&talk.lock());
-            match end {
+            match relay.next() {
                 Some(end) => Ok(end),
                 None => down.await,
             }
         }
         end = &mut down => end,
-        () = idle => Ok(End::Idle),
-        () = wanted => Ok(End::Free),
+        () = relay.idle() => Ok(End::Idle),
+        () = relay.wanted() => Ok(End::Free),
+    }
+}
+
+impl Relay<'_> {
+    /// From the client to the server, until the client has left or the server hears no more. `opening` is what the proxy and the client have to say first.
+    async fn up(
+        &self,
+        mut client: impl AsyncRead + Unpin,
+        server: &mut Upstream<'_>,
+        opening: Option<(BytesMut, Vec<u8>)>,
+    ) -> io::Result<()> {
+        if let Some((own, first)) = opening
+            && let Err(error) = self.send(server, own, &first).await
+        {
+            *self.deafness.lock() = Some(error);
+            return Ok(());
+        }
+        let mut bytes = vec![0; BUFFER_BYTES];
+        while !self.talk.lock().has_left() {
+            let count = client.read(&mut bytes).await?;
+            if count == 0 {
+                self.talk.lock().client_leaves();
+                break;
+            }
+            *self.heard.lock() = Instant::now();
+            self.others.holder.works();
+            self.others.mark.speaks();
+            if let Err(error) = self.send(server, BytesMut::new(), &bytes[..count]).await {
+                *self.deafness.lock() = Some(error);
+                return Ok(());
+            }
+            grow(&mut bytes, count);
+        }
+        // The server would wait for the rest, and keep its locks. This way it answers what it can, and rolls back.
+        if !self.talk.lock().is_complete() {
+            let _it_may_have_ended = server.stream.shutdown().await;
+        }
+        Ok(())
+    }
+
+    /// Has the server hear what the client has said, after what the proxy must say itself.
+    async fn send(&self, server: &mut Upstream<'_>, mut own: BytesMut, mut said: &[u8]) -> io::Result<()> {
+        self.under_way.fetch_add(1, Ordering::Relaxed);
+        loop {
+            let ((passed, taken), checks) = {
+                let mut talk = self.talk.lock();
+                if talk.is_answered() {
+                    server.unread = 0;
+                }
+                (talk.client_says(said), talk.checks())
+            };
+            server.press(own.len() + passed.of(said).len())?;
+            if own.is_empty() {
+                server.stream.write_all(passed.of(said)).await?;
+            } else {
+                own.extend_from_slice(passed.of(said));
+                server.stream.write_all_buf(&mut own).await?;
+            }
+            if !checks {
+                break;
+            }
+            said = &said[taken..];
+            while self.talk.lock().checks() {
+                self.answered.notified().await;
+            }
+        }
+        self.under_way.fetch_sub(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// From the server to the client, until the server has gone or is not needed any more.
+    async fn down(&self, mut server: ReadHalf<'_>, mut client: impl AsyncWrite + Unpin) -> io::Result<End> {
+        let mut bytes = vec![0; BUFFER_BYTES];
+        loop {
+            // One whose machine has vanished ends with an error, after a while.
+            let read = server.read(&mut bytes).await;
+            let count = *read.as_ref().unwrap_or(&0);
+            if count == 0 && self.talk.lock().is_free() {
+                return Ok(End::Idle);
+            }
+            if count == 0 {
+                let mut last_words = self.talk.lock().last_words(read.err().or_else(|| self.deafness.lock().take()));
+                client.write_all_buf(&mut last_words).await?;
+                client.shutdown().await?;
+                return Ok(End::Gone);
+            }
+            let passed = self.take_answer(&bytes[..count]);
+            let passed = passed.of(&bytes[..count]);
+            if !passed.is_empty() {
+                self.under_way.fetch_add(1, Ordering::Relaxed);
+                client.write_all(passed).await?;
+                client.flush().await?;
+                self.others.mark.hears(passed.len() as u64);
+                self.under_way.fetch_sub(1, Ordering::Relaxed);
+            }
+            if let Some(end) = self.next() {
+                return Ok(end);
+            }
+            grow(&mut bytes, count);
+        }
+    }
+
+    /// Returns what the client is to hear of it.
+    fn take_answer(&self, answer: &[u8]) -> Passed {
+        let mut talk = self.talk.lock();
+        if talk.checks() {
+            self.answered.notify_one();
+        }
+        let passed = talk.server_says(answer);
+        // Before the client hears of it, and somebody logs in.
+        if talk.take_new_settings() {
+            self.others.pool.note_new_settings();
+        }
+        if let Some(name) = talk.take_database_to_empty() {
+            self.others.pool.empty_database(&name);
+        }
+        passed
+    }
+
+    /// Whether the relay ends after an answer. Where it does not, the pool learns that the server could be had.
+    fn next(&self) -> Option<End> {
+        let talk = self.talk.lock();
+        match (talk.is_free(), talk.has_left()) {
+            _ if self.under_way.load(Ordering::Relaxed) > 0 => None,
+            (true, _) if !talk.farewell().is_empty() => Some(End::Idle),
+            (true, has_left) if has_left || self.others.pool.is_wanted(talk.may_miss()) => Some(End::Free),
+            (true, _) => {
+                self.others.holder.rests(talk.may_miss());
+                None
+            }
+            // The server wants something that nobody will send, or has answered all that it can.
+            (false, true) if talk.waits_for_client() || talk.is_answered() => Some(End::Gone),
+            _ => None,
+        }
+    }
+
+    fn is_free(&self) -> bool {
+        self.under_way.load(Ordering::Relaxed) == 0 && self.talk.lock().is_free()
+    }
+
+    /// Ends when the client has done nothing for long, and can do without its server.
+    async fn idle(&self) {
+        let Some(after) = self.others.idle_after else { return std::future::pending().await };
+        loop {
+            let due = *self.heard.lock() + after;
+            sleep_until(due).await;
+            if *self.heard.lock() + after > due {
+                continue;
+            }
+            if self.is_free() {
+                return;
+            }
+            // It waits for a long statement, or has something that only this server has.
+            *self.heard.lock() = Instant::now();
+        }
+    }
+
+    /// Ends when somebody else needs the server, and the client can do without it.
+    async fn wanted(&self) {
+        loop {
+            self.others.holder.wanted.notified().await;
+            if self.is_free() {
+                return;
+            }
+        }
     }
 }
 

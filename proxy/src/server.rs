@@ -20,8 +20,9 @@ use tokio::{
 
 use crate::{
     conversation::{DEFAULTS, Defaults, REPORT, Remains, read_defaults},
+    key::Key,
     login::random,
-    pool::{Key, Slot},
+    pool::Slot,
 };
 
 /// Settings that a server reports, one by one, are short.

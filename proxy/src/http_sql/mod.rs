@@ -35,11 +35,12 @@ use crate::{
     activity::Mark,
     cancel::cancel,
     conversation::{Remains, Report},
-    entry::{Proxy, not_now},
     greeting::{self, Stream},
+    identity::Identity,
+    key::Key,
     login::{self, Failure},
-    pool::Key,
-    session::Identity,
+    notices::not_now,
+    shared::Proxy,
 };
 use answer::Exchange;
 use request::{Request, Where};

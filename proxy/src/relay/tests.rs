@@ -19,7 +19,7 @@ use tokio_util::either::Either;
 use super::*;
 use crate::{
     conversation::model::{self, message, texts},
-    pool::Key,
+    key::Key,
 };
 
 fn nobody() -> Arc<Key> {

@@ -2,28 +2,20 @@
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
 };
 
 use bytes::{BufMut, BytesMut};
 use ogel_pgwire::{
     ServerMessage, WireError, put_message, put_server_message, put_text, read_message, scram::Verifier, sqlstate,
 };
-use parking_lot::Mutex;
-use tokio::{
-    io::AsyncWriteExt,
-    time::{Instant, timeout},
-};
+use tokio::{io::AsyncWriteExt, time::timeout};
 
 use crate::{
-    entry::{LOGIN_TIMEOUT, Proxy},
+    clients::Seen,
     greeting::Client,
-    login::{self, Failure, random},
-    pool::Key,
+    login::{self, Failure, LOGIN_TIMEOUT, random},
+    shared::Proxy,
 };
 
 /// Its name, as a client asks for it.
@@ -33,50 +25,6 @@ const USER: &str = "ogel";
 const LONGEST_QUERY: usize = 64 << 10;
 const HELP: &str = "SHOW POOLS, SHOW CLIENTS, SHOW SERVERS or SHOW VERSION";
 const TEXT: u32 = 25;
-
-/// A client, as it is shown.
-pub struct Seen {
-    endpoint: String,
-    key: Arc<Key>,
-    peer: SocketAddr,
-    began: Instant,
-    /// Set while it has a server.
-    pub is_active: AtomicBool,
-}
-
-/// All that are logged in, by number.
-#[derive(Default)]
-pub struct Clients(Mutex<(u64, BTreeMap<u64, Arc<Seen>>)>);
-
-/// One of them, as long as this lives.
-pub struct Entry<'a> {
-    number: u64,
-    all: &'a Clients,
-    /// What is shown.
-    pub seen: Arc<Seen>,
-}
-
-impl Clients {
-    /// Enters another one.
-    pub fn enter(&self, endpoint: &str, key: &Arc<Key>, peer: SocketAddr) -> Entry<'_> {
-        let (began, is_active) = (Instant::now(), AtomicBool::new(false));
-        let seen = Arc::new(Seen { endpoint: endpoint.to_owned(), key: key.clone(), peer, began, is_active });
-        let (last, all) = &mut *self.0.lock();
-        *last += 1;
-        all.insert(*last, seen.clone());
-        Entry { number: *last, all: self, seen }
-    }
-
-    fn all(&self) -> Vec<Arc<Seen>> {
-        self.0.lock().1.values().cloned().collect()
-    }
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        self.all.0.lock().1.remove(&self.number);
-    }
-}
 
 type Rows = (&'static [&'static str], Vec<Vec<String>>);
 

@@ -1,0 +1,117 @@
+//! How somebody who is logged in gets a server: one that another client has left, or a new one.
+
+use std::{sync::Arc, time::Duration};
+
+use ogel_api::proxy::{Awake, Target};
+use ogel_pgwire::{ServerMessage, sqlstate};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    greeting::Stream,
+    key::Key,
+    login::Failure,
+    notices::not_now,
+    pool::{Given, Limited, Pool, Slot},
+    server::{self, Refusal, Server, Ticket},
+    shared::Proxy,
+    wake::wake,
+};
+
+/// Between two tries at a server that is about to start, or to stop.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// Between two requests to have a database woken, when that cannot be done.
+const ASK_AGAIN_PAUSE: Duration = Duration::from_millis(250);
+/// A host is lost after six seconds of silence, and its databases start elsewhere then.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Who is logged in, and where.
+pub struct Identity {
+    pub target: Target,
+    /// What PostgreSQL is to know, and what the client has proven to have.
+    pub key: Arc<Key>,
+}
+
+impl Identity {
+    /// A server of the database: one that somebody has left, or a new one. `known`: where the database runs, if it does.
+    pub async fn server(
+        &self,
+        proxy: &Proxy,
+        pool: &Arc<Pool>,
+        mut known: Option<Awake>,
+        is_new: bool,
+        mut stream: Option<&mut Stream>,
+    ) -> Result<Server, Failure> {
+        let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text);
+        let (began, mut ticket) = (Instant::now(), None);
+        loop {
+            let slot = match pool.take(&self.key, is_new, began).await {
+                Some(Given::Server(server)) => return Ok(server),
+                Some(Given::Slot(slot)) => slot,
+                None => return Err(full("all connections of the database are in use").into()),
+            };
+            let refusal = match self.connect(proxy, known.take(), ticket.as_deref(), &mut stream, slot).await {
+                Ok(server) => {
+                    pool.greeted(&server);
+                    return Ok(server);
+                }
+                Err(Failure::Refused(message)) => message,
+                Err(failure) => return Err(failure),
+            };
+            let is_full = refusal.sqlstate == sqlstate::TOO_MANY_CONNECTIONS;
+            let limit = Limited::of(&refusal.message).filter(|_| is_full);
+            // Its role has another password or name by now, say, or may not log in any more. PostgreSQL sends nobody away for that who is connected.
+            let others_have_them = is_full && limit.is_none_or(|of| pool.has_any(&self.key, of));
+            let is_away = refusal.sqlstate == sqlstate::CANNOT_CONNECT_NOW;
+            if !is_new && ticket.is_none() && !others_have_them && !is_away {
+                ticket = pool.ticket(&self.key);
+                if ticket.is_some() {
+                    continue;
+                }
+            }
+            match limit {
+                _ if !is_full => return Err(refusal.into()),
+                // Others notice nothing of that. Who is let in already waits until somebody of its own lets go.
+                Some(of) if pool.make_room(&self.key, of, !is_new).await => {}
+                // Each try costs the compute a process.
+                Some(_) if !is_new && began.elapsed() < pool.patience => {
+                    sleep((began.elapsed() / 10).clamp(RETRY_PAUSE, ASK_AGAIN_PAUSE)).await;
+                }
+                // Clients that have one let others have it; those of other proxies, too.
+                None if pool.note_full() || !is_new => {}
+                _ => return Err(refusal.into()),
+            }
+        }
+    }
+
+    /// Logs in at the database, which is woken for that unless it is `known` to run somewhere. A client that has to wait is told so on its `stream`.
+    async fn connect(
+        &self,
+        proxy: &Proxy,
+        mut known: Option<Awake>,
+        ticket: Option<&Ticket>,
+        stream: &mut Option<&mut Stream>,
+        slot: Slot,
+    ) -> Result<Server, Failure> {
+        let (begun, mut slot) = (Instant::now(), Some(slot));
+        loop {
+            let place = match known.take() {
+                Some(place) => Ok(place),
+                None => wake(proxy, &self.target, &self.key, stream).await?,
+            };
+            let (reason, pause) = match place {
+                Ok(place) => match server::open(&place, &self.key, ticket, &mut slot).await {
+                    Ok(server) => return Ok(server),
+                    Err(Refusal::Refused(message)) => return Err(message.into()),
+                    // It has fallen asleep, or moved: whoever knows where it is has it woken.
+                    Err(Refusal::NotNow(why)) => (why, RETRY_PAUSE),
+                },
+                // Its host is lost, or the control plane starts again: both are over soon.
+                Err(why) => (why, ASK_AGAIN_PAUSE),
+            };
+            if begun.elapsed() > PATIENCE {
+                return Err(not_now(format!("the database does not start: {reason}")).into());
+            }
+            sleep(pause).await;
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! What all connections of a proxy share.
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    num::NonZeroU32,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use ogel_api::proxy::{self, Login, Target};
+use ogel_pgwire::{ServerMessage, scram::Verifier, sqlstate};
+use ogel_service::{auth::TokenSource, metrics::registry::Registry};
+use tokio::time::sleep;
+
+use crate::{
+    activity::Activity,
+    admission::{self, Counts, Place},
+    cancel::Cancels,
+    certificate::Certificates,
+    clients::Clients,
+    config::Config,
+    directory::{Directory, Missing},
+    login::random,
+    metrics::Metrics,
+    notices::not_now,
+    pool::Pools,
+    target,
+};
+
+/// How often the control plane is told which databases are used.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Why the database's name is not enough where several branches have it.
+pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
+const ALL_THE_SAME: &str = "The project's setting bare_names has the name lead to the default branch all the same: \
+                            `ogel api -X PATCH /projects/ID -d '{\"project\": {\"bare_names\": \"default\"}}'`.";
+
+pub struct Proxy {
+    /// What the control plane knows of databases and roles.
+    pub directory: Directory,
+    pub cancels: Cancels,
+    pub metrics: Metrics,
+    /// Which databases are used.
+    pub activity: Activity,
+    pub seen: Clients,
+    key: TokenSource,
+    /// Servers that clients share.
+    pub pools: Pools,
+    pub certificates: Certificates,
+    /// Connections that are not logged in, by address.
+    pub strangers: Counts<IpAddr>,
+    /// Clients, by project.
+    clients: Counts<String>,
+    /// Connections begin with a load balancer's header.
+    pub proxy_protocol: bool,
+    /// Also clients of other machines need no TLS.
+    pub allow_plaintext: bool,
+    /// Makes up what is asked of roles that there are not.
+    secret: Vec<u8>,
+}
+
+impl Proxy {
+    pub fn new(config: &Config, registry: &mut Registry) -> anyhow::Result<Self> {
+        let certificates = match config.certificates()? {
+            Some(certificates) => certificates,
+            None => Certificates::own(&config.data_dir)?,
+        };
+        let key = config.key()?;
+        // Also after a restart, and at another proxy with this key, a role that there is not has the same salt, as all others have.
+        let secret = key.current()?.map_or_else(|| random::<32>().to_vec(), String::into_bytes);
+        Ok(Self {
+            directory: Directory::new(config.key()?, config.control_plane.clone())?,
+            certificates,
+            cancels: Cancels::default(),
+            metrics: Metrics::new(registry),
+            activity: Activity::default(),
+            seen: Clients::default(),
+            key,
+            pools: Pools::new(config.pool_size.get(), Duration::from_secs(config.pool_wait_s)),
+            strangers: Counts::default(),
+            clients: Counts::default(),
+            proxy_protocol: config.proxy_protocol,
+            allow_plaintext: config.allows_plaintext(),
+            secret,
+        })
+    }
+
+    /// Finds the database that a client of this address means, by the name of the server and its start-up parameters, and the client's role. What
+    /// PostgreSQL would not understand is taken out of the parameters.
+    pub async fn find(
+        &self,
+        server_name: Option<&str>,
+        parameters: &mut BTreeMap<String, String>,
+        address: IpAddr,
+    ) -> Result<(Target, String), ServerMessage> {
+        let refuse = |message: String| ServerMessage::fatal(sqlstate::INVALID_AUTHORIZATION, message);
+        let endpoint = target::find(server_name, parameters).map_err(|error| refuse(error.to_string()))?;
+        let Some(role) = parameters.get("user").filter(|user| !user.is_empty()).cloned() else {
+            return Err(refuse("no PostgreSQL user name specified in startup packet".into()));
+        };
+        let database = parameters.get("database").filter(|name| !name.is_empty()).unwrap_or(&role).clone();
+        let found = self.directory.find(Login { endpoint, database, role: role.clone() }).await;
+        let target = found.map_err(|error| match error {
+            Missing::Refused(reason) => refuse(reason),
+            Missing::Ambiguous(reason) => refuse(reason).with_detail(AMBIGUOUS).with_hint(ALL_THE_SAME),
+            Missing::NotNow(reason) => not_now(reason),
+        })?;
+        if !admission::is_allowed(&target, address) {
+            return Err(refuse(format!("the project takes no connections from {address}")));
+        }
+        Ok((target, role))
+    }
+
+    /// The key that this proxy shows to the control plane.
+    pub fn key(&self) -> std::io::Result<Option<String>> {
+        self.key.current()
+    }
+
+    /// What a password of this role is checked against. For a role that there is not, it is made up: the question to the client, and the time that the check
+    /// takes, tell nobody which ones there are.
+    pub fn verifier(&self, target: &Target, role: &str) -> Verifier {
+        let known = target.verifier.as_ref().and_then(|verifier| verifier.parse().ok());
+        let rounds = target.rounds.and_then(NonZeroU32::new);
+        let nobody = || Verifier::of_nobody(&self.secret, &format!("{} {role}", target.project), rounds);
+        known.unwrap_or_else(nobody)
+    }
+
+    /// A place among the clients of a project.
+    pub fn place(&self, target: &Target) -> Result<Place<String>, ServerMessage> {
+        let most = target.clients.unwrap_or(u32::MAX);
+        self.clients.take(target.project.clone(), most).ok_or_else(|| {
+            let text = format!("the project has {most} clients and may have no more");
+            ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text)
+        })
+    }
+
+    /// Tells the control plane which databases are used, for ever.
+    pub async fn report(&self) {
+        let life = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let (uses, sent_bytes) = (self.activity.take(), self.activity.sent());
+            // Without servers there is nothing to let go of, and an idle installation has nothing to say.
+            if uses.is_empty() && sent_bytes.is_empty() && self.pools.count().0 == 0 {
+                continue;
+            }
+            let report = proxy::Activity { uses, life, sent_bytes, ..proxy::Activity::default() };
+            let Some(sleepy) = self.directory.report(&report).await else { continue };
+            self.activity.note_told(&report.sent_bytes);
+            for endpoint in sleepy {
+                self.pools.of(&endpoint).let_go();
+            }
+        }
+    }
+}
