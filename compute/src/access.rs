@@ -22,7 +22,8 @@ use ogel_service::{
 };
 use tokio::net::TcpStream;
 
-use crate::http::CATALOG;
+/// Roles and databases. Unlike the rest it is for administrators even when it is only read.
+pub const CATALOG: &str = "/v1/catalog";
 
 /// What decides.
 #[derive(Clone)]

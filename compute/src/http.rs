@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use utoipa::ToSchema;
 
 use crate::{
-    access::{Access, IsLocal},
+    access::{Access, CATALOG, IsLocal},
     board::{Board, Startup, State},
     catalog,
     conf_file::ConfFile,
@@ -31,9 +31,6 @@ use crate::{
 
 /// `LARGEST_FILE_CACHE_MB` in `compute-ext/guc.h`: what is above it Postgres would ignore.
 const LARGEST_FILE_CACHE_MB: u32 = 16 << 20;
-
-/// Roles and databases. Unlike the rest it is for administrators even when it is only read.
-pub const CATALOG: &str = "/v1/catalog";
 
 /// What the handlers see.
 #[derive(Clone)]

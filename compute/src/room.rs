@@ -1,15 +1,6 @@
 //! A disk that fills up. Postgres ends all sessions when it cannot write its WAL, whoever has taken the space, so it is kept from getting there:
 //! first it gives back what it can do without, then its writers wait, and go on when there is room again.
 
-use std::{path::Path, time::Duration};
-
-use ogel_service::disk_space;
-use tokio::time::{MissedTickBehavior, interval};
-
-use crate::{board::Board, conf_file::ConfFile, propose::Progress};
-
-/// At full speed Postgres writes some 50 MB between two looks.
-const INTERVAL: Duration = Duration::from_millis(250);
 /// For what is written while writers wait: by those whose work lets WAL go, or ends the server.
 const FOR_OTHERS_BYTES: u64 = 64 << 20;
 
@@ -41,7 +32,7 @@ impl Limits {
 
 impl Room {
     /// Going back takes more than came of giving up, or it would swing.
-    fn next(self, free_bytes: u64, limits: Limits) -> Self {
+    pub fn next(self, free_bytes: u64, limits: Limits) -> Self {
         let (out, scarce) = (limits.out_bytes, 2 * limits.out_bytes);
         let more = |was: bool, bytes: u64| if was { bytes } else { 0 };
         if free_bytes < out + more(self == Self::Out, out / 4) {
@@ -65,34 +56,6 @@ impl Room {
                 "ogel.file_cache_size = 0\nmax_wal_size = '64MB'\nmin_wal_size = '32MB'\ncheckpoint_timeout = '30s'\nogel.max_apply_lag = '1MB'\n"
             }
         }
-    }
-}
-
-/// Watches the disk of a life while Postgres runs. Never ends.
-pub async fn watch(pgdata: &Path, conf_file: &ConfFile, progress: &Progress, board: &Board) {
-    let (mut ticks, mut room) = (interval(INTERVAL), Room::Enough);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let Ok(free_bytes) = disk_space::free_bytes(pgdata) else { continue };
-        let next = room.next(free_bytes, conf_file.room_limits());
-        if next == room {
-            continue;
-        }
-        progress.hold_writers(next == Room::Out);
-        if let Err(error) = conf_file.make_room(next, board.shown().pid) {
-            tracing::warn!(error = %format!("{error:#}"), "Postgres cannot be told how much room there is");
-            continue;
-        }
-        let (free_mb, folder) = (free_bytes >> 20, pgdata.display());
-        match next {
-            Room::Enough => tracing::info!(free_mb, "there is room on the disk again"),
-            Room::Scarce => {
-                tracing::warn!(free_mb, %folder, "the disk fills up: the local file cache is given up, reads take longer; make room");
-            }
-            Room::Out => tracing::warn!(free_mb, %folder, "the disk is full: writers wait until there is room"),
-        }
-        room = next;
     }
 }
 

@@ -14,13 +14,13 @@ use crate::{
     headway::{Headway, Seen, Stuck},
     life::{StartOver, Starter},
     limits::Watch,
+    limits::free_space,
     postgres::{
         postmaster::{self, Postmaster},
         processes,
         run_user::RunUser,
     },
     propose::{Progress, Reign, ReignEnd, ReignSpec},
-    room,
     status_file::StatusFile,
     stop::{Stop, StopMode},
 };
@@ -201,7 +201,7 @@ impl Supervisor {
             nodes: starter.reign.nodes_query(),
         };
         let mut status_file = std::pin::pin!(status_file.keep());
-        let room = room::watch(&starter.life.pgdata, &self.conf_file, &self.progress, &self.board);
+        let room = free_space::watch(&starter.life.pgdata, &self.conf_file, &self.progress, &self.board);
         let mut room = std::pin::pin!(room);
         let place = (postmaster.pid(), starter.life.pgdata.as_path());
         let limits = Watch::new(self.config.limits, place, self.run_user, (&self.conf_file, &self.board));

@@ -33,6 +33,7 @@ use ogel_process::{
 use ogel_service::{
     auth::{Claims, Scope, SigningKey, TokenSource, sign},
     durable_file,
+    http::ApiError,
     privacy::{self, Others},
 };
 use parking_lot::Mutex;
@@ -42,12 +43,11 @@ use super::{
     clients::Clients,
     config::Config,
     control_group,
+    counter::Counter,
     cpu_share::CpuShare,
     doors::{Doors, Inside},
     folders::EndedFolders,
-    settings,
-    used::{self, Counter},
-    users,
+    settings, users,
 };
 use crate::{
     config::TICKET_SECRET,
@@ -123,6 +123,12 @@ pub fn own_program() -> anyhow::Result<PathBuf> {
 }
 
 impl Host {
+    /// The compute of this name, or the answer for whoever has asked for one that is not here.
+    pub fn running(&self, id: &str) -> Result<Arc<Entry>, ApiError> {
+        let unknown = || ApiError::not_found(format!("compute {id} does not run here"), "start it by PUT");
+        self.find(id).ok_or_else(unknown)
+    }
+
     /// With none yet.
     pub fn new(config: Config, doors: Option<Arc<Doors>>) -> anyhow::Result<Self> {
         // Each tenant's PostgreSQL is a user of its own, who must reach its folder and nobody else's files.
@@ -323,7 +329,7 @@ impl Host {
 
     async fn end(&self, id: &str) -> anyhow::Result<Option<Used>> {
         let Some(entry) = self.find(id) else { return Ok(None) };
-        let last = used::of(&entry).await;
+        let last = entry.used_now().await;
         entry.node.stop(false).await?;
         entry.node.kill(false).await?;
         if let Some((pid, used)) = last {
@@ -468,6 +474,13 @@ fn is_port_taken(error: &str) -> bool {
 }
 
 impl Entry {
+    /// What its process uses now, and that process's id.
+    async fn used_now(&self) -> Option<(i32, ogel_process::used::Used)> {
+        let pid = self.pid()?;
+        let used = tokio::task::spawn_blocking(move || ogel_process::used::by(&[pid]).remove(&pid)).await.ok()??;
+        Some((pid, used))
+    }
+
     /// Where its supervisor serves HTTP.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.node.spec.http_port)

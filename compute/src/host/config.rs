@@ -109,7 +109,14 @@ impl TryFrom<Args> for Config {
     fn try_from(args: Args) -> anyhow::Result<Self> {
         let listen =
             args.access.listen_address("OGEL_HTTP_LISTEN (--http-listen)", args.http_listen.as_deref(), 7878)?;
-        let registration = Registration::new(&args, &listen)?;
+        let registration = match args.control_plane.clone() {
+            // Its control plane was told of it.
+            None => None,
+            Some(control_plane) => {
+                let address = args.advertise.clone().unwrap_or_else(|| listen.clone());
+                Some(Registration { control_plane, key: args.api_key.checked_source()?, address })
+            }
+        };
         let safekeepers = args.safekeepers.iter().map(|node| format!("{}={}", node.node_id, node.address));
         Ok(Self {
             data_dir: std::path::absolute(&args.data_dir).context("OGEL_DATA_DIR (--data-dir)")?,

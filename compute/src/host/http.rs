@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    computes::{Entry, Host, Life},
+    computes::{Host, Life},
     dump, memory, metrics,
     socket::Socket,
 };
@@ -60,17 +60,11 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .with_state(host)
 }
 
-/// A compute that runs here.
-pub fn find(host: &Host, id: &str) -> Result<Arc<Entry>, ApiError> {
-    let unknown = || ApiError::not_found(format!("compute {id} does not run here"), "start it by PUT");
-    host.find(id).ok_or_else(unknown)
-}
-
 /// The way into its PostgreSQL, which may be that of one of the machine's own branches.
 fn socket(host: &Host, id: &str) -> Result<Socket, ApiError> {
     let socket = match host.find_own(id) {
         Some(own) => own.socket(),
-        None => Socket::of(&host.folder(id), find(host, id)?.sql_port()),
+        None => Socket::of(&host.folder(id), host.running(id)?.sql_port()),
     };
     socket.map_err(|error| ApiError::unavailable(format!("{error:#}"), "ask again when it runs"))
 }
@@ -96,7 +90,7 @@ async fn list(State(host): Server) -> Json<Computes> {
 }
 
 async fn show(State(host): Server, Path(id): Path<String>) -> Result<Json<Compute>, ApiError> {
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     Ok(Json(host.describe_one(&id, &entry).await))
 }
 
@@ -162,7 +156,7 @@ async fn read_catalog(State(host): Server, Path(id): Path<String>) -> Result<Jso
         let socket = socket(&host, &id)?;
         return catalog::read(Some(&socket.path()), First::Always).await.map(Json);
     }
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     host.http.ask(&entry.address(), CATALOG).await.map(Json)
 }
 
@@ -176,7 +170,7 @@ async fn change_catalog(
         let socket = socket(&host, &id)?;
         return catalog::change(Some(&socket.path()), &changes.changes, First::Always).await.map(Json);
     }
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     host.http.tell(&entry.address(), CATALOG, &changes).await.map(Json)
 }
 
@@ -185,7 +179,7 @@ async fn resize_cache(
     Path(id): Path<String>,
     body: Sent<FileCacheSize>,
 ) -> Result<Json<FileCacheSize>, ApiError> {
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     let size = body.read(r#"send {"size_mb": 256}"#)?;
     host.http.want(&entry.address(), "/v1/file_cache", &size).await.map(Json)
 }
@@ -195,7 +189,7 @@ async fn share_cpu(
     Path(id): Path<String>,
     body: Sent<CpuShare>,
 ) -> Result<Json<CpuShare>, ApiError> {
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     let next = r#"send {"percent": 50}"#;
     let CpuShare { percent } = body.read(next)?;
     if !(1..=FULL_PERCENT).contains(&percent) {
@@ -241,12 +235,12 @@ async fn dump_size(
 async fn used(State(host): Server, Path(id): Path<String>) -> Result<Json<Used>, ApiError> {
     match host.find_own(&id) {
         Some(own) => Ok(Json(own.used().await)),
-        None => Ok(Json(find(&host, &id)?.counter.read())),
+        None => Ok(Json(host.running(&id)?.counter.read())),
     }
 }
 
 async fn log(State(host): Server, Path(id): Path<String>) -> Result<Raw, ApiError> {
-    let entry = find(&host, &id)?;
+    let entry = host.running(&id)?;
     let end = ogel_process::log::end_of(entry.log(), MAX_LOG_BYTES);
     end.map(Raw).map_err(|error| ApiError::internal(error, "check the host's disk"))
 }

@@ -21,7 +21,7 @@ use serde::Deserialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{computes::Host, http::find, memory};
+use super::{computes::Host, memory};
 use crate::pg_metrics::{ASKS_ANEW, text};
 
 const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -62,7 +62,7 @@ pub async fn of_compute(
 async fn ask(host: &Host, id: &str, anew: bool) -> Result<String, ApiError> {
     let address = match host.find_own(id) {
         Some(own) => own.address(),
-        None => find(host, id)?.address(),
+        None => host.running(id)?.address(),
     };
     let query: &[_] = if anew { &[ASKS_ANEW] } else { &[] };
     host.http.ask_text(&address, "/metrics", query).await

@@ -21,6 +21,7 @@ mod clients;
 mod computes;
 pub mod config;
 pub mod control_group;
+mod counter;
 mod cpu_share;
 mod doors;
 mod dump;

@@ -10,8 +10,6 @@ use ogel_api::{client::http::Http, host::NewHost};
 use ogel_service::{Shutdown, auth::TokenSource};
 use serde_json::Value;
 
-use super::config::Args;
-
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The name of a control plane that is being put up may not be known yet.
 const NAME_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,19 +18,15 @@ const NAME_INTERVAL: Duration = Duration::from_millis(500);
 /// Where a host makes itself known, and as what.
 #[derive(Debug, Clone)]
 pub struct Registration {
-    control_plane: String,
-    key: TokenSource,
-    address: String,
+    /// Where the control plane is reached.
+    pub control_plane: String,
+    /// Shown to the control plane.
+    pub key: TokenSource,
+    /// Where this host is reached.
+    pub address: String,
 }
 
 impl Registration {
-    /// As the settings say; `listen` is where the host serves. None for a host whose control plane was told of it.
-    pub fn new(args: &Args, listen: &str) -> anyhow::Result<Option<Self>> {
-        let Some(control_plane) = args.control_plane.clone() else { return Ok(None) };
-        let address = args.advertise.clone().unwrap_or_else(|| listen.to_owned());
-        Ok(Some(Self { control_plane, key: args.api_key.checked_source()?, address }))
-    }
-
     /// A host that listens everywhere is reached at the address that it has on the way to the control plane. Returns that, when it had to be found out.
     pub async fn find_out(&mut self) -> anyhow::Result<Option<IpAddr>> {
         let Some(port) = ["[::]:", "0.0.0.0:"].iter().find_map(|all| self.address.strip_prefix(all)) else {

@@ -9,6 +9,7 @@
 //! [`sessions`] ends statements, and has them say why. A control group of the host's stands behind all of it, where there can be one.
 
 pub mod disk;
+pub mod free_space;
 pub mod memory;
 pub mod oom;
 pub mod refusal;

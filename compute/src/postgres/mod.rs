@@ -6,6 +6,7 @@ pub const SUPERUSER: &str = "postgres";
 /// its sessions the bootstrap superuser's.
 pub const SUPERVISOR: &str = "ogel supervisor";
 
+pub mod listen;
 pub mod not_started;
 pub mod postmaster;
 pub mod processes;

@@ -2,6 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 
+pub use super::rules::Level;
 use super::{
     habits::{Habits, Hour},
     rules::Rules,
@@ -10,18 +11,6 @@ use super::{
 /// 0 is Sunday.
 pub(super) const WEEKDAYS: [&str; 7] = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"];
 const WEEK: SignedDuration = SignedDuration::from_hours(7 * 24);
-
-/// How much it may hold, and how long it stays awake in usual hours.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub enum Level {
-    /// Little.
-    #[default]
-    Warm,
-    /// What it works with.
-    Hot,
-    /// All that it can use; it is never put to sleep.
-    Persistent,
-}
 
 /// Why a level has changed.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,7 +3,17 @@
 use jiff::SignedDuration;
 use serde::Deserialize;
 
-use super::level::Level;
+/// How much a database may hold, and how long it stays awake in usual hours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Level {
+    /// Little.
+    #[default]
+    Warm,
+    /// What it works with.
+    Hot,
+    /// All that it can use; it is never put to sleep.
+    Persistent,
+}
 
 /// The policy. `fleet-sim` tells what another one would cost.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]

@@ -19,8 +19,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::Notify, task::JoinHandle, time::Instant};
 
-use super::kept::KeptDoor;
-use crate::host::used::Counter;
+use crate::host::counter::Counter;
+
+/// A door in `doors.json`: as it is wanted, what its compute does, and why.
+pub type KeptDoor = (WantedDoor, Does, Option<Reason>);
 
 /// What its compute does, as somebody wants it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

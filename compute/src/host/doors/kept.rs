@@ -4,15 +4,11 @@
 use std::{collections::BTreeMap, fs, io, path::Path};
 
 use anyhow::Context;
-use ogel_api::doors::{Reason, WantedDoor};
 
-use super::door::Does;
+use super::door::KeptDoor;
 
 /// By the name of the compute.
 pub type Kept = BTreeMap<String, KeptDoor>;
-
-/// As it is wanted, what its compute does, and why.
-pub type KeptDoor = (WantedDoor, Does, Option<Reason>);
 
 /// What a host has written there; none if there was none.
 pub fn read(file: &Path) -> anyhow::Result<Option<Kept>> {
@@ -34,9 +30,10 @@ pub fn write<'a>(file: &Path, doors: impl Iterator<Item = (&'a String, KeptDoor)
 
 #[cfg(test)]
 mod tests {
+    use ogel_api::doors::{Reason, WantedDoor};
     use ogel_ids::TimelineId;
 
-    use super::*;
+    use super::{super::door::Does, *};
 
     #[test]
     fn the_next_host_reads_what_this_one_has_written() {

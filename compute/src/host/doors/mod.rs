@@ -40,10 +40,10 @@ use parking_lot::Mutex;
 use tokio::{net::TcpSocket, sync::watch, time::timeout};
 
 use super::{config::Config, end_leftovers};
-use door::{Does, Door};
+use door::{Does, Door, KeptDoor};
 pub use http::routes;
 pub use inside::Inside;
-use kept::{Kept, KeptDoor};
+use kept::Kept;
 use own::Own;
 
 /// So many can wait while the compute starts. The system may allow fewer.
