@@ -2,6 +2,7 @@
 
 import random
 import threading
+from collections.abc import Callable
 
 import psycopg
 import pytest
@@ -244,6 +245,29 @@ def test_h17_the_walsender_may_be_ended_at_any_time(cluster: Cluster):
     cluster.ogel("compute", "kill", "main")
     cluster.ogel("compute", "start", "main")
     recorder.check()
+
+
+def test_h17_a_checkpoint_keeps_the_wal_that_no_quorum_has(make_cluster: Callable[..., Cluster]) -> None:
+    """Without the slot, PostgreSQL would remove the segments that the next walsender has to send."""
+    cluster = make_cluster(max_wal_size="32MB", min_wal_size="32MB").up()
+    with cluster.connect(autocommit=True) as client:
+        client.execute("CREATE TABLE t (a int)")
+        for node in ("safekeeper-1", "safekeeper-2"):
+            cluster.chaos("kill", node)
+        client.execute("SET synchronous_commit = off")
+        for number in range(5):
+            client.execute("INSERT INTO t VALUES (%s)", [number])
+            client.execute("SELECT pg_switch_wal()")
+        checkpoint = PendingCommit(cluster.connect(), "CHECKPOINT").wait_until_it_waits(client)
+        client.execute("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = 'ogel'")
+        for node in ("safekeeper-1", "safekeeper-2"):
+            cluster.chaos("resume", node)
+        assert checkpoint.join(60) == "acknowledged"
+        client.execute("SET synchronous_commit = on")
+        client.execute("INSERT INTO t VALUES (5)")
+    cluster.ogel("compute", "kill", "main")
+    cluster.ogel("compute", "start", "main")
+    assert cluster.sql("SELECT count(*) FROM t") == [(6,)]
 
 
 def test_h18_a_fenced_compute_never_campaigns_again(cluster: Cluster):
