@@ -138,3 +138,13 @@ def test_a_database_wakes_while_the_object_store_is_away(make_cluster: Callable[
     wait_until(lambda: all(state["wal_dropped"] for state in states(cluster)), "all of it is stored", 90)
     cluster.ogel("compute", "start", "main")
     assert cluster.sql("SELECT count(*) FROM t") == [(10001,)]
+
+
+def test_safekeepers_start_right_behind_a_switched_segment(cluster: Cluster):
+    """They check the last megabytes of WAL, which are then the zeros that fill a segment."""
+    cluster.sql("CREATE TABLE t AS SELECT 1 AS a")
+    cluster.sql("SELECT pg_switch_wal()")
+    cluster.sql("INSERT INTO t VALUES (2)")
+    cluster.ogel("down")
+    cluster.up()
+    assert cluster.sql("SELECT sum(a) FROM t") == [(3,)]

@@ -149,6 +149,18 @@ fn look_back(folder: &SegmentFolder, state: &AcceptorState) -> Result<(), Recove
     while first < commit_lsn && !folder.segment_path(first.segment_number(size)).exists() {
         first = Lsn((first.segment_number(size) + 1) * size);
     }
+    match decode_committed(folder, state, first) {
+        // The zeros behind an `XLOG_SWITCH` can be told from rot only by who has read that record (H7).
+        Err(RecoveryError::Rot { .. }) if first.segment_offset(size) > 0 => {
+            decode_committed(folder, state, first.segment_start(size))
+        }
+        decoded => decoded,
+    }
+}
+
+/// From the first record that begins at or behind the page at `first`.
+fn decode_committed(folder: &SegmentFolder, state: &AcceptorState, first: Lsn) -> Result<(), RecoveryError> {
+    let (identity, commit_lsn) = (&state.identity, state.commit_lsn);
     let mut decoder =
         StreamDecoder::find_first(first, identity.wal_segment_size_bytes, Some(identity.system_identifier))?;
     while decoder.fed_until() < commit_lsn {
