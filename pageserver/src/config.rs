@@ -82,6 +82,12 @@ pub struct Config {
     /// WAL whose history is kept whatever its age, bytes
     #[arg(long, env = "OGEL_RETENTION_BYTES", default_value_t = 0)]
     pub retention_bytes: u64,
+    /// Archived WAL that no history, lease or replication slot needs stays until WAL was archived this much later, seconds
+    #[arg(long, env = "OGEL_WAL_MARGIN_S", default_value_t = 86_400, value_parser = clap::value_parser!(u64).range(0..=3_153_600_000))]
+    pub wal_margin_s: u64,
+    /// Keep all archived WAL as long as its timeline, whether somebody needs it or not
+    #[arg(long, env = "OGEL_KEEP_WAL")]
+    pub keep_wal: bool,
     /// Write layer files without compression
     #[arg(long, env = "OGEL_NO_COMPRESSION")]
     pub no_compression: bool,

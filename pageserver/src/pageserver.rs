@@ -98,6 +98,8 @@ pub struct Pageserver {
     disk_limits: DiskLimits,
     closed_sizes: ClosedSizes,
     retention: Retention,
+    /// How long archived WAL stays that nobody needs; `None`: for ever.
+    pub(crate) wal_margin: Option<Duration>,
     /// Merges step back for reads and ingest.
     background: Background,
     /// A timeline that nothing happens to is closed after this.
@@ -203,6 +205,7 @@ impl Pageserver {
                     window: Duration::from_secs(config.retention_s),
                     wal_bytes: config.retention_bytes,
                 },
+                wal_margin: (!config.keep_wal).then_some(Duration::from_secs(config.wal_margin_s)),
                 background: Background::start("merges", StepBack::Far)
                     .context("the threads for merges cannot be started")?,
                 branching: Mutex::default(),

@@ -160,6 +160,20 @@ async fn a_store_in_use_is_not_blamed_for_what_was_replaced_meanwhile() {
     assert!(report.problems.is_empty(), "{:?}", report.problems);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_outlive_the_last_timeline() {
+    let Some(template) = template() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let safekeeper = FakeSafekeeper::start(Default::default()).await;
+    for life in 1..=2 {
+        let server = Server::start(folder.path(), &template, &[&safekeeper.address], &[]).await;
+        let generation = server.pageserver.create(TENANT, TIMELINE).await.unwrap().0.store().tenant().generation;
+        assert_eq!(generation.0, life, "two processes would write under one name");
+        server.pageserver.delete(TENANT, TIMELINE).await.unwrap();
+        server.stop().await;
+    }
+}
+
 fn copy(from: &Path, to: &Path) -> bool {
     Command::new("cp").arg("-rT").args([from, to]).status().unwrap().success()
 }

@@ -81,3 +81,34 @@ fn strangers_and_contradictions_are_not_sources() {
     assert_eq!(plan(&state, 2000, &[peer(2, &[(3, 1100)], 2000, 2000)]), None, "another log of the same term");
     assert_eq!(plan(&state, 2000, &[peer(2, &[(5, 1200)], 2000, 1900)]), None, "committed WAL here would be cut");
 }
+
+fn renewal(state: &AcceptorState, acknowledged: u64, others: &[PeerStatus]) -> Option<Join> {
+    Join::renewal(state, Lsn(acknowledged), others)
+}
+
+#[test]
+fn a_renewed_log_keeps_its_term_and_its_vote() {
+    let mut state = damaged(&[(3, 1000)], 1500);
+    (state.term, state.voted_for) = (Term(9), Some(ogel_ids::CandidateId::from_bytes([9; 16])));
+    for terms in [&[(3, 1000)][..], &[(3, 1000), (5, 1800)]] {
+        let join = renewal(&state, 2000, &[peer(2, terms, 9500, 9000)]).expect("a source");
+        assert_eq!((join.state.term, join.state.voted_for), (state.term, state.voted_for), "it would vote twice");
+        assert_eq!((join.flush_lsn, join.state.commit_lsn), (Lsn(9000), Lsn(9000)), "only what is committed");
+        assert_eq!(join.state.history, history(terms));
+    }
+    let later = renewal(&state, 2000, &[peer(2, &[(3, 1000), (12, 1800)], 9500, 9000)]).expect("a source");
+    assert_eq!((later.state.term, later.state.voted_for), (Term(12), None));
+}
+
+#[test]
+fn a_renewal_gives_up_nothing_that_may_be_committed() {
+    let state = damaged(&[(3, 1000)], 1500);
+    let end = |other| renewal(&state, 2000, &[other]).map(|join| join.flush_lsn.0);
+    assert_eq!(end(peer(2, &[(3, 1000)], 1900, 1900)), None, "a shorter copy");
+    assert_eq!(end(peer(2, &[(3, 1000), (5, 1800)], 9000, 1800)), None, "term 5 may come to nothing");
+    assert_eq!(end(peer(2, &[(3, 1000)], 2500, 1900)), Some(2000), "its own log");
+    assert_eq!(end(peer(9, &[(3, 1000)], 9000, 9000)), None, "not a member");
+    assert_eq!(end(peer(2, &[(5, 1200)], 9000, 9000)), None, "committed WAL here would be cut");
+    let shortened = TermHistory::from_entries(vec![HistoryEntry { term: Term(700), start: Lsn(8000) }]).expect("one");
+    assert_eq!(end(PeerStatus { history: shortened, ..peer(2, &[(700, 8000)], 9000, 9000) }), Some(9000));
+}

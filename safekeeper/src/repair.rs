@@ -3,11 +3,17 @@
 //! The damaged copy is compared with the peer's from the segment of the damage on, and what differs is written again. Until the
 //! whole log decodes, the node has no vote in the timeline. Which peer's WAL may be taken is `quorum`'s decision
 //! ([`quorum::Repair::plan`]). A damaged control file cannot be repaired: it says what this node has promised.
+//!
+//! Where the WAL that is needed has gone from the object store, the whole log is exchanged: [`renewal`].
+
+mod renewal;
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
+use ogel_object_store::StoreError;
+use ogel_pgwire::WireError;
 use ogel_service::Shutdown;
 use quorum::{AcceptorState, PeerStatus, Repair};
 
@@ -21,9 +27,11 @@ use crate::{
     },
     peers::{
         ask,
+        report::Report,
         wal_stream::{FetchError, WalStream},
     },
-    registry::Registry,
+    registry::{InstallError, Registry},
+    rejoin::pull::PullError,
     timeline_key::TimelineKey,
 };
 
@@ -31,6 +39,8 @@ use crate::{
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Compared and written at once: WAL's own pages.
 const PAGE_BYTES: usize = 8192;
+/// Up to where a log counts as readable that nobody can continue.
+const OUTDATED: Lsn = Lsn::INVALID;
 
 /// Why a timeline is not repaired yet; it is tried again.
 #[derive(Debug, thiserror::Error)]
@@ -56,21 +66,49 @@ enum RepairError {
     /// Still not sound.
     #[error("the repaired copy is not sound: {0}")]
     Unsound(#[from] RecoveryError),
+    /// The floor is not known.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A new copy cannot be made.
+    #[error(transparent)]
+    Pull(#[from] PullError),
+    /// It cannot be put in place.
+    #[error(transparent)]
+    Install(#[from] InstallError),
 }
 
 /// Repairs what is damaged, now and later, until shutdown.
 pub async fn run(registry: Arc<Registry>, shutdown: Shutdown) {
+    tokio::select! {
+        () = repair_damaged(&registry) => {}
+        () = renewal::withdraw_outdated(&registry) => {}
+        () = shutdown.wait() => {}
+    }
+}
+
+async fn repair_damaged(registry: &Registry) {
     loop {
         for (key, readable) in registry.damaged() {
-            match repair(&registry, key, readable).await {
+            match repair_or_renew(registry, key, readable).await {
                 Ok(bytes) => registry.repaired(key, bytes).await,
                 Err(error) => registry.not_repaired(key, &error.to_string()),
             }
         }
-        tokio::select! {
-            () = tokio::time::sleep(RETRY_INTERVAL) => {}
-            () = shutdown.wait() => return,
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns how many bytes were written.
+async fn repair_or_renew(registry: &Registry, key: TimelineKey, readable: Lsn) -> Result<u64, RepairError> {
+    if readable == OUTDATED {
+        return renewal::renew(registry, key, registry.shared().floor(key).await?).await;
+    }
+    match repair(registry, key, readable).await {
+        Err(error @ RepairError::Fetch(FetchError::Wire(WireError::Server(_)))) => {
+            let floor = registry.shared().floor(key).await?;
+            if readable < floor { renewal::renew(registry, key, floor).await } else { Err(error) }
         }
+        done => done,
     }
 }
 
@@ -83,7 +121,8 @@ async fn repair(registry: &Registry, key: TimelineKey, readable: Lsn) -> Result<
     })
     .await?;
     let acknowledged = acked.max(state.commit_lsn);
-    let plan = Repair::plan(&state, acknowledged, &statuses(registry, key).await);
+    let statuses: Vec<PeerStatus> = reports(registry, key).await.into_iter().map(|(status, _)| status).collect();
+    let plan = Repair::plan(&state, acknowledged, &statuses);
     let plan = plan.ok_or(RepairError::NoSource(acknowledged))?;
     let address = registry.peers().address(plan.source).ok_or(RepairError::NoSource(acknowledged))?;
     let size = u64::from(state.identity.wal_segment_size_bytes);
@@ -99,16 +138,16 @@ async fn repair(registry: &Registry, key: TimelineKey, readable: Lsn) -> Result<
     Ok(written_bytes)
 }
 
-async fn statuses(registry: &Registry, key: TimelineKey) -> Vec<PeerStatus> {
-    let mut statuses = Vec::new();
+async fn reports(registry: &Registry, key: TimelineKey) -> Vec<(PeerStatus, Report)> {
+    let mut reports = Vec::new();
     for (_, address) in registry.peers().addresses() {
         if let Ok(report) = ask::report(&address, key).await
             && let Ok((status, _)) = report.status()
         {
-            statuses.push(status);
+            reports.push((status, report));
         }
     }
-    statuses
+    reports
 }
 
 /// The copy that is repaired.

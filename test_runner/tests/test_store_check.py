@@ -39,3 +39,8 @@ def test_old_wal_in_the_store_is_no_rubbish(make_cluster: Callable[..., Cluster]
         os.utime(path, (before, before))
     found = [(problem["kind"], problem["object"]) for problem in problems(store)]
     assert found == [("orphan", str(orphan.relative_to(store)))], "what no manifest names, and nothing else"
+
+    cluster.up()
+    cluster.ogel("compute", "start", "main")
+    wait_until(lambda: not orphan.exists(), "the next generation clears up")
+    assert problems(store) == []

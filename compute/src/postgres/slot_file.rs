@@ -22,20 +22,19 @@
 //! ```
 
 use ogel_ids::Lsn;
+use wal_decoder::slot_file::{self, CHECKED_FROM, FILE_BYTES, MAGIC, VERSION};
 
 /// Name of the slot, of the walsender's application and of its folder in `pg_replslot`.
 pub const SLOT_NAME: &str = "ogel";
 
-const FILE_BYTES: usize = 200;
 const HEADER_BYTES: usize = 16;
-const CHECKED_FROM: usize = 8;
 
 /// The bytes of `pg_replslot/ogel/state` for a slot that keeps WAL from `restart_lsn` on.
 pub fn encode(restart_lsn: Lsn) -> [u8; FILE_BYTES] {
     let mut file = [0; FILE_BYTES];
     let mut put = |at: usize, bytes: &[u8]| file[at..at + bytes.len()].copy_from_slice(bytes);
-    put(0, &0x0105_1CA1_u32.to_ne_bytes());
-    put(8, &5_u32.to_ne_bytes());
+    put(0, &MAGIC.to_ne_bytes());
+    put(8, &VERSION.to_ne_bytes());
     put(12, &((FILE_BYTES - HEADER_BYTES) as u32).to_ne_bytes());
     put(16, SLOT_NAME.as_bytes());
     put(96, &restart_lsn.0.to_ne_bytes());
@@ -60,12 +59,7 @@ pub fn invalidated(file: &[u8]) -> Option<[u8; FILE_BYTES]> {
 
 /// From where on a slot needs WAL; `None` when it needs none, or is not of the form that PostgreSQL 17 writes.
 pub fn restart_lsn(file: &[u8]) -> Option<Lsn> {
-    let file: &[u8; FILE_BYTES] = file.try_into().ok()?;
-    let number = |at: usize| Some(u32::from_ne_bytes(*file[at..].first_chunk()?));
-    let checksum = crc32c::crc32c(&file[CHECKED_FROM..]);
-    let sound = (number(0)?, number(4)?, number(8)?) == (0x0105_1CA1, checksum, 5);
-    let lsn = Lsn(u64::from_ne_bytes(*file[96..].first_chunk()?));
-    (sound && number(104)? == 0 && lsn.is_valid()).then_some(lsn)
+    slot_file::restart_lsn(file).ok().flatten()
 }
 
 #[cfg(test)]

@@ -10,11 +10,14 @@
 //! tenants/TENANT/timelines/TIMELINE/wal_prefix     the same
 //! tenants/TENANT/timelines/TIMELINE/wal/…          whole WAL segments, by safekeepers
 //! tenants/TENANT/timelines/TIMELINE/tails/…        beginnings of segments, by safekeepers
+//! tenants/TENANT/timelines/TIMELINE/wal_floor/…    from where on its WAL is kept, by its pageserver
 //! control/NAME/…                                   the catalog of a control plane
 //! ```
 //!
 //! The names in the folders belong to those who write there: `pageserver/src/remote/layout.rs`, `safekeeper/src/archive/names.rs`,
 //! `control-plane/src/store/copy.rs`.
+
+pub mod wal;
 
 use ogel_ids::{TenantId, TimelineId};
 
@@ -22,7 +25,8 @@ use ogel_ids::{TenantId, TimelineId};
 pub const TENANTS: &str = "tenants";
 const GENERATIONS: &str = "generations";
 const TIMELINES: &str = "timelines";
-const CONTROL: &str = "control";
+/// Folder of the catalogs.
+pub const CONTROL: &str = "control";
 const PROBE: &str = "probe";
 /// The object that says which store this is.
 pub(crate) const IDENTITY: &str = "identity.json";
@@ -48,14 +52,16 @@ pub enum Item {
     Segment,
     /// The beginning of a WAL segment. No manifest names it, and it may be the only copy.
     Tail,
+    /// From where on a timeline's WAL is kept.
+    WalFloor,
     /// Projects and what they have, as a control plane wrote them down.
     Catalog,
 }
 
 impl Item {
     /// What a timeline has.
-    pub const OF_TIMELINES: [Item; 6] =
-        [Item::Manifest, Item::Layer, Item::ControlFile, Item::WalPrefix, Item::Segment, Item::Tail];
+    pub const OF_TIMELINES: [Item; 7] =
+        [Item::Manifest, Item::Layer, Item::ControlFile, Item::WalPrefix, Item::Segment, Item::Tail, Item::WalFloor];
 
     /// Its folder, or the name of the only object of this kind.
     const fn place(self) -> &'static str {
@@ -69,6 +75,7 @@ impl Item {
             Item::WalPrefix => "wal_prefix",
             Item::Segment => "wal",
             Item::Tail => "tails",
+            Item::WalFloor => "wal_floor",
             Item::Catalog => CONTROL,
         }
     }
@@ -96,7 +103,7 @@ impl Item {
 }
 
 /// An object to try the store with.
-pub(crate) fn probe(name: &str) -> String {
+pub fn probe(name: &str) -> String {
     format!("{PROBE}/{name}")
 }
 
@@ -146,7 +153,7 @@ mod tests {
     fn names_never_change() {
         let (tenant, id) = (TenantId::from_bytes([1; 16]), TimelineId::from_bytes([2; 16]));
         let folder = format!("tenants/{}/timelines/{}", "01".repeat(16), "02".repeat(16));
-        let places = ["manifest", "layers", "pg_control", "wal_prefix", "wal", "tails"];
+        let places = ["manifest", "layers", "pg_control", "wal_prefix", "wal", "tails", "wal_floor"];
         assert_eq!(
             Item::OF_TIMELINES.map(|item| item.of_timeline(tenant, id)),
             places.map(|place| format!("{folder}/{place}"))

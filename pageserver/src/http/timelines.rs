@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context;
 use axum::{
     Json,
     extract::{Path, State},
@@ -23,7 +24,7 @@ use super::{
 use crate::{
     manifest::{Lease, TermStart, TimelineState},
     pageserver::TimelineUnavailable,
-    timeline::{CheckpointError, LayerSummary},
+    timeline::{CheckpointError, LayerSummary, WalTrimReport},
 };
 
 pub(super) fn routes() -> Routes {
@@ -39,6 +40,10 @@ pub(super) fn routes() -> Routes {
         .at(&timeline("/wal_prefix"), get("WAL from the start of start_lsn's segment up to start_lsn.", wal_prefix))
         .at(&timeline("/control_file"), get("pg_control as the timeline was created with it.", control_file))
         .at(&timeline("/checkpoint"), post("Answers when all that was ingested is in files.", checkpoint))
+        .at(
+            &timeline("/trim_wal"),
+            post("Deletes the archived WAL that nobody needs, now instead of when it is due.", trim_wal),
+        )
 }
 
 #[derive(Serialize, ToSchema)]
@@ -159,6 +164,19 @@ async fn control_file(
     let read = tokio::task::spawn_blocking(move || timeline.original_control_file());
     let read = read.await.map_err(std::io::Error::other).and_then(|result| result);
     read.map(Raw).map_err(|error| ApiError::internal(format!("the file cannot be read: {error}"), "check the disk"))
+}
+
+async fn trim_wal(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+) -> Result<Json<WalTrimReport>, ApiError> {
+    let timeline = find(&pageserver, &tenant, &timeline).await?;
+    let kept = || ApiError::conflict("this pageserver keeps all WAL", "start it without OGEL_KEEP_WAL (--keep-wal)");
+    let trimmed = timeline.trim_wal(pageserver.wal_margin.ok_or_else(kept)?);
+    let trimmed =
+        tokio::time::timeout(pageserver.wait_lsn_timeout, trimmed).await.context("the object store is too slow");
+    let failed = |error| ApiError::unavailable(format!("{error:#}"), "see the pageserver's log, then try again");
+    trimmed.flatten().map(Json).map_err(failed)
 }
 
 #[derive(Serialize, ToSchema)]

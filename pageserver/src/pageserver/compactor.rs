@@ -28,7 +28,9 @@ impl Pageserver {
     pub async fn run_compaction(self: Arc<Self>) {
         let mut next_gc: HashMap<(TenantId, TimelineId), Instant> = HashMap::new();
         let mut forget: Option<Instant> = None;
+        let mut trims = tokio::task::JoinSet::new();
         while !self.shutdown.has_begun() {
+            while trims.try_join_next().is_some() {}
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
                 () = self.shutdown.wait() => return,
@@ -45,8 +47,12 @@ impl Pageserver {
                 let has_history = timeline.cutoff() < timeline.disk_consistent_lsn();
                 let is_due = timeline.is_compaction_due() || gc && (has_history || !timeline.image_requests.is_empty());
                 if is_due {
-                    self.maintain(timeline, gc).await;
+                    self.maintain(timeline.clone(), gc).await;
                     forget.get_or_insert_with(|| Instant::now() + FORGET_INTERVAL);
+                }
+                if let Some(margin) = self.wal_margin.filter(|_| gc) {
+                    // It may wait for the object store, which merges must not.
+                    trims.spawn(trim_wal(timeline, margin));
                 }
             }
             if forget.take_if(|at| *at <= Instant::now()).is_some() {
@@ -83,5 +89,12 @@ impl Pageserver {
     /// How much history is kept.
     pub fn retention(&self) -> Retention {
         self.retention
+    }
+}
+
+async fn trim_wal(timeline: Arc<Timeline>, margin: Duration) {
+    if let Err(error) = timeline.trim_wal_if_due(margin).await {
+        let (tenant, error) = (timeline.tenant, format!("{error:#}"));
+        tracing::warn!(%tenant, timeline = %timeline.id, error, "archived WAL that nobody needs may stay; it is tried again");
     }
 }

@@ -180,6 +180,15 @@ pub enum ConfirmError {
     Unknown(AttachError),
 }
 
+impl From<ConfirmError> for AttachError {
+    fn from(error: ConfirmError) -> Self {
+        match error {
+            ConfirmError::Fenced(fenced) => fenced.into(),
+            ConfirmError::Unknown(error) => error,
+        }
+    }
+}
+
 async fn newest_claim(store: &ObjectStore, tenant: TenantId) -> Result<Option<(Generation, Claim)>, AttachError> {
     let listed = store.list_all(&layout::claims(tenant)).await?;
     let number = |key: &str| u32::from_str_radix(key.rsplit('/').next()?, 16).ok();

@@ -23,6 +23,7 @@ use super::{
     AttachError, TenantStore,
     layout::{self, LogPlace},
     manifest_log::{self, Loaded},
+    orphans,
     tenant::ConfirmError,
 };
 use crate::{
@@ -185,7 +186,15 @@ impl TimelineStore {
         if last.generation == tenant.generation {
             return Ok(Some((Self::new(tenant, timeline, last, manifest.disk_consistent_lsn), manifest)));
         }
-        Self::write_first_base(tenant, timeline, manifest).await.map(Some)
+        let (this, manifest) = Self::write_first_base(tenant, timeline, manifest).await?;
+        let (tenant, first_base) = (tenant.clone(), manifest.clone());
+        // Whoever wakes the timeline does not wait for it.
+        tokio::spawn(async move {
+            if let Err(error) = orphans::clear(&tenant, &first_base).await {
+                tracing::warn!(%timeline, %error, "layers that earlier processes left behind stay until the next start");
+            }
+        });
+        Ok(Some((this, manifest)))
     }
 
     /// A timeline of which this process knows the end of the log, and what it says: it has closed it.
@@ -212,10 +221,7 @@ impl TimelineStore {
         let place = LogPlace { generation: tenant.generation, sequence: 0 };
         tenant.store.put_new(&layout::manifest(tenant.tenant, timeline, place), manifest.encode()).await?;
         failpoints::reach(failpoints::ATTACH_BASE_WRITTEN);
-        tenant.confirm().await.map_err(|error| match error {
-            ConfirmError::Fenced(fenced) => fenced.into(),
-            ConfirmError::Unknown(error) => error,
-        })?;
+        tenant.confirm().await?;
         let this = Self::new(tenant, timeline, place, manifest.disk_consistent_lsn);
         this.clear_log(place).await;
         Ok((this, manifest))
@@ -421,7 +427,7 @@ impl TimelineStore {
     }
 }
 
-/// Deletes layers when the last reader of an older snapshot has let them go. What a crash leaves is found by a check of the store.
+/// Deletes layers when the last reader of an older snapshot has let them go. What a crash leaves goes with the next generation.
 async fn delete_unread(store: ObjectStore, gone: Vec<(String, Weak<StoredLayer>)>) {
     let mut tick = tokio::time::interval(READERS_POLL);
     let patience = tokio::time::Instant::now() + READERS_PATIENCE;
@@ -431,7 +437,7 @@ async fn delete_unread(store: ObjectStore, gone: Vec<(String, Weak<StoredLayer>)
     let unread = gone.into_iter().filter(|(_, readers)| readers.strong_count() == 0).map(|(key, _)| key);
     failpoints::reach(failpoints::LAYERS_BEFORE_DELETION);
     if let Err(error) = store.delete_all(unread).await {
-        tracing::warn!(%error, "layers that are not needed stay in the object store; a check finds them");
+        tracing::warn!(%error, "layers that are not needed stay in the object store until the next start");
     }
     failpoints::reach(failpoints::LAYERS_DELETED);
 }

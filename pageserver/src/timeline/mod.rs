@@ -52,7 +52,7 @@ use read::{Lineage, TimelinePages, Waiters};
 pub(crate) use upkeep::remove_leftovers;
 pub use upkeep::{
     CheckpointError, CompactionLimits, CompactionReport, FlushHelper, GcReport, LayerInfo, LayerSummary, Moment,
-    Retention, SeenTime,
+    Retention, SeenTime, WalTrimReport,
 };
 use upkeep::{CheckpointRequest, Window};
 
@@ -64,7 +64,7 @@ use crate::{
         memory::MemoryLayer,
     },
     manifest::{Edit, Lease, Manifest, TermStart, TimelineState},
-    remote::{TimelineStore, at_rest},
+    remote::{TimelineStore, at_rest, wal_floor::Needs},
 };
 
 /// Folder of the layer files within a timeline's folder.
@@ -177,6 +177,8 @@ pub struct Timeline {
     pub closing: Shutdown,
     /// Held by its ingest.
     pub(crate) ingest_running: tokio::sync::Mutex<()>,
+    /// Held while archived WAL is deleted; what was needed when that was last done to its end.
+    pub(crate) wal_trim: tokio::sync::Mutex<Option<Needs>>,
 }
 
 impl Timeline {
@@ -236,6 +238,7 @@ impl Timeline {
             damaged: Mutex::default(),
             closing: Shutdown::new(),
             ingest_running: tokio::sync::Mutex::default(),
+            wal_trim: tokio::sync::Mutex::default(),
         }))
     }
 

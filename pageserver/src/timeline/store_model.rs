@@ -4,9 +4,13 @@
 //! of what readers want), cutoffs, leases, evictions, crashes, and deaths between any two requests to the object store. Then every key at every readable LSN of every timeline must be what the
 //! map says, no stack may be longer than the bound, and the folders must hold exactly the files that the manifests name.
 //!
+//! WAL is archived and trimmed meanwhile, slots hold it, and other processes take over: [`deletions`] says what the store must still have.
+//!
 //! Two tests, so that two processors work: on an object store that works, and on one that fails, answers late, loses answers and lists late.
 //!
 //! `proptest` prints the failing case and keeps its seed; `PROPTEST_CASES` says how many each test runs.
+
+mod deletions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +57,8 @@ const PAGES: u32 = 3 * 32;
 /// Relations whose sizes are kept: keys that hold images only.
 const RELATIONS: u32 = 12;
 const START: Lsn = Lsn(0x1000);
+/// Four records.
+const SEGMENT_BYTES: u64 = 32;
 const LIMITS: CompactionLimits = CompactionLimits {
     max_depth: 5,
     fan_in: 3,
@@ -71,6 +77,7 @@ enum Operation {
     ErasePages { first: u32, count: u32 },
     Size { rel: u32, blocks: u32 },
     EraseSizes { first: u32, count: u32 },
+    Slot { name: u8, restart_lsn: Option<Lsn> },
 }
 
 #[derive(Debug, Clone)]
@@ -100,6 +107,14 @@ enum Step {
     Evict,
     /// The other timelines' turn.
     Switch(u8),
+    /// A replication slot is made, moved on by this share, or dropped.
+    Slot(u8, u8),
+    /// Finished WAL goes to the store.
+    Archive,
+    /// WAL that nobody needs goes from there.
+    Trim,
+    /// Another process takes over, while this one gives up history, or not, and trims.
+    Usurp(bool),
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
@@ -129,7 +144,11 @@ fn step() -> impl Strategy<Value = Step> {
         1 => any::<u8>().prop_map(Step::Lease),
         1 => Just(Step::Release),
         2 => Just(Step::Crash),
-        1 => (0..12_u64).prop_map(Step::Die),
+        1 => (0..20_u64).prop_map(Step::Die),
+        2 => (0..2_u8, any::<u8>()).prop_map(|(name, share)| Step::Slot(name, share)),
+        3 => Just(Step::Archive),
+        4 => Just(Step::Trim),
+        1 => any::<bool>().prop_map(Step::Usurp),
         2 => Just(Step::Evict),
         4 => any::<u8>().prop_map(Step::Switch),
     ]
@@ -162,6 +181,8 @@ struct Model {
     parent: Option<(usize, Lsn)>,
     history: BTreeMap<Key, Vec<(Lsn, Option<Bytes>)>>,
     records: Vec<(Lsn, Vec<Operation>)>,
+    /// Numbers of the segments that were ever uploaded.
+    archived: std::ops::Range<u64>,
 }
 
 /// Request after which a process is dead; a live one has none.
@@ -211,6 +232,7 @@ pub(super) struct World {
     pub(super) timelines: Vec<Arc<Timeline>>,
     models: Vec<Model>,
     leases: usize,
+    segment_bytes: u64,
     /// How often everything in memory was lost.
     lives: usize,
 }
@@ -243,7 +265,19 @@ impl World {
             age: Duration::MAX,
             all_open_bytes: usize::MAX,
         };
-        Self::seeded(quick_folder(), ObjectStore::memory(StoreMetrics::default()), never, LIMITS, seed)
+        Self::seeded(quick_folder(), ObjectStore::memory(StoreMetrics::default()), never, LIMITS, SEGMENT_BYTES, seed)
+    }
+
+    /// Its object store is in memory, and works.
+    pub(super) fn in_memory(freeze: FreezeLimits, compaction: CompactionLimits, segment_bytes: u64) -> World {
+        Self::seeded(
+            quick_folder(),
+            ObjectStore::memory(StoreMetrics::default()),
+            freeze,
+            compaction,
+            segment_bytes,
+            None,
+        )
     }
 
     /// Its object store is a folder: nothing of it is in this process.
@@ -251,7 +285,7 @@ impl World {
         let folder = quick_folder();
         let remote = folder.path().join("remote");
         let remote = ObjectStore::open(&RemoteArgs::default(), &remote, StoreMetrics::default()).unwrap();
-        Self::seeded(folder, remote, freeze, compaction, None)
+        Self::seeded(folder, remote, freeze, compaction, 16 << 20, None)
     }
 
     fn seeded(
@@ -259,6 +293,7 @@ impl World {
         remote: ObjectStore,
         freeze: FreezeLimits,
         compaction: CompactionLimits,
+        segment_bytes: u64,
         seed: Option<u64>,
     ) -> World {
         let runtime = runtime();
@@ -278,6 +313,7 @@ impl World {
             timelines: Vec::new(),
             models: Vec::new(),
             leases: 0,
+            segment_bytes,
             lives: 0,
         };
         world.create(None);
@@ -346,7 +382,7 @@ impl World {
             timeline: id,
             system_identifier: 1,
             pg_version_num: 170_011,
-            wal_segment_size: 16 << 20,
+            wal_segment_size: self.segment_bytes as u32,
             start_lsn,
             prev_record_lsn: Lsn(start_lsn.0 - 8),
             ancestor,
@@ -361,7 +397,8 @@ impl World {
             partitions: crate::layer::partitions::Partitions::single(stack),
             layers,
         };
-        self.models.push(Model { parent, history: BTreeMap::new(), records: Vec::new() });
+        let first = start_lsn.segment_number(self.segment_bytes);
+        self.models.push(Model { parent, history: BTreeMap::new(), records: Vec::new(), archived: first..first });
         let made = self.runtime.block_on(TimelineStore::create(&self.tenant, manifest)).unwrap();
         let timeline = self.open(number, made);
         self.timelines.push(timeline);
@@ -376,13 +413,13 @@ impl World {
     }
 
     /// Publishes an edit; durable when this returns.
-    fn record_edit(&self, timeline: &Timeline, edit: &Edit) {
+    pub(super) fn record_edit(&self, timeline: &Timeline, edit: &Edit) {
         let ticket = timeline.publish(edit, &[], None).unwrap();
         self.runtime.block_on(ticket.durable()).unwrap();
     }
 
     /// What was in memory, and what the object store had not got yet, is gone; ingest brings it again.
-    fn crash(&mut self) {
+    pub(super) fn crash(&mut self) {
         let count = self.timelines.len();
         // A file that was being written.
         std::fs::write(self.path(0).join(LAYERS_FOLDER).join("0000000000001000-00000001-0fffffff.layer"), b"half")
@@ -472,6 +509,7 @@ impl World {
             Operation::EraseSizes { first, count } => {
                 (*first..RELATIONS.min(first + count)).for_each(|rel| _ = effects.insert(size_key(rel), None));
             }
+            Operation::Slot { .. } => {}
         }
     }
 
@@ -500,6 +538,15 @@ impl World {
                     let last = (first + count).min(RELATIONS) - 1;
                     batch.erase(KeyRange::inclusive(size_key(*first), size_key(last)), lsn);
                 }
+                Operation::Slot { name, restart_lsn } => {
+                    let key = Key::aux_file(&deletions::slot_path(*name));
+                    match restart_lsn {
+                        Some(from) => {
+                            batch.put(key, lsn, VersionKind::Image, &deletions::slot_value(*name, lsn, *from))
+                        }
+                        None => batch.erase(KeyRange::single(key), lsn),
+                    }
+                }
             }
         }
         batch.put(Key::checkpoint(), lsn, VersionKind::Image, &state(lsn).encode());
@@ -507,13 +554,24 @@ impl World {
         timeline.advance(Head { lsn, state: state(lsn) });
     }
 
+    /// A flush, merges and a trim, of which so many requests reach the object store.
+    pub(super) fn die(&mut self, number: usize, requests: u64, cutoff: impl Fn(&Timeline) -> Lsn) {
+        let timeline = self.timelines[number].clone();
+        self.last_request.store(requests, Ordering::SeqCst);
+        // It may need what it cannot read any more.
+        let _ = timeline.flush_all().and_then(|_| timeline.move_cutoff(cutoff(&timeline)));
+        let _ = timeline.compact(&|| false);
+        self.trim(number);
+        while self.last_request.load(Ordering::SeqCst) > 0 && timeline.store().status().queued > 0 {
+            std::thread::yield_now();
+        }
+        drop(timeline);
+        self.crash();
+    }
+
     fn run(&mut self, step: Step, current: &mut usize) {
         let timeline = self.timelines[*current].clone();
-        // A position between the cutoff and the head, at a record's end.
-        let chosen = |share: u8, to: Lsn| {
-            let from = timeline.cutoff();
-            Lsn(from.0 + (to.0 - from.0) / 8 * u64::from(share) / 255 * 8)
-        };
+        let chosen = |share: u8, to: Lsn| between(timeline.cutoff(), to, share);
         match step {
             Step::Record(operations) => self.record(*current, operations),
             Step::Wide(value) => {
@@ -556,16 +614,15 @@ impl World {
                 self.crash();
             }
             Step::Die(requests) => {
-                self.last_request.store(requests, Ordering::SeqCst);
-                // It may need what it cannot read any more.
-                let _ =
-                    timeline.flush_all().and_then(|_| timeline.move_cutoff(chosen(50, timeline.disk_consistent_lsn())));
-                let _ = timeline.compact(&|| false);
-                while self.last_request.load(Ordering::SeqCst) > 0 && timeline.store().status().queued > 0 {
-                    std::thread::yield_now();
-                }
                 drop(timeline);
-                self.crash();
+                self.die(*current, requests, |timeline| between(timeline.cutoff(), timeline.disk_consistent_lsn(), 50));
+            }
+            Step::Slot(name, share) => self.move_slot(*current, name, share),
+            Step::Archive => self.archive(*current),
+            Step::Trim => self.trim(*current),
+            Step::Usurp(gives_up) => {
+                drop(timeline);
+                self.usurp(*current, gives_up);
             }
             Step::Switch(number) => *current = usize::from(number) % self.timelines.len(),
         }
@@ -645,6 +702,11 @@ impl World {
     }
 }
 
+/// The end of a record at this share of the way.
+fn between(from: Lsn, to: Lsn, share: u8) -> Lsn {
+    Lsn(from.0 + (to.0 - from.0) / 8 * u64::from(share) / 255 * 8)
+}
+
 fn image(seed: u8) -> Bytes {
     (0..PAGE_SIZE).map(|at| seed ^ (at / 64) as u8).collect()
 }
@@ -672,11 +734,16 @@ fn play(steps: &[Step], seed: Option<u64>) -> Result<(), TestCaseError> {
     let mut current = 0;
     for step in steps {
         world.run(step.clone(), &mut current);
+        if matches!(step, Step::Trim | Step::Die(_) | Step::Usurp(_)) {
+            world.check_nothing_is_lost();
+        }
     }
     for number in 0..world.timelines.len() {
         world.check(number)?;
     }
     world.crash();
+    world.check_nothing_is_left();
+    world.check_nothing_is_lost();
     for number in 0..world.timelines.len() {
         world.timelines[number].flush_all().unwrap();
         world.timelines[number].compact(&|| false).unwrap();

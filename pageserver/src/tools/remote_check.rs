@@ -1,5 +1,7 @@
 //! `pageserver check`: everything that pageservers keep in an object store. WAL there is the safekeepers': `safekeeper archive check`.
 
+mod contents;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal, Write},
@@ -11,7 +13,11 @@ use std::{
 use anyhow::{Context, ensure};
 use clap::Args;
 use ogel_ids::{Generation, TenantId, TimelineId};
-use ogel_object_store::{ObjectInfo, ObjectStore, RemoteArgs, StoreMetrics, item::Item};
+use ogel_object_store::{
+    ObjectInfo, ObjectStore, RemoteArgs, StoreMetrics,
+    item::{self, Item},
+};
+use ogel_storage_api::store::Contents;
 use serde::Serialize;
 
 use crate::{
@@ -22,6 +28,7 @@ use crate::{
         claim::Claim,
         layout::{self, LogPlace},
         manifest_log,
+        wal_floor::{Floor, MAX_FLOOR_BYTES},
     },
 };
 
@@ -53,8 +60,13 @@ pub struct Report {
     objects: u64,
     bytes: u64,
     layers_read: u64,
+    /// When the newest object was written.
+    #[serde(skip)]
+    newest_s: i64,
     /// What is wrong, by object.
     pub problems: Vec<Problem>,
+    /// What is there, and what for.
+    pub contents: Contents,
 }
 
 /// One thing that is wrong.
@@ -66,6 +78,35 @@ pub struct Problem {
     pub kind: &'static str,
     /// In words.
     pub what: String,
+    /// Of what is wrong only for its age: when it was written, by the store's clock.
+    #[serde(skip)]
+    written_s: Option<i64>,
+}
+
+impl Problem {
+    fn new(object: impl Into<String>, kind: &'static str, what: impl Into<String>) -> Self {
+        Self { object: object.into(), kind, what: what.into(), written_s: None }
+    }
+}
+
+impl Report {
+    /// Takes back what seemed old only by this machine's clock (H47). The store is asked for its own only if something did.
+    pub async fn spare_fresh(&mut self, store: &ObjectStore) {
+        if self.problems.iter().any(|problem| problem.written_s.is_some()) {
+            // Who may not write has the newest object to go by.
+            let now_s = store_time_s(store).await.unwrap_or(self.newest_s);
+            self.problems.retain(|problem| problem.written_s.is_none_or(|written_s| now_s - written_s > ORPHAN_AGE_S));
+        }
+    }
+}
+
+/// The time that the store gives to an object which is written now.
+async fn store_time_s(store: &ObjectStore) -> anyhow::Result<i64> {
+    let key = item::probe(&format!("{:016x}", getrandom::u64().map_err(|error| anyhow::anyhow!("{error}"))?));
+    store.put_new(&key, "what time is it?").await?;
+    let written = store.head(&key).await;
+    store.delete(&key).await?;
+    Ok(written?.modified_unix_s)
 }
 
 pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
@@ -81,14 +122,15 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let progress = !args.json && io::stderr().is_terminal();
-    let report = runtime.block_on(check(&store, args.tenant, args.deep, now_s, progress))?;
+    let mut report = runtime.block_on(check(&store, args.tenant, args.deep, now_s, progress))?;
+    runtime.block_on(report.spare_fresh(&store));
     if args.json {
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
-        for Problem { object, kind, what } in &report.problems {
+        for Problem { object, kind, what, .. } in &report.problems {
             println!("{kind:<8} {object}: {what}");
         }
-        let Report { tenants, timelines, objects, bytes, layers_read, problems } = &report;
+        let Report { tenants, timelines, objects, bytes, layers_read, problems, .. } = &report;
         let problems = match problems.len() {
             0 => "no problems".to_owned(),
             count => format!("{count} problems"),
@@ -125,6 +167,9 @@ pub async fn check(
         let what = tenant.map_or("the store".to_owned(), |tenant| format!("tenant {tenant}"));
         anyhow::bail!("{what} has no objects: the wrong --remote or --tenant?");
     }
+    if tenant.is_none() {
+        checker.report.contents.other.metadata += size_bytes(&store.list_all(item::CONTROL).await?);
+    }
     Ok(std::mem::take(&mut checker.report))
 }
 
@@ -141,13 +186,14 @@ type Objects = BTreeMap<String, ObjectInfo>;
 
 impl Checker<'_> {
     fn problem(&mut self, object: impl Into<String>, kind: &'static str, what: impl Into<String>) {
-        self.report.problems.push(Problem { object: object.into(), kind, what: what.into() });
+        self.report.problems.push(Problem::new(object, kind, what));
     }
 
     async fn objects(&mut self, folder: &str) -> anyhow::Result<Objects> {
         let listed = self.store.list_all(folder).await?;
         self.report.objects += listed.len() as u64;
-        self.report.bytes += listed.iter().map(|object| object.size_bytes).sum::<u64>();
+        self.report.bytes += size_bytes(&listed);
+        self.report.newest_s = listed.iter().map(|object| object.modified_unix_s).fold(self.report.newest_s, i64::max);
         Ok(listed.into_iter().map(|object| (object.key.clone(), object)).collect())
     }
 
@@ -173,6 +219,7 @@ impl Checker<'_> {
     /// The newest generation. Claims are counted without gaps.
     async fn claims(&mut self, tenant: TenantId) -> anyhow::Result<Generation> {
         let claims = self.objects(&layout::claims(tenant)).await?;
+        self.report.contents.other.metadata += size_bytes(claims.values());
         let newest = claims.keys().filter_map(|key| claim_number(key)).max().unwrap_or(0);
         for generation in (1..=newest).map(Generation) {
             let key = layout::claim(tenant, generation);
@@ -204,10 +251,12 @@ impl Checker<'_> {
         let loaded = match manifest_log::load(self.store, tenant, timeline, newest).await {
             Ok(Some(loaded)) => loaded,
             Ok(None) => {
+                self.report.contents.other.unneeded += size_bytes(objects.values());
                 self.orphans(&objects, &BTreeSet::new());
                 return Ok(());
             }
             Err(AttachError::Damaged { key, what }) => {
+                self.report.contents.other.pages += size_bytes(objects.values());
                 self.problem(key, "damaged", what);
                 return Ok(());
             }
@@ -235,6 +284,25 @@ impl Checker<'_> {
             self.forget_replaced(sound, tenant, timeline).await?;
         }
         self.orphans(&objects, &named);
+        self.wal(manifest, &objects).await
+    }
+
+    /// Notes what the timeline has, and what is wrong with its floor.
+    async fn wal(&mut self, manifest: &Manifest, objects: &Objects) -> anyhow::Result<()> {
+        self.report.problems.extend(contents::lost_wal(manifest, objects));
+        let mut contents = contents::of_timeline(manifest, objects);
+        let floors = objects
+            .values()
+            .filter_map(|found| Some((item::wal::floor_of(&found.key)?, found.modified_unix_s, &found.key)));
+        if let Some((_, _, key)) = floors.max() {
+            match self.store.get(key, MAX_FLOOR_BYTES).await.map(|bytes| Floor::decode(&bytes)) {
+                Ok(Ok(floor)) => contents.wal_floor_holder = Some(floor.holder.to_string()),
+                Ok(Err(what)) => self.problem(key, "damaged", what),
+                Err(error) if error.is_not_found() => {} // it has risen meanwhile
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.report.contents.timelines.push(contents);
         Ok(())
     }
 
@@ -314,6 +382,8 @@ impl Checker<'_> {
                 Some(Item::Manifest) => key.rsplit('/').next().and_then(LogPlace::parse).is_some(),
                 // By safekeepers: no manifest names WAL.
                 Some(Item::Segment | Item::Tail) => true,
+                // By the next one.
+                Some(Item::WalFloor) => item::wal::floor_of(key).is_some(),
                 // By the control plane.
                 Some(Item::Catalog) => true,
                 // By nobody: it stays as long as the store.
@@ -325,7 +395,8 @@ impl Checker<'_> {
             let age_s = self.now_s.saturating_sub(object.modified_unix_s);
             if !is_looked_after && age_s > ORPHAN_AGE_S {
                 let what = format!("no manifest names it; it is {} hours old and can be deleted", age_s / 3600);
-                self.problem(key, "orphan", what);
+                let written_s = Some(object.modified_unix_s);
+                self.report.problems.push(Problem { written_s, ..Problem::new(key, "orphan", what) });
             }
         }
     }
@@ -336,6 +407,10 @@ impl Checker<'_> {
             let _ = write!(io::stderr(), "\r\x1b[K{} objects, {what}", self.report.objects);
         }
     }
+}
+
+fn size_bytes<'a>(objects: impl IntoIterator<Item = &'a ObjectInfo>) -> u64 {
+    objects.into_iter().map(|object| object.size_bytes).sum()
 }
 
 fn claim_number(key: &str) -> Option<u32> {

@@ -15,6 +15,13 @@ impl Acceptor {
         self.promises.durable().lazy.into_iter().fold(Lsn::MAX, Lsn::min)
     }
 
+    /// Whether a pageserver has durably ingested WAL of a later segment than this log is known to be committed in. Only then may the WAL that
+    /// it lacks be gone.
+    pub fn is_behind_pageserver(&self) -> bool {
+        let [_, remote_consistent_lsn] = self.known_copies;
+        remote_consistent_lsn.segment_start(self.state.identity.wal_segment_size_bytes.into()) > self.state.commit_lsn
+    }
+
     /// WAL is in the object store up to `backup_lsn`, and what the pageserver made of it up to `remote_consistent_lsn`.
     pub(super) fn note_copies(&mut self, backup_lsn: Lsn, remote_consistent_lsn: Lsn) {
         let commit_lsn = self.state.commit_lsn;

@@ -12,6 +12,7 @@
 //! | `replacement.rs` | a new membership generation, and what its new member must have first (H4) |
 //! | `archive.rs` | what is safe elsewhere, and when local WAL may go (H5) |
 //! | `repair.rs` | whose WAL may replace rotten WAL (H6) |
+//! | `renewal.rs` | which log may replace one that nobody can continue (H45) |
 //! | `promise.rs` | which version of the control file is durable |
 
 mod append;
@@ -21,6 +22,7 @@ mod election;
 mod event;
 mod log_end;
 mod promise;
+mod renewal;
 mod repair;
 mod replacement;
 mod state;

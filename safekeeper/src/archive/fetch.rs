@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::StoreError;
+use ogel_object_store::{StoreError, item};
 use quorum::ArchivedTail;
 
 use super::{
@@ -17,6 +17,11 @@ use crate::timeline_key::TimelineKey;
 const READ_BYTES: u64 = 4 << 20;
 
 impl Archive {
+    /// From where on the object store keeps a timeline's WAL; 0 while none has gone.
+    pub async fn floor(&self, key: TimelineKey) -> Result<Lsn, StoreError> {
+        item::wal::floor(&self.store, key.tenant, key.timeline).await
+    }
+
     /// WAL from `from` on, not beyond `to`, the end of the segment or [`READ_BYTES`]; less where the next read then begins with a
     /// piece.
     pub async fn read(
@@ -36,14 +41,22 @@ impl Archive {
             range.end = whole_pieces;
         }
         let wal = match in_tail {
-            Some(tail) => self.tail_range(key, segment_size_bytes, tail, range).await?,
+            Some(tail) => self.tail_range(key, segment_size_bytes, tail, range).await,
             None => {
                 let number = from.segment_number(segment_size_bytes);
                 let object = WalObject::segment(key, number, segment_size_bytes);
                 let missing = StoreError::NotFound { key: object.key(Form::Packed) };
-                object.range(&self.store, range).await?.ok_or(missing)?
+                object.range(&self.store, range).await?.ok_or(missing.into())
             }
         };
+        // Asked for only now: the segments in which branches begin are there below the floor, too.
+        if let Err(ArchiveError::Store(StoreError::NotFound { .. })) = wal
+            && let Ok(floor) = self.floor(key).await
+            && from < floor
+        {
+            return Err(ArchiveError::BelowFloor { floor });
+        }
+        let wal = wal?;
         self.metrics.fetched_bytes.inc_by(wal.len() as u64);
         Ok(wal)
     }

@@ -6,7 +6,7 @@
 //! object.rs   one object read, whole or a range, in whichever form
 //! upload.rs   segments and idle tails up; compared with what is there
 //! home.rs     which object store it is
-//! fetch.rs    WAL that is not here any more; an idle tail back
+//! fetch.rs    WAL that is not here any more; an idle tail back; the floor, below which the store has none either
 //! metrics.rs  what is counted
 //! check/      `safekeeper archive check`
 //! ```
@@ -24,7 +24,7 @@ mod upload;
 
 use std::sync::Arc;
 
-use ogel_ids::ObjectStoreId;
+use ogel_ids::{Lsn, ObjectStoreId};
 use ogel_object_store::{ObjectStore, StoreError};
 use ogel_service::{Background, StepBack};
 use tokio::sync::Semaphore;
@@ -74,6 +74,15 @@ pub enum ArchiveError {
         key: String,
         /// What is wrong with it.
         error: PackedError,
+    },
+    /// Nobody was known to need it any more.
+    #[error(
+        "it has been removed, because no history, lease or replication slot needed it: the WAL of this timeline begins at {floor}; \
+         begin anew from a newer copy of the database, and keep WAL for the next one by a lease, OGEL_WAL_MARGIN_S or OGEL_KEEP_WAL"
+    )]
+    BelowFloor {
+        /// From here on it is kept.
+        floor: Lsn,
     },
     /// The tail came back, but not as it went.
     #[error(

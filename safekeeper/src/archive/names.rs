@@ -8,7 +8,10 @@
 //! whole segment is there. Earlier versions wrote the same names without `.zst`, for the same WAL as it is.
 
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::item::{self, Item};
+use ogel_object_store::item::{
+    self, Item,
+    wal::{hex_number, segment_number},
+};
 
 use crate::timeline_key::TimelineKey;
 
@@ -83,21 +86,9 @@ pub fn parse_tail(name: &str, segment_size_bytes: u64) -> Option<(Term, Lsn, For
     let (form, name) = Form::split(name);
     let mut parts = name.split('-');
     let (segment, term, end) = (parts.next()?, parts.next()?, parts.next()?);
-    let number = |text: &str| u64::from_str_radix(Some(text).filter(|text| text.len() == 16 && is_hex(text))?, 16).ok();
-    let (term, end) = (number(term)?, Lsn(number(end)?));
+    let (term, end) = (hex_number(term)?, Lsn(hex_number(end)?));
     let fits = segment_number(segment, segment_size_bytes)? == end.segment_number(segment_size_bytes);
     (parts.next().is_none() && fits).then_some((Term(term), end, form))
-}
-
-fn segment_number(name: &str, segment_size_bytes: u64) -> Option<u64> {
-    let per_id = 0x1_0000_0000 / segment_size_bytes;
-    let digits = name.strip_prefix("00000001").filter(|digits| digits.len() == 16 && is_hex(digits))?;
-    let (id, low) = (u64::from_str_radix(&digits[..8], 16).ok()?, u64::from_str_radix(&digits[8..], 16).ok()?);
-    (low < per_id).then_some(id * per_id + low)
-}
-
-fn is_hex(text: &str) -> bool {
-    text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F'))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
-use ogel_object_store::StoreError;
+use ogel_object_store::{StoreError, item::Item};
 use ogel_service::Background;
 use quorum::{ArchivedTail, TimelineIdentity};
 use wal_decoder::stream::StreamDecoder;
@@ -95,8 +95,13 @@ impl Archive {
         Ok((ArchivedTail { term, end, crc32c: crc32c::crc32c(&wal) }, packed))
     }
 
-    /// Deletes all WAL of a timeline that was deleted; nobody uploads any more.
+    /// Deletes all WAL of a timeline that was deleted here; nobody uploads any more. The archive is that of all safekeepers: it stays
+    /// as long as a pageserver has the timeline, which deletes it with the rest (H46).
     pub async fn delete(&self, key: TimelineKey) -> Result<(), StoreError> {
+        if !self.store.list_all(&Item::Manifest.of_timeline(key.tenant, key.timeline)).await?.is_empty() {
+            tracing::warn!(timeline = %key, "deleted on this safekeeper only: its WAL stays in the object store until its pageserver deletes it");
+            return Ok(());
+        }
         for folder in [names::segments_folder(key), names::tails_folder(key)] {
             let objects = self.store.list_all(&folder).await?;
             self.store.delete_all(objects.into_iter().map(|object| object.key)).await?;

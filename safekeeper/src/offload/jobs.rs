@@ -148,11 +148,7 @@ impl<'a> Worker<'a> {
         loop {
             let Some(view) = self.look().await else { return self.end_unless_news().await };
             match plan::next(&view, &self.past, self.now()) {
-                Step::Upload(number) => {
-                    let uploaded = self.upload(number).await;
-                    let done = uploaded.map(|()| self.uploaded(&view, number));
-                    self.note("a WAL segment is not archived", done);
-                }
+                Step::Upload(number) => self.archive_segment(&view, number).await,
                 Step::Checkpoint => {
                     self.timeline.handle(AcceptorEvent::Checkpoint);
                     let _retried_later =
@@ -192,6 +188,9 @@ impl<'a> Worker<'a> {
 
     /// Takes in how things are; `None` if the timeline was deleted.
     async fn look(&mut self) -> Option<View> {
+        if self.timeline.ended().is_some() {
+            return None;
+        }
         let (view, quiet) = loop {
             match self.view().await {
                 Ok(view) => break view,
@@ -231,6 +230,17 @@ impl<'a> Worker<'a> {
             };
             (view, quiet)
         }))
+    }
+
+    /// Uploads a segment, unless it was in the object store and has gone: a node that was away does not know that it was.
+    async fn archive_segment(&mut self, view: &View, number: u64) {
+        let floor = if self.failures == 0 { self.timeline.recent_floor().await } else { self.timeline.floor().await };
+        if number < floor.segment_number(view.segment_size_bytes) {
+            self.timeline.handle(AcceptorEvent::BackedUp { backup_lsn: floor });
+            return;
+        }
+        let done = self.upload(number).await.map(|()| self.uploaded(view, number));
+        self.note("a WAL segment is not archived", done);
     }
 
     async fn upload(&mut self, number: u64) -> Result<(), ArchiveError> {

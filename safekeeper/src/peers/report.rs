@@ -107,6 +107,11 @@ impl Report {
         }
     }
 
+    /// Where a copy of its log begins when the object store keeps WAL from `floor` on.
+    pub fn first_copied_lsn(&self, floor: Lsn) -> Lsn {
+        self.first_needed_lsn.max(floor.min(self.backup_lsn).segment_start(self.wal_segment_size.into()))
+    }
+
     /// For the core.
     pub fn status(&self) -> Result<(PeerStatus, Membership), ReportError> {
         let entries = self.term_history.iter().map(|e| HistoryEntry { term: e.term, start: e.lsn }).collect();

@@ -103,6 +103,14 @@ impl Shared {
     pub fn object_store(&self) -> Option<ObjectStoreId> {
         self.archive.as_ref().and_then(|archive| archive.store_id())
     }
+
+    /// From where on the object store keeps a timeline's WAL; 0 while none has gone.
+    pub async fn floor(&self, key: TimelineKey) -> Result<Lsn, ogel_object_store::StoreError> {
+        match &self.archive {
+            Some(archive) => archive.floor(key).await,
+            None => Ok(Lsn::INVALID),
+        }
+    }
 }
 
 /// Why a timeline on disk cannot be served.
@@ -134,6 +142,8 @@ pub struct Timeline {
     next_connection: AtomicU64,
     /// Somebody may have archived a tail, because the timeline was idle, since old ones were last looked for.
     has_old_tails: AtomicBool,
+    /// From where on the object store keeps its WAL, and when that was asked.
+    floor: Mutex<(Lsn, Option<Instant>)>,
     shared: Shared,
 }
 
@@ -210,6 +220,7 @@ impl Timeline {
             room: Notify::new(),
             next_connection: AtomicU64::new(1),
             has_old_tails: AtomicBool::new(true),
+            floor: Mutex::new((Lsn::INVALID, None)),
             shared,
         }))
     }
@@ -272,7 +283,7 @@ impl Timeline {
         let mut inner = self.lock();
         inner.connections.remove(&connection);
         self.apply(&mut inner, AcceptorEvent::Disconnected { connection });
-        if inner.connections.is_empty() {
+        if inner.connections.is_empty() && inner.ended.is_none() {
             inner.quiet_since = Some(Instant::now());
             self.has_old_tails.store(true, Ordering::Relaxed);
             self.plan_rest(&mut inner);
@@ -485,7 +496,7 @@ impl Timeline {
         tokio::task::spawn_blocking(remove).await.map_err(io::Error::other)?
     }
 
-    /// First byte that can be read, here or from the object store.
+    /// First byte that it ever had; see [`Timeline::floor`] for what has gone since.
     pub fn first_available(&self) -> Lsn {
         self.identity.start_lsn.segment_start(self.identity.wal_segment_size_bytes.into())
     }

@@ -1,16 +1,27 @@
 //! WAL for readers: from memory, from this disk, or from the object store.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, PoisonError},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
 
 use super::Timeline;
-use crate::disk::segments::{SegmentFolder, SegmentReader};
+use crate::{
+    archive::ArchiveError,
+    disk::segments::{SegmentFolder, SegmentReader},
+};
+
+/// Between two looks at the floor for uploads: a listing costs as much as an upload.
+const FLOOR_AGE: Duration = Duration::from_secs(600);
 
 impl Timeline {
     /// WAL from `from` on: at most `max_bytes`, not beyond `to`; what is not here any more comes from the object store, in pieces
     /// that it chooses. The caller knows that `[from, to)` was written. What lies beyond commit_lsn may be cut meanwhile: compare [`Timeline::cuts`] from before `to` was learnt with that after the read.
+    /// `NotFound`: it lies below the floor, and is gone for good.
     pub async fn read(self: &Arc<Self>, from: Lsn, to: Lsn, max_bytes: usize) -> io::Result<Bytes> {
         let to = Lsn(to.0.min(from.0.saturating_add(max_bytes as u64)));
         let recent = self.lock_tail().read(from, to);
@@ -30,11 +41,30 @@ impl Timeline {
     async fn read_archived(&self, from: Lsn, to: Lsn) -> io::Result<Bytes> {
         let Some(archive) = &self.shared.archive else {
             let text = "it was archived and removed here; start this safekeeper with --remote";
-            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+            return Err(io::Error::other(text));
         };
         let tail = self.lock().acceptor.state().archived_tail;
         let size = self.folder.segment_size_bytes();
-        archive.read(self.key, size, tail, (from, to)).await.map_err(io::Error::other)
+        archive.read(self.key, size, tail, (from, to)).await.map_err(|error| match error {
+            ArchiveError::BelowFloor { .. } => io::Error::new(io::ErrorKind::NotFound, error),
+            other => io::Error::other(other),
+        })
+    }
+
+    /// From where on the object store keeps its WAL, as it says now; as it said last when it does not answer.
+    pub async fn floor(&self) -> Lsn {
+        let said = self.shared.floor(self.key).await;
+        let mut known = self.floor.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Ok(floor) = said {
+            *known = (floor.max(known.0), Some(Instant::now()));
+        }
+        known.0
+    }
+
+    /// The same as it was at most [`FLOOR_AGE`] ago.
+    pub async fn recent_floor(&self) -> Lsn {
+        let (floor, seen) = *self.floor.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.is_some_and(|seen| seen.elapsed() < FLOOR_AGE) { floor } else { self.floor().await }
     }
 }
 

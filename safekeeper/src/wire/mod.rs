@@ -153,11 +153,7 @@ impl Session {
                 Ok(())
             }
             // A client that names a slot and has nothing yet gets everything from here.
-            Command::ReadSlot => self.timeline(connection.startup()).await.map(|timeline| {
-                let columns = [Column::text("slot_type"), Column::text("restart_lsn"), Column::int8("restart_tli")];
-                let first = timeline.first_available().to_string();
-                row(connection, &columns, &[Some("physical"), Some(&first), Some("1")], "READ_REPLICATION_SLOT");
-            }),
+            Command::ReadSlot => self.read_slot(connection).await,
             Command::DropSlot => {
                 connection.writer().command_complete("DROP_REPLICATION_SLOT");
                 Ok(())
@@ -215,6 +211,14 @@ impl Session {
             return Err(ServerMessage::error("58P01", text).with_hint("ask the parent branch for older WAL"));
         }
         Ok(reader::Reader::new(timeline, start, kind, self.metrics.clone()))
+    }
+
+    async fn read_slot(&self, connection: &mut Connection) -> Result<(), ServerMessage> {
+        let timeline = self.timeline(connection.startup()).await?;
+        let columns = [Column::text("slot_type"), Column::text("restart_lsn"), Column::int8("restart_tli")];
+        let first = timeline.first_available().max(timeline.floor().await).to_string();
+        row(connection, &columns, &[Some("physical"), Some(&first), Some("1")], "READ_REPLICATION_SLOT");
+        Ok(())
     }
 
     async fn show(&self, connection: &mut Connection, name: &str) -> Result<(), ServerMessage> {

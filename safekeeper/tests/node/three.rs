@@ -11,23 +11,29 @@ pub struct Three {
     pub folders: Vec<PathBuf>,
     pub addresses: Vec<(u64, String)>,
     pub wal: Wal,
+    flags: Vec<String>,
 }
 
 /// Three nodes that know each other, with a timeline.
 pub async fn three(name: &str) -> Three {
+    three_with(name, &[]).await
+}
+
+/// The same, each started with these flags.
+pub async fn three_with(name: &str, flags: &[&str]) -> Three {
     let folders: Vec<_> = (1..=3).map(|n| super::folder(&format!("{name}-{n}"))).collect();
     let ports = [Ports::take().await, Ports::take().await, Ports::take().await];
     let addresses: Vec<(u64, String)> = ports.iter().zip(1..).map(|(ports, id)| (id, ports.pg())).collect();
     let mut nodes = Vec::new();
     for (id, (folder, ports)) in (1..).zip(folders.iter().zip(ports)) {
-        nodes.push(Node::start_with(folder, id, ports, &addresses).await);
+        nodes.push(Node::start_flags(folder, id, ports, &addresses, flags).await);
     }
     let members: Vec<_> = nodes.iter().map(|node| node.member).collect();
     let wal = Wal::new();
     for node in &nodes {
         assert_eq!(node.create(timeline(1), &wal, &members).await.0, 201);
     }
-    Three { nodes, folders, addresses, wal }
+    Three { nodes, folders, addresses, wal, flags: flags.iter().map(|&flag| flag.to_owned()).collect() }
 }
 
 impl Three {
@@ -67,7 +73,8 @@ impl Three {
     /// Starts a node that was taken out of `nodes` at its old place.
     pub async fn restart(&mut self, node: usize, pg: &str, http: &str) {
         let ports = Ports::again(pg, http).await;
-        let started = Node::start_with(&self.folders[node], node as u64 + 1, ports, &self.addresses).await;
+        let flags: Vec<&str> = self.flags.iter().map(String::as_str).collect();
+        let started = Node::start_flags(&self.folders[node], node as u64 + 1, ports, &self.addresses, &flags).await;
         self.nodes.insert(node, started);
     }
 }

@@ -4,3 +4,4 @@
 
 pub mod pageserver;
 pub mod safekeeper;
+pub mod store;

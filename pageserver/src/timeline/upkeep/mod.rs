@@ -7,6 +7,7 @@
 //! | `publish.rs` | the manifest names them, readers see them, the object store gets them |
 //! | `compaction/` | merges |
 //! | `gc.rs` | which history is kept; `seen_time.rs`: by what clock |
+//! | `wal_trim.rs` | archived WAL that nobody needs goes |
 //! | `layer_list.rs` | what there is, for people |
 
 mod checkpoint;
@@ -17,6 +18,7 @@ mod layer_files;
 mod layer_list;
 mod publish;
 mod seen_time;
+mod wal_trim;
 
 pub use checkpoint::CheckpointError;
 pub(in crate::timeline) use checkpoint::CheckpointRequest;
@@ -29,3 +31,4 @@ pub(crate) use layer_files::remove_leftovers;
 pub use layer_list::{LayerInfo, LayerSummary};
 pub(in crate::timeline) use seen_time::Window;
 pub use seen_time::{Moment, SeenTime};
+pub use wal_trim::WalTrimReport;

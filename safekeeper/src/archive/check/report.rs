@@ -27,6 +27,8 @@ pub struct TimelineReport {
     pub segments: u64,
     /// Tails of idle times.
     pub tails: u64,
+    /// WAL is kept from here on, and below only where branches begin; none while nothing has gone.
+    pub floor: Option<Lsn>,
     /// First byte.
     pub from: Lsn,
     /// End of the last whole record.
@@ -71,6 +73,9 @@ impl fmt::Display for Report {
                 timeline.wal_bytes >> 20,
                 timeline.size_bytes.div_ceil(1 << 20),
             )?;
+            if let Some(floor) = timeline.floor.filter(|floor| *floor > timeline.from) {
+                writeln!(f, "  below {floor} only the segments are kept in which branches begin")?;
+            }
             for finding in &timeline.findings {
                 writeln!(f, "  {}: {}", finding.object, finding.problem)?;
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError};
+use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item};
 use wal_decoder::stream::{StreamDecoder, is_valid_segment_size};
 
 use super::{Finding, TimelineReport, local::LocalTimeline};
@@ -71,6 +71,7 @@ impl<'a> Checker<'a> {
             timeline: key.timeline,
             segments: 0,
             tails: 0,
+            floor: None,
             from: Lsn(0),
             to: Lsn(0),
             records: 0,
@@ -85,6 +86,8 @@ impl<'a> Checker<'a> {
     pub async fn check(mut self) -> Result<Option<TimelineReport>, StoreError> {
         let segments = self.store.list_all(&names::segments_folder(self.key)).await?;
         let tails = self.store.list_all(&names::tails_folder(self.key)).await?;
+        // After the objects: it is stored before they go.
+        self.look_at_floor().await?;
         let Some(parameters) = self.parameters(&segments, &tails).await? else {
             return Ok((!self.report.findings.is_empty()).then_some(self.report));
         };
@@ -92,6 +95,12 @@ impl<'a> Checker<'a> {
         self.check_gaps(parameters, &objects);
         self.check_wal(parameters, &objects).await?;
         Ok(Some(self.report))
+    }
+
+    async fn look_at_floor(&mut self) -> Result<Lsn, StoreError> {
+        let floor = item::wal::floor(self.store, self.key.tenant, self.key.timeline).await?;
+        self.report.floor = self.report.floor.max(Some(floor).filter(|floor| floor.is_valid()));
+        Ok(floor)
     }
 
     fn find(&mut self, object: &str, problem: impl Into<String>) {
@@ -110,7 +119,11 @@ impl<'a> Checker<'a> {
             return Ok(Some(Parameters { segment_size, system_identifier: identity.system_identifier }));
         }
         for object in segments.iter().chain(tails) {
-            let Some(header) = self.header(object).await? else { continue };
+            let header = match self.header(object).await {
+                Ok(Some(header)) => header,
+                Ok(None) | Err(StoreError::NotFound { .. }) => continue,
+                Err(error) => return Err(error),
+            };
             let mut system_identifier = [0; 8];
             system_identifier.copy_from_slice(&header[24..32]);
             let segment_size = u32::from_le_bytes([header[32], header[33], header[34], header[35]]);
@@ -179,21 +192,23 @@ impl<'a> Checker<'a> {
         objects
     }
 
-    /// Every segment between the first and the last must be there, and what the local control file says.
+    /// Every segment between the first and the last must be there, and what the local control file says; but none below the floor.
     fn check_gaps(&mut self, parameters: Parameters, objects: &Objects) {
         let size = u64::from(parameters.segment_size);
         let mut expected = BTreeSet::new();
-        if let Some(((first, _), _)) = objects.segments.first_key_value() {
+        let floor = self.report.floor.map(|floor| floor.segment_number(size));
+        if let Some(first) = floor.or(objects.segments.first_key_value().map(|((first, _), _)| *first)) {
             expected
-                .extend(objects.segments.last_key_value().map(|((last, _), _)| *first..=*last).into_iter().flatten());
+                .extend(objects.segments.last_key_value().map(|((last, _), _)| first..=*last).into_iter().flatten());
             let last_tail = objects.tails.last_key_value();
-            expected.extend(last_tail.map(|((end, ..), _)| *first..end.segment_number(size)).into_iter().flatten());
+            expected.extend(last_tail.map(|((end, ..), _)| first..end.segment_number(size)).into_iter().flatten());
         }
         if let Some(state) = self.local.map(|local| &local.state) {
-            let start = state.identity.start_lsn.segment_number(size);
+            let start = state.identity.start_lsn.segment_number(size).max(floor.unwrap_or(0));
             expected.extend(start..state.backup_lsn.segment_number(size).max(start));
             if let Some(tail) = state.archived_tail
                 && tail.end.segment_offset(size) > 0
+                && tail.end.segment_number(size) >= start
                 && !self.is_tail_there(tail.end, size, objects)
             {
                 let name = Form::Packed.of(&names::tail(self.key, tail.term, tail.end, size));
@@ -230,7 +245,12 @@ impl<'a> Checker<'a> {
             }
             let mut most: Option<(&str, Bytes)> = None;
             for (object, form, length) in objects.of_segment(number, size) {
-                let Some(wal) = self.wal(object, form, start, length).await? else { continue };
+                let wal = match self.wal(object, form, start, length).await {
+                    // It has gone while the check ran.
+                    Err(StoreError::NotFound { .. }) if start < self.look_at_floor().await? => None,
+                    wal => wal?,
+                };
+                let Some(wal) = wal else { continue };
                 self.report.wal_bytes += length;
                 let Some((name, most)) = &most else {
                     self.compare_local(number, size, &object.key, &wal);
