@@ -106,8 +106,8 @@ pub struct Plan {
     pub is_news: bool,
     /// Segments and tails that go.
     pub unneeded: Vec<ObjectInfo>,
-    /// Keys of the floors that the store has; they go once it has a newer one.
-    pub stored: Vec<String>,
+    /// Keys of earlier floors, which go too.
+    pub superseded: Vec<String>,
 }
 
 impl Needs {
@@ -138,14 +138,16 @@ impl Needs {
         let goes = |number: &u64| *number < floor.lsn.segment_number(size) && !beginnings.contains(number);
         let unneeded: Vec<ObjectInfo> =
             archived.iter().filter(|(number, _)| goes(number)).map(|(_, object)| (*object).clone()).collect();
-        let stored: Vec<String> =
+        let (key, _) = floor.encode(tenant, timeline);
+        let mut stored: Vec<String> =
             listed.iter().map(|object| object.key.clone()).filter(|key| wal::floor_of(key).is_some()).collect();
         let is_news = match stored_lsn {
-            Some(lsn) => floor.lsn >= lsn && !stored.contains(&floor.encode(tenant, timeline).0),
+            Some(lsn) => floor.lsn >= lsn && !stored.contains(&key),
             // Whoever keeps WAL from going shall be seen to.
             None => !unneeded.is_empty() || matches!(floor.holder, Holder::Lease(_) | Holder::Slot(_)),
         };
-        Plan { floor, is_news, unneeded, stored }
+        stored.retain(|other| *other != key && wal::floor_of(other) <= Some(floor.lsn));
+        Plan { floor, is_news, unneeded, superseded: stored }
     }
 }
 

@@ -3,6 +3,8 @@
 //! pgbench-like: a table of pages of rows, small transactions that each change one row of a page (four in ten within a hundredth of the
 //! table) and store the running state, through the effects, batches, freezes, flushes, merges and garbage collections of the product, with
 //! the clock of the commits and of the garbage collection simulated. One line of CSV per half an hour.
+//!
+//! And a year of a small one, of which the object store must keep no more than a week.
 
 use std::{
     io::Write,
@@ -70,10 +72,16 @@ struct Bench {
     sizes: SizeCache,
     random: Random,
     pages: u32,
+    retention: Duration,
     transactions: u64,
 }
 
 impl Bench {
+    fn new(world: World, pages: u32, retention: Duration) -> Self {
+        let (batch, sizes) = (WriteBatch::default(), SizeCache::default());
+        Self { began: Instant::now(), world, batch, sizes, random: Random(7), pages, retention, transactions: 0 }
+    }
+
     fn timeline(&self) -> Arc<Timeline> {
         self.world.timelines[0].clone()
     }
@@ -111,7 +119,7 @@ impl Bench {
         }
         let since = Duration::from_micros(now_us);
         let now = Moment { date: UNIX_EPOCH + since, passed: self.began + since };
-        timeline.collect_garbage(&Retention { window: RETENTION, wal_bytes: 0 }, now).unwrap();
+        timeline.collect_garbage(&Retention { window: self.retention, wal_bytes: 0 }, now).unwrap();
         timeline.compact(&|| false).unwrap();
         if aged {
             give_back(); // as a minute after merges
@@ -174,15 +182,7 @@ fn a_day_of_history() {
         FreezeLimits { size_bytes: 16 << 20, wal_bytes: 64 << 20, age: Duration::MAX, all_open_bytes: usize::MAX };
     let limits = CompactionLimits { target_bytes: 8 << 20, ..CompactionLimits::default() };
     let world = World::in_folders(freeze, limits);
-    let mut bench = Bench {
-        began: Instant::now(),
-        world,
-        batch: WriteBatch::default(),
-        sizes: SizeCache::default(),
-        random: Random(7),
-        pages,
-        transactions: 0,
-    };
+    let mut bench = Bench::new(world, pages, RETENTION);
     let start_us = MORNING_S * 1_000_000;
     for page in 0..pages {
         let image = accounts_page(page);
@@ -227,4 +227,63 @@ fn a_day_of_history() {
         trimmed / logical_mib
     );
     assert!(trimmed <= logical_mib / 2.0, "the store is larger than half of what it holds");
+}
+
+/// Each week its WAL is as large as its data, which does not compress. For three months it has a snapshot, and each month the process dies in
+/// the middle of its uploads. Sizes are a small part of real ones, and so are the limits of merges.
+#[test]
+fn a_year_leaves_a_week() {
+    const DAY_US: u64 = 86_400_000_000;
+    let (pages, segment_bytes, per_day) = (128, 64 << 10, 292);
+    let (live_bytes, week_bytes) = (u64::from(pages) * PAGE_SIZE as u64, 7 * per_day * WAL_BYTES);
+    let freeze =
+        FreezeLimits { size_bytes: 1 << 20, wal_bytes: u64::MAX, age: Duration::MAX, all_open_bytes: usize::MAX };
+    let real = CompactionLimits::default();
+    let scaled = |bytes: u64| bytes / (real.target_bytes / (live_bytes / 4));
+    let (min_trim_bytes, small_bytes) = (scaled(real.min_trim_bytes), scaled(real.small_bytes));
+    let limits = CompactionLimits { target_bytes: live_bytes / 4, min_trim_bytes, small_bytes, ..real };
+    let mut bench =
+        Bench::new(World::in_memory(freeze, limits, segment_bytes), pages, Duration::from_micros(7 * DAY_US));
+    let start_us = MORNING_S * 1_000_000;
+    for page in 0..pages {
+        let image: Page = std::array::from_fn(|_| bench.random.next() as u8);
+        bench.record(Effect::Slru { kind: KIND, page, version: Version::Image(&image) }, start_us);
+    }
+    // The most without the snapshot, and with it.
+    let (mut most, mut most_wal) = ([0; 2], 0);
+    let snapshot = TimelineId::from_bytes([99; 16]);
+    for day in 1..=365 {
+        let morning_us = start_us + (day - 1) * DAY_US;
+        (0..per_day).for_each(|number| bench.transaction(morning_us + number * DAY_US / per_day));
+        bench.world.archive(0);
+        bench.maintain(morning_us + DAY_US, true);
+        let timeline = bench.timeline();
+        match day {
+            200 => bench
+                .world
+                .record_edit(&timeline, &Edit::BranchAdded { timeline: snapshot, lsn: timeline.last_record_lsn() }),
+            290 => bench.world.record_edit(&timeline, &Edit::BranchRemoved { timeline: snapshot }),
+            _ => {}
+        }
+        drop(timeline);
+        bench.world.trim(0);
+        if day % 30 == 0 {
+            bench.transaction(morning_us + DAY_US);
+            bench.world.die(0, 1, Timeline::cutoff);
+            bench.world.check_nothing_is_left();
+            bench.world.check_nothing_is_lost();
+        }
+        bench.world.wait_for_deletions(0);
+        // Merges take what only the snapshot kept within two weeks.
+        let most = &mut most[usize::from((200..304).contains(&day))];
+        *most = bench.world.stored_bytes(None).max(*most);
+        most_wal = most_wal.max(bench.world.stored_bytes(Some(Item::Segment)));
+    }
+    let [alone, with_snapshot] = most.map(|bytes| (bytes - week_bytes) as f64 / live_bytes as f64);
+    let weeks = most_wal as f64 / week_bytes as f64;
+    println!(
+        "at most {weeks:.2} weeks of WAL; beside one week, {alone:.2} times the live data, {with_snapshot:.2} with the snapshot"
+    );
+    assert!(most_wal <= week_bytes + 2 * segment_bytes, "a week in whole segments, and the snapshot's");
+    assert!(alone <= 3.0 && with_snapshot <= 4.0, "a snapshot of which every page has changed is one more copy");
 }

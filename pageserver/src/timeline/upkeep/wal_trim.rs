@@ -75,14 +75,13 @@ impl Timeline {
     }
 
     async fn carry_out(&self, plan: Plan) -> Result<WalTrimReport, AttachError> {
-        let Plan { floor, is_news, unneeded, stored } = plan;
+        let Plan { floor, is_news, unneeded, superseded } = plan;
         let store = self.store.store();
         if is_news {
             let (key, bytes) = floor.encode(self.tenant, self.id);
             store.put_new(&key, bytes).await?;
         }
         let (deleted_objects, deleted_bytes) = (unneeded.len(), unneeded.iter().map(|object| object.size_bytes).sum());
-        let superseded = stored.into_iter().filter(|_| is_news);
         let keys: Vec<String> = unneeded.into_iter().map(|object| object.key).chain(superseded).collect();
         if !keys.is_empty() {
             self.store.tenant().confirm().await?;
