@@ -98,7 +98,9 @@ impl Archive {
     /// Deletes all WAL of a timeline that was deleted here; nobody uploads any more. The archive is that of all safekeepers: it stays
     /// as long as a pageserver has the timeline, which deletes it with the rest (H46).
     pub async fn delete(&self, key: TimelineKey) -> Result<(), StoreError> {
-        if !self.store.list_all(&Item::Manifest.of_timeline(key.tenant, key.timeline)).await?.is_empty() {
+        let manifest = self.store.list_all(&Item::Manifest.of_timeline(key.tenant, key.timeline)).await?;
+        // A deletion takes the bases first.
+        if manifest.iter().any(|object| object.key.ends_with(".base")) {
             tracing::warn!(timeline = %key, "deleted on this safekeeper only: its WAL stays in the object store until its pageserver deletes it");
             return Ok(());
         }
