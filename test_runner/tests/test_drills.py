@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any
 
@@ -71,6 +71,23 @@ def test_a_drill_that_fails_says_why_and_proves_nothing(cluster: Cluster, shop: 
 
     began_at = datetime.fromisoformat(drill["began_at"]).timestamp()
     wait_until(lambda: proven_at() > began_at, "one that passes does")
+
+
+def test_the_oldest_moment_is_where_history_begins(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setenv("OGEL_RETENTION_S", "0")
+    monkeypatch.setenv("OGEL_WAL_MARGIN_S", "0")
+    cluster = make_cluster().up()
+    cluster.ogel("project", "create", "shop")
+    cluster.sql("SELECT pg_switch_wal()")
+    cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
+    cluster.http("pageserver", f"{cluster.timeline_path()}/lease", "POST", b'{"id": "ingested", "ttl_s": 0}', "application/json")
+    for verb in ("checkpoint", "gc", "trim_wal"):
+        cluster.http("pageserver", f"{cluster.timeline_path()}/{verb}", "POST")
+    # History goes only as far as it is in files, which this is not for minutes. The moment is found to within a second.
+    cluster.sql("SELECT pg_sleep(1.5)")
+    cluster.sql("DROP TABLE t")
+    code, drill = tried(cluster, "main", "--oldest")
+    assert code == 0 and drill["dumped_bytes"] > ROWS * ROW, drill
 
 
 @pytest.fixture

@@ -4,22 +4,30 @@ use std::{sync::Arc, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::platform::{Drill, Drills, NewDrill};
+use ogel_ids::Lsn;
 
 use super::{Plane, asker, branch, default_branch, project};
 use crate::{
     problem::Problem,
     secrets,
-    store::{Branch, drills},
+    store::{Branch, Project, drills},
 };
 
 const AN_HOUR: SignedDuration = SignedDuration::from_hours(1);
+/// The oldest moment is found to within this.
+const A_SECOND: SignedDuration = SignedDuration::from_secs(1);
+/// The oldest moment is the next to go: so often it is looked for anew when it has.
+const OLDEST_TRIES: u32 = 3;
 /// So many are shown.
 const SHOWN: u32 = 100;
 
 impl Plane {
     /// Begins one, and does not wait for its end. There is one at a time: it takes a compute, and reads all that there is.
     pub async fn begin_drill(self: &Arc<Self>, wanted: NewDrill) -> Result<Drill, Problem> {
-        let NewDrill { project: id, branch: named, at } = wanted;
+        let NewDrill { project: id, branch: named, at, oldest } = wanted;
+        if oldest && at.is_some() {
+            return Err(Problem::bad_request("both at and oldest are given: leave one of them out"));
+        }
         let found = self.store.with(move |tx| {
             let project = match id {
                 Some(id) => project(tx, &id)?,
@@ -34,18 +42,14 @@ impl Plane {
         });
         let (project, branch) = found.await?;
         let (name, began_at) = (format!("{}/{}", project.name, branch.name), Timestamp::now());
-        let moment = at.unwrap_or(began_at - AN_HOUR);
-        // The storage's history of a project begins before the project: with the empty database that all are made from.
-        let is_kept = (at.is_some() || moment >= project.created_at)
-            && self.storage.moment(project.tenant, branch.timeline, moment).await?.is_some();
-        if moment > began_at || at.is_some() && !is_kept {
-            let what = if is_kept { "has not come yet" } else { "lies before the history that is kept" };
-            return Err(Problem::bad_request(format!("{moment:.0} {what} of {name}: take another moment")));
-        }
-        let moment = Some(moment).filter(|_| is_kept);
+        let oldest = if oldest { self.oldest_moment(&project, &branch).await? } else { None };
+        let moment = match oldest {
+            Some((time, _)) => Some(time),
+            None => self.kept_moment(&project, &branch, at, began_at).await?,
+        };
         let drill = Drill {
             id: secrets::uuid(),
-            project: project.id,
+            project: project.id.clone(),
             name,
             at: moment.unwrap_or(began_at),
             began_at,
@@ -65,12 +69,75 @@ impl Plane {
             *running = Some(drill.clone());
         }
         let (plane, begun) = (self.clone(), drill.clone());
-        tokio::spawn(async move { plane.finish_drill(begun, &branch, moment).await });
+        tokio::spawn(async move {
+            let (at, read) = match oldest {
+                Some(oldest) => plane.read_oldest(&project, &branch, oldest).await,
+                None => (begun.at, plane.read_past(&branch, moment.map(|at| format!("{at:.6}"))).await),
+            };
+            plane.finish_drill(Drill { at, ..begun }, read).await;
+        });
         Ok(drill)
     }
 
-    async fn finish_drill(&self, mut drill: Drill, branch: &Branch, at: Option<Timestamp>) {
-        let read = self.read_past(branch, at).await;
+    /// The moment that was asked for, else an hour ago; none for the present of a branch that is younger.
+    async fn kept_moment(
+        &self,
+        project: &Project,
+        branch: &Branch,
+        at: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Result<Option<Timestamp>, Problem> {
+        let moment = at.unwrap_or(now - AN_HOUR);
+        // The storage's history of a project begins before the project: with the empty database that all are made from.
+        let is_kept = (at.is_some() || moment >= project.created_at)
+            && self.storage.moment(project.tenant, branch.timeline, moment).await?.is_some();
+        if moment > now || at.is_some() && !is_kept {
+            let what = if is_kept { "has not come yet" } else { "lies before the history that is kept" };
+            let name = format!("{}/{}", project.name, branch.name);
+            return Err(Problem::bad_request(format!("{moment:.0} {what} of {name}: take another moment")));
+        }
+        Ok(Some(moment).filter(|_| is_kept))
+    }
+
+    /// Where a branch's history begins: what was deleted too early is missing there first. None while it reaches back to the project's empty
+    /// beginning, which would prove nothing.
+    async fn oldest_moment(&self, project: &Project, branch: &Branch) -> Result<Option<(Timestamp, Lsn)>, Problem> {
+        let position = |at| self.storage.moment(project.tenant, branch.timeline, at);
+        let (mut gone, now) = (project.created_at, Timestamp::now());
+        let (None, Some(lsn)) = (position(gone).await?, position(now).await?) else { return Ok(None) };
+        let mut kept = (now, lsn);
+        while kept.0.duration_since(gone) > A_SECOND {
+            let middle = gone + kept.0.duration_since(gone) / 2;
+            match position(middle).await? {
+                Some(lsn) => kept = (middle, lsn),
+                None => gone = middle,
+            }
+        }
+        Ok(Some(kept))
+    }
+
+    /// By position: a time before a reset would mean the state that was put aside.
+    async fn read_oldest(
+        &self,
+        project: &Project,
+        branch: &Branch,
+        mut oldest: (Timestamp, Lsn),
+    ) -> (Timestamp, Result<u64, Problem>) {
+        let mut read = self.read_past(branch, Some(oldest.1.to_string())).await;
+        for _ in 1..OLDEST_TRIES {
+            if read.is_ok() {
+                break;
+            }
+            match self.oldest_moment(project, branch).await {
+                Ok(Some(later)) if later.1 > oldest.1 => oldest = later,
+                _ => break,
+            }
+            read = self.read_past(branch, Some(oldest.1.to_string())).await;
+        }
+        (oldest.0, read)
+    }
+
+    async fn finish_drill(&self, mut drill: Drill, read: Result<u64, Problem>) {
         match &read {
             Ok(bytes) => {
                 tracing::info!(branch = drill.name, at = %drill.at, bytes, "a branch was had back as it was, and read to its end");
@@ -90,8 +157,8 @@ impl Plane {
     }
 
     /// The bytes of SQL that would make all databases of a branch again, as they were.
-    async fn read_past(&self, branch: &Branch, at: Option<Timestamp>) -> Result<u64, Problem> {
-        let look = self.look_at(branch, at.map(|at| format!("{at:.6}"))).await?;
+    async fn read_past(&self, branch: &Branch, at: Option<String>) -> Result<u64, Problem> {
+        let look = self.look_at(branch, at).await?;
         let mut bytes = 0;
         for database in self.hosts.catalog(&look.compute).await?.databases {
             let size = self.hosts.dump_size(&look.compute, &database.name).await;
@@ -123,7 +190,7 @@ impl Plane {
         let tried_at = self.store.with(drills::tried_at).await?;
         let is_due = |at: Timestamp| Timestamp::now().duration_since(at).unsigned_abs() >= every;
         if tried_at.is_some_and(is_due) {
-            self.begin_drill(NewDrill::default()).await?;
+            self.begin_drill(NewDrill { oldest: true, ..NewDrill::default() }).await?;
         }
         Ok(())
     }

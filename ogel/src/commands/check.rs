@@ -17,23 +17,50 @@ pub struct Args {
     deep: bool,
 }
 
-/// Runs the checks of pageserver and safekeeper. The exit code is 0 when all is sound, 1 when something is not, 2 when it could not be checked.
+/// Whose objects are checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// Those of the database that `ogel up` made.
+    Main,
+    /// All.
+    AllProjects,
+}
+
+/// Checks the cluster's own database.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    check(layout, Scope::Main, args.deep, json).await
+}
+
+/// Address of the cluster's object store.
+pub fn remote(layout: &Layout, cluster: &Cluster) -> String {
+    cluster.environment().remote().map_or_else(|| layout.remote_url(), str::to_owned)
+}
+
+/// A tool of a storage node's program, on the cluster's object store.
+pub fn tool(layout: &Layout, cluster: &Cluster, program: &str, words: &[&str]) -> anyhow::Result<Command> {
+    let mut command = Command::new(Install::find()?.program(program)?);
+    command.args(words).args(["--remote", &remote(layout, cluster)]).stdin(Stdio::null());
+    ogel_process::node::give(&mut command, &cluster.environment().for_nodes());
+    Ok(command)
+}
+
+/// Runs the checks of pageserver and safekeeper. The exit code is 0 when all is sound, 1 when something is not, 2 when it could not be checked.
+pub async fn check(layout: &Layout, scope: Scope, deep: bool, json: bool) -> anyhow::Result<ExitCode> {
     let cluster = Cluster::load_existing(layout)?;
-    let install = Install::find()?;
-    let remote = cluster.environment().remote().map_or_else(|| layout.remote_url(), str::to_owned);
+    let remote = remote(layout, &cluster);
     let (mut worst, mut answer) = (0, json!({ "remote": remote }));
     let checks = [
-        ("pages", "pageserver", ["check", "--deep"].split_at(if args.deep { 2 } else { 1 }).0),
+        ("pages", "pageserver", ["check", "--deep"].split_at(if deep { 2 } else { 1 }).0),
         ("wal", "safekeeper", ["archive", "check"].as_slice()),
     ];
     for (what, program, words) in checks {
         if !json {
             say(&format!("checking {what} in {remote}"));
         }
-        let mut command = Command::new(install.program(program)?);
-        command.args(words).args(["--remote", &remote, "--tenant", &cluster.tenant.to_string()]).stdin(Stdio::null());
-        ogel_process::node::give(&mut command, &cluster.environment().for_nodes());
+        let mut command = tool(layout, &cluster, program, words)?;
+        if scope == Scope::Main {
+            command.args(["--tenant", &cluster.tenant.to_string()]);
+        }
         let code = if json {
             let output = command.arg("--json").stderr(Stdio::inherit()).output().await;
             let output = output.with_context(|| format!("cannot run {program}"))?;

@@ -24,10 +24,13 @@ pub struct Args {
     /// The moment to have back: "2 days ago", or a time with its zone (2026-11-21T10:59Z) [default: an hour ago]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
+    /// The oldest moment that is kept, once history has begun to go
+    #[arg(long, conflicts_with = "at")]
+    oldest: bool,
 }
 
 /// Begins a drill and waits for its end.
-pub async fn run(api: &Api, Args { project, branch, at }: &Args, json: bool) -> anyhow::Result<ExitCode> {
+pub async fn run(api: &Api, Args { project, branch, at, oldest }: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let at = match at.as_deref().map(Moment::parse_now).transpose()? {
         Some(Moment::Lsn(lsn)) => bail!("{lsn} is a place in the WAL: give a time"),
         Some(Moment::Time(time)) => Some(time),
@@ -37,7 +40,7 @@ pub async fn run(api: &Api, Args { project, branch, at }: &Args, json: bool) -> 
         Some(named) => Some(shown(&api.project(named).await?, "id")),
         None => None,
     };
-    let wanted = serde_json::to_value(NewDrill { project, branch: branch.clone(), at })?;
+    let wanted = serde_json::to_value(NewDrill { project, branch: branch.clone(), at, oldest: *oldest })?;
     let mut drill: Drill = serde_json::from_value(api.ask(Method::POST, DRILLS, Some(&wanted)).await?)?;
     say(&format!(
         "{} as it was at {:.0} is made beside the present one, and read to its end; Ctrl-C leaves that going",

@@ -1,0 +1,102 @@
+//! `ogel store`: what is in the object store, for whom, and what it costs.
+
+mod statement;
+
+use std::process::{ExitCode, Stdio};
+
+use anyhow::{Context, ensure};
+use ogel_api::storage::store::{Contents, TimelineName, TimelineNames};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{check, print, say};
+use crate::{cluster::Cluster, layout::Layout, platform::Api};
+use statement::Statement;
+
+/// Options of `ogel store`.
+#[derive(clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// What the store charges for a GB and month
+    #[arg(long, value_name = "USD", default_value_t = 0.015, value_parser = price)]
+    price: f64,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Check that all projects have what they need in the store, and that nothing else is there
+    Check {
+        /// Read every layer file whole, too: as long as the data is large
+        #[arg(long)]
+        whole: bool,
+    },
+}
+
+/// As much of `pageserver check --json` as is shown.
+#[derive(Deserialize)]
+struct Found {
+    contents: Contents,
+    problems: Vec<Value>,
+}
+
+/// Shows the store, or does what is asked with it.
+pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    match args.command {
+        None => show(layout, args.price, json).await,
+        Some(Command::Check { whole }) => check::check(layout, check::Scope::AllProjects, whole, json).await,
+    }
+}
+
+fn price(text: &str) -> Result<f64, &'static str> {
+    let price = text.parse::<f64>().ok().filter(|price| price.is_finite() && price.is_sign_positive());
+    price.ok_or("write it as a number, such as 0.015")
+}
+
+/// Reads the store itself: no database is woken, and the cluster need not run.
+async fn show(layout: &Layout, price: f64, json: bool) -> anyhow::Result<ExitCode> {
+    let cluster = Cluster::load_existing(layout)?;
+    let remote = check::remote(layout, &cluster);
+    if !json {
+        say(&format!("listing {remote}"));
+    }
+    let mut command = check::tool(layout, &cluster, "pageserver", &["check", "--json"])?;
+    let output = command.stderr(Stdio::inherit()).output().await.context("cannot run pageserver")?;
+    ensure!(
+        matches!(output.status.code(), Some(0 | 1)),
+        "{remote} cannot be listed: mend what is said above, then repeat the command"
+    );
+    let Found { contents, problems } =
+        serde_json::from_slice(&output.stdout).context("the pageserver's answer is not understood")?;
+    if !problems.is_empty() {
+        say("not everything there is as it should be: `ogel store check` says what");
+    }
+    let statement = Statement::new(remote, contents, &names(layout, &cluster).await, price);
+    print(json, &serde_json::to_value(&statement)?, |_| statement.table());
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Those of the folder, then those of the control plane if it runs.
+async fn names(layout: &Layout, cluster: &Cluster) -> Vec<TimelineName> {
+    let own = cluster.branches.iter().map(|branch| TimelineName {
+        tenant: cluster.tenant,
+        timeline: branch.timeline,
+        project: "main".into(),
+        name: branch.name.clone(),
+        is_snapshot: false,
+    });
+    let mut names: Vec<TimelineName> = own.collect();
+    let Some(platform) = &cluster.platform else { return names };
+    let ask = async {
+        let answer = Api::as_it_runs(layout, platform.control_plane_port)?.get("/ogel/v1/timelines").await?;
+        anyhow::Ok(serde_json::from_value::<TimelineNames>(answer)?.timelines)
+    };
+    match ask.await {
+        Ok(more) => names.extend(more),
+        Err(_) => say(
+            "the control plane does not tell the names of its projects, so they have their ids here: `ogel up` starts it",
+        ),
+    }
+    names
+}

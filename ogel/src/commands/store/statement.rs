@@ -1,0 +1,135 @@
+//! The store's contents by project and branch, with their names and costs. Pure.
+
+use std::collections::BTreeMap;
+
+use ogel_api::storage::store::{Bytes, Contents, TimelineContents, TimelineName};
+use ogel_ids::TenantId;
+use serde::Serialize;
+
+/// What `ogel store` prints.
+#[derive(Serialize)]
+pub struct Statement {
+    remote: String,
+    usd_per_gb_month: f64,
+    #[serde(flatten)]
+    all: Amount,
+    /// The largest first.
+    projects: Vec<Project>,
+    /// What belongs to no branch.
+    other: Amount,
+}
+
+#[derive(Serialize)]
+struct Amount {
+    bytes: Bytes,
+    total_bytes: u64,
+    usd_per_month: f64,
+}
+
+#[derive(Serialize)]
+struct Project {
+    name: Option<String>,
+    tenant: TenantId,
+    #[serde(flatten)]
+    all: Amount,
+    /// The largest first.
+    branches: Vec<Branch>,
+}
+
+#[derive(Serialize)]
+struct Branch {
+    /// None of a look into the past, a read-only compute, and what is being deleted.
+    name: Option<String>,
+    is_snapshot: bool,
+    #[serde(flatten)]
+    contents: TimelineContents,
+    total_bytes: u64,
+    usd_per_month: f64,
+}
+
+impl Statement {
+    /// Of two names for one thing the first counts.
+    pub fn new(remote: String, contents: Contents, names: &[TimelineName], usd_per_gb_month: f64) -> Self {
+        let amount = |bytes: Bytes| Amount {
+            bytes,
+            total_bytes: bytes.total(),
+            usd_per_month: bytes.total() as f64 / 1e9 * usd_per_gb_month,
+        };
+        let named: BTreeMap<_, _> = names.iter().rev().map(|name| ((name.tenant, name.timeline), name)).collect();
+        let project_names: BTreeMap<_, _> = names.iter().rev().map(|name| (name.tenant, &name.project)).collect();
+        let mut tenants: BTreeMap<TenantId, (Bytes, Vec<Branch>)> = BTreeMap::new();
+        let mut all = contents.other;
+        for contents in contents.timelines {
+            let name = named.get(&(contents.tenant, contents.timeline));
+            let (name, is_snapshot) = (name.map(|name| name.name.clone()), name.is_some_and(|name| name.is_snapshot));
+            let Amount { bytes, total_bytes, usd_per_month } = amount(contents.bytes);
+            let (sum, branches) = tenants.entry(contents.tenant).or_default();
+            branches.push(Branch { name, is_snapshot, contents, total_bytes, usd_per_month });
+            *sum += bytes;
+            all += bytes;
+        }
+        let mut projects = Vec::new();
+        for (tenant, (bytes, mut branches)) in tenants {
+            branches.sort_by_key(|branch| std::cmp::Reverse(branch.total_bytes));
+            let name = project_names.get(&tenant).map(|name| (*name).clone());
+            projects.push(Project { name, tenant, all: amount(bytes), branches });
+        }
+        projects.sort_by_key(|project| std::cmp::Reverse(project.all.total_bytes));
+        Self { remote, usd_per_gb_month, all: amount(all), projects, other: amount(contents.other) }
+    }
+
+    /// For people.
+    pub fn table(&self) -> String {
+        let mut rows: Vec<(String, Bytes, f64, String)> = Vec::new();
+        for Project { name, tenant, all, branches } in &self.projects {
+            rows.push((
+                name.clone().unwrap_or_else(|| tenant.to_string()),
+                all.bytes,
+                all.usd_per_month,
+                String::new(),
+            ));
+            for Branch { name, is_snapshot, contents, usd_per_month, .. } in branches {
+                let name = name.clone().unwrap_or_else(|| contents.timeline.to_string());
+                let name = format!("  {name}{}", if *is_snapshot { " (snapshot)" } else { "" });
+                rows.push((name, contents.bytes, *usd_per_month, floor(contents)));
+            }
+        }
+        for (name, amount) in [("(no project)", &self.other), ("all", &self.all)] {
+            rows.push((name.into(), amount.bytes, amount.usd_per_month, String::new()));
+        }
+        let width = rows.iter().map(|(name, ..)| name.chars().count()).max().unwrap_or(0);
+        let line = |name: &str, cells: [String; 6], floor: &str| {
+            let cells: String = cells.iter().map(|cell| format!(" {cell:>10}")).collect();
+            format!("{name:<width$}{cells}  {floor}").trim_end().to_owned() + "\n"
+        };
+        let heads = ["pages", "WAL", "beginnings", "metadata", "unneeded", "USD/month"];
+        let mut text = line("", heads.map(String::from), "WAL is kept from");
+        for (name, Bytes { pages, wal, branch_beginnings, metadata, unneeded }, usd, floor) in &rows {
+            let [a, b, c, d, e] = [pages, wal, branch_beginnings, metadata, unneeded].map(|bytes| size(*bytes));
+            text += &line(name, [a, b, c, d, e, format!("{usd:.4}")], floor);
+        }
+        let (all, price) = (size(self.all.total_bytes), self.usd_per_gb_month);
+        text + &format!(
+            "{all} in {}, at {price} USD for a GB and month (--price); requests are not counted",
+            self.remote
+        )
+    }
+}
+
+fn floor(contents: &TimelineContents) -> String {
+    match (contents.wal_floor, &contents.wal_floor_holder) {
+        (Some(lsn), Some(holder)) => format!("{lsn}, for {holder}"),
+        (Some(lsn), None) => lsn.to_string(),
+        (None, _) => "its start".into(),
+    }
+}
+
+/// In powers of ten, as stores charge.
+fn size(bytes: u64) -> String {
+    let units = [(1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
+    match units.into_iter().find(|(unit, _)| bytes as f64 >= *unit) {
+        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit),
+        None if bytes == 0 => "-".into(),
+        None => format!("{bytes} B"),
+    }
+}
