@@ -73,14 +73,18 @@ def test_a_drill_that_fails_says_why_and_proves_nothing(cluster: Cluster, shop: 
     wait_until(lambda: proven_at() > began_at, "one that passes does")
 
 
-def test_the_oldest_moment_is_where_history_begins(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch):
+def test_the_oldest_moment_is_where_history_begins(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+):
     monkeypatch.setenv("OGEL_RETENTION_S", "0")
     monkeypatch.setenv("OGEL_WAL_MARGIN_S", "0")
     cluster = make_cluster().up()
     cluster.ogel("project", "create", "shop")
     cluster.sql("SELECT pg_switch_wal()")
     cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
-    cluster.http("pageserver", f"{cluster.timeline_path()}/lease", "POST", b'{"id": "ingested", "ttl_s": 0}', "application/json")
+    cluster.http(
+        "pageserver", f"{cluster.timeline_path()}/lease", "POST", b'{"id": "ingested", "ttl_s": 0}', "application/json"
+    )
     for verb in ("checkpoint", "gc", "trim_wal"):
         cluster.http("pageserver", f"{cluster.timeline_path()}/{verb}", "POST")
     # History goes only as far as it is in files, which this is not for minutes. The moment is found to within a second.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import urllib.error
-from typing import Any, Callable
+from collections.abc import Callable
+from typing import Any
 
 import psycopg
 import pytest
@@ -78,14 +79,20 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     fill(cluster, 2)
 
     trim_to(cluster, slot, "slot")
-    wait_until(lambda: archived(cluster) == [branched, *range(slot, head(cluster))], "what is needed is there, and nothing else", 30)
+    wait_until(
+        lambda: archived(cluster) == [branched, *range(slot, head(cluster))],
+        "what is needed is there, and nothing else",
+        30,
+    )
     main = shown(cluster, "main", "main")
     assert (lsn(main["wal_floor"]), main["wal_floor_holder"]) == (slot * SEGMENT_BYTES, "replication slot slow")
     assert main["bytes"]["branch_beginnings"] == (archive(cluster) / f"{segment_name(branched)}.zst").stat().st_size
     assert "for replication slot slow" in cluster.run("store").stdout
     cluster.ogel("down")
     cluster.up()
-    changes = cluster.sql("SELECT count(*) FROM pg_logical_slot_get_changes('slow', NULL, NULL) WHERE data LIKE '%%INSERT%%'")
+    changes = cluster.sql(
+        "SELECT count(*) FROM pg_logical_slot_get_changes('slow', NULL, NULL) WHERE data LIKE '%%INSERT%%'"
+    )
     assert changes == [(6,)], "the slot goes on where it was"
 
     cluster.sql("SELECT pg_drop_replication_slot('slow')")
@@ -125,7 +132,10 @@ def test_a_safekeeper_returns_after_its_wal_has_gone(forgetful: Callable[[], Clu
     trim_to(cluster, head(cluster), "history")
     # Else the peers would serve it from their disks or their memory.
     for node in (1, 2):
-        wait_until(lambda: segment_name(head(cluster) - 1) not in local_files(cluster, node), f"safekeeper {node} removes segments")
+        wait_until(
+            lambda: segment_name(head(cluster) - 1) not in local_files(cluster, node),
+            f"safekeeper {node} removes segments",
+        )
     cluster.ogel("compute", "stop", "main")
     for node in (1, 2):
         cluster.chaos("kill", f"safekeeper-{node}")
@@ -141,7 +151,9 @@ def test_a_safekeeper_returns_after_its_wal_has_gone(forgetful: Callable[[], Clu
     assert cluster.ogel("check")["good"]
 
 
-def test_all_wal_can_be_kept_and_a_slot_without_its_wal_stops_no_start(forgetful: Callable[[], Cluster], monkeypatch: pytest.MonkeyPatch):
+def test_all_wal_can_be_kept_and_a_slot_without_its_wal_stops_no_start(
+    forgetful: Callable[[], Cluster], monkeypatch: pytest.MonkeyPatch
+):
     monkeypatch.setenv("OGEL_KEEP_WAL", "true")
     cluster = forgetful()
     monkeypatch.delenv("OGEL_KEEP_WAL")
@@ -150,7 +162,12 @@ def test_all_wal_can_be_kept_and_a_slot_without_its_wal_stops_no_start(forgetful
     cluster.sql("SELECT pg_create_logical_replication_slot('left', 'test_decoding')")
     fill(cluster, 2)
     cluster.sql("SELECT pg_create_logical_replication_slot('read', 'test_decoding')")
-    wait_until(lambda: let_history_go(cluster) or all(segment_name(first) not in local_files(cluster, node) for node in (1, 2, 3)), "only the store has it")
+    wait_until(
+        lambda: (
+            let_history_go(cluster) or all(segment_name(first) not in local_files(cluster, node) for node in (1, 2, 3))
+        ),
+        "only the store has it",
+    )
     cluster.ogel("down")
     folder = archive(cluster).with_name("wal_floor")
     folder.mkdir()
@@ -172,7 +189,9 @@ def test_the_statement_has_names_and_every_byte(cluster: Cluster):
     assert cluster.run("store", "--price", "nan").returncode == 2
     cluster.ogel("down")
     statement = cluster.ogel("store", "--price", "1000")
-    files = [path for top in ("tenants", "control") for path in (cluster.dir / "remote" / top).rglob("*") if path.is_file()]
+    files = [
+        path for top in ("tenants", "control") for path in (cluster.dir / "remote" / top).rglob("*") if path.is_file()
+    ]
     assert statement["total_bytes"] == sum(path.stat().st_size for path in files)
     assert statement["usd_per_month"] == pytest.approx(statement["total_bytes"] / 1e6)
     assert {project["name"] for project in statement["projects"]} == {"main", None}, "the control plane does not run"
