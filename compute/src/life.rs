@@ -123,9 +123,7 @@ impl Starter<'_> {
             self.data_dir.tidy().await;
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         }
-        let slots_from = slots::restore(&self.life.pgdata, &limit)?.filter(|lsn| *lsn < manifest.lsn);
-        let needed_from = slots_from.map_or(plan.checkpoint_lsn, |lsn| lsn.min(plan.checkpoint_lsn));
-        self.copy_wal(&victory, needed_from.segment_start(segment_size_bytes), segment_start, &local).await;
+        let slots_from = self.copy_older_wal(&victory, plan.checkpoint_lsn, &limit, &local).await?;
 
         self.board.phase(State::Starting, "start checkpoint");
         if !plan.append.is_empty() {
@@ -141,6 +139,28 @@ impl Starter<'_> {
         fs::write(&control_path, &plan.control_file).context("completing pg_control")?;
         self.write_files(&plan)?;
         self.launch(&victory, &plan, postmaster).await
+    }
+
+    /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the slots do.
+    async fn copy_older_wal(
+        &self,
+        victory: &Victory,
+        checkpoint_lsn: Lsn,
+        limit: &SlotLimit,
+        local: &LocalWal,
+    ) -> anyhow::Result<Option<Lsn>> {
+        let start = |lsn: Lsn| lsn.segment_start(limit.segment_size_bytes);
+        loop {
+            let slots_from = slots::restore(&self.life.pgdata, limit)?.filter(|lsn| *lsn < limit.end);
+            let Some(from) = slots_from.filter(|lsn| *lsn < start(checkpoint_lsn)) else {
+                self.copy_wal(victory, start(checkpoint_lsn), start(limit.end), local).await;
+                return Ok(slots_from);
+            };
+            if self.copy_wal_unless(local_wal::is_gone, victory, (start(from), start(limit.end)), local).await {
+                return Ok(slots_from);
+            }
+            slots::lose(&self.life.pgdata, from)?;
+        }
     }
 
     fn slot_limit(&self, end: Lsn, segment_size_bytes: u64) -> anyhow::Result<SlotLimit> {
@@ -252,13 +272,25 @@ impl Starter<'_> {
 
     /// Copies committed WAL. Tries one safekeeper after the other, the donor first, until it succeeds.
     async fn copy_wal(&self, victory: &Victory, begin: Lsn, end: Lsn, local: &LocalWal) {
+        self.copy_wal_unless(|_| false, victory, (begin, end), local).await;
+    }
+
+    /// The same, but `false` when none has given it and the answer of one `is_final`.
+    async fn copy_wal_unless(
+        &self,
+        is_final: fn(&anyhow::Error) -> bool,
+        victory: &Victory,
+        (begin, end): (Lsn, Lsn),
+        local: &LocalWal,
+    ) -> bool {
         if begin >= end {
-            return;
+            return true;
         }
         let mut order: Vec<_> = self.config.safekeepers.iter().collect();
         order.sort_by_key(|safekeeper| safekeeper.node_id != victory.donor);
         let mut retry_after = RETRY_MIN;
         loop {
+            let mut is_hopeless = false;
             for safekeeper in &order {
                 let timeline = (self.config.tenant, self.config.timeline);
                 match local_wal::copy_from_safekeeper(
@@ -271,13 +303,17 @@ impl Starter<'_> {
                 {
                     Ok(()) => {
                         tracing::debug!(%begin, %end, "WAL copied");
-                        return;
+                        return true;
                     }
+                    Err(error) if is_final(&error) => is_hopeless = true,
                     Err(error) => self.board.waiting(format!(
                         "no WAL from {begin} to {end} from safekeeper {} yet: {error:#}",
                         safekeeper.node_id
                     )),
                 }
+            }
+            if is_hopeless {
+                return false;
             }
             tokio::time::sleep(retry_after).await;
             retry_after = (retry_after * 2).min(RETRY_MAX);

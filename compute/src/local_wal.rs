@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
 use ogel_ids::{Lsn, TenantId, TimelineId};
-use ogel_pgwire::{Client, ConnectOptions, Endpoint};
+use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError};
 
 use crate::postgres::run_user::RunUser;
 
@@ -100,6 +100,11 @@ pub async fn copy_from_safekeeper(
         at = Lsn(at.0 + useful as u64);
     }
     Ok(())
+}
+
+/// Whether a safekeeper has said that the WAL which was asked for is not kept.
+pub fn is_gone(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(WireError::Server(refusal)) if refusal.sqlstate == "58P01")
 }
 
 /// Position and bytes of an XLogData; keepalives and the like are nothing.

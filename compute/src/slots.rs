@@ -74,6 +74,23 @@ pub fn restore(pgdata: &Path, limit: &SlotLimit) -> anyhow::Result<Option<Lsn>> 
     Ok(oldest)
 }
 
+/// Marks the slots as lost that need WAL from `restart_lsn` on, which is not kept any more.
+pub fn lose(pgdata: &Path, restart_lsn: Lsn) -> anyhow::Result<()> {
+    for entry in fs::read_dir(pgdata.join("pg_replslot")).context("reading the replication slots")? {
+        let entry = entry?;
+        let (path, slot) = (entry.path().join("state"), entry.file_name().to_string_lossy().into_owned());
+        let state = fs::read(&path).ok().filter(|state| slot_file::restart_lsn(state) == Some(restart_lsn));
+        let Some(lost) = state.and_then(|state| slot_file::invalidated(&state)) else { continue };
+        fs::write(path, lost).context("marking a replication slot as lost")?;
+        tracing::warn!(
+            slot,
+            %restart_lsn,
+            "replication slot {slot:?} is lost, it needs WAL from {restart_lsn} on, which is not kept any more. Its consumer has to begin anew: SELECT pg_drop_replication_slot('{slot}'), then make it again",
+        );
+    }
+    Ok(())
+}
+
 fn can_go_on(folder: &Path, restart_lsn: Lsn, limit: &SlotLimit) -> bool {
     let Some(excess) = limit.excess(restart_lsn) else { return true };
     let slot = folder.file_name().unwrap_or_default().to_string_lossy();

@@ -77,7 +77,7 @@ pub struct Config {
     /// Prices of what is used, TOML as in control-plane/src/prices.toml [default: those]
     #[arg(long = "prices", env = "OGEL_PRICES_FILE", value_name = "FILE")]
     pub prices_file: Option<PathBuf>,
-    /// A restore drill begins by itself every so many seconds, 2592000 for every month: it has a project back as it was an hour before, on a compute of
+    /// A restore drill begins by itself every so many seconds, 2592000 for every month: it has a project back as it was at the oldest moment that is kept, on a compute of
     /// its own, and reads all of it. The next one is another project's [default: 0, never]
     #[arg(long, env = "OGEL_DRILL_EVERY_S", value_name = "SECONDS", default_value_t = 0, hide_default_value = true)]
     pub drill_every_s: u32,

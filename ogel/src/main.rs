@@ -111,6 +111,8 @@ enum Command {
     Api(commands::api::Args),
     /// Check that everything in the object store is there and whole
     Check(commands::check::Args),
+    /// Show what is in the object store, for whom, and what it costs
+    Store(commands::store::Args),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
     /// Replace a safekeeper that lost its data
@@ -162,6 +164,7 @@ impl Command {
                 | Self::Restart(_)
                 | Self::Down(_)
                 | Self::Check(_)
+                | Self::Store(_)
                 | Self::Extension(_)
                 | Self::Safekeeper(_)
                 | Self::Service(_)
@@ -245,6 +248,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Env => commands::api::env(&layout, json).await,
             Command::Api(args) => commands::api::run(&layout, &args).await,
             Command::Check(args) => commands::check::run(&layout, &args, json).await,
+            Command::Store(args) => commands::store::run(&layout, &args, json).await,
             Command::Url(args) => commands::psql::url(&layout, &args, json).await,
             Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
             Command::Compute(args) => commands::compute::run(&layout, &args, json).await,

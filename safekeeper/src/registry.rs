@@ -1,5 +1,7 @@
 //! All timelines of the node. One is opened when it is first asked for; one that cannot be opened is refused, the others go on.
 
+mod renewal;
+
 use std::{
     collections::HashMap,
     io,

@@ -21,6 +21,7 @@ pub mod interpret;
 pub mod key;
 pub mod record;
 pub mod redo;
+pub mod slot_file;
 pub mod slru;
 pub mod stream;
 pub mod v17;

@@ -9,6 +9,7 @@ use ogel_api::{
     host::{KnownHost, KnownHosts, NewHost},
     platform::{Drill, Drills, Limits, NewDrill, Troubles, Why},
     proxy::{Activity, Awake, Login, Noted, Target, Use},
+    storage::store::TimelineNames,
 };
 use ogel_service::http::described::{delete, get, post};
 
@@ -16,7 +17,7 @@ use super::{Routes, Sent, Server, whole};
 use crate::{
     plane::{self, Plane},
     problem::Problem,
-    store::{Endpoint, Host, Record, troubles},
+    store::{Endpoint, Host, Record, timelines, troubles},
 };
 
 pub fn routes() -> Routes {
@@ -27,6 +28,7 @@ pub fn routes() -> Routes {
         .at("/activity", post("Whose clients have spoken, from proxies.", note_activity))
         .at("/endpoints/{endpoint}/wake", post("Wakes a compute; answers when clients can connect.", wake))
         .at("/drills", get("Restore drills.", list_drills).post("Begins one.", begin_drill))
+        .at("/timelines", get("Which project and branch each timeline of the storage is.", list_timelines))
         .at("/troubles", get("Computes that do not start.", list_troubles))
         .at("/projects/{project}/why", get("Why its computes run or sleep.", why))
         .at("/projects/{project}/limits", get("What a project may have.", show_limits).put("Sets that.", set_limits))
@@ -86,6 +88,10 @@ async fn list_drills(State(plane): Server) -> Result<Json<Drills>, Problem> {
 
 async fn begin_drill(State(plane): Server, Sent(wanted): Sent<NewDrill>) -> Result<Json<Drill>, Problem> {
     plane.begin_drill(wanted).await.map(Json)
+}
+
+async fn list_timelines(State(plane): Server) -> Result<Json<TimelineNames>, Problem> {
+    plane.store.with(timelines::names).await.map(Json)
 }
 
 async fn list_troubles(State(plane): Server) -> Result<Json<Troubles>, Problem> {

@@ -15,6 +15,7 @@ mod records;
 pub mod shorten;
 pub mod stored;
 mod tail;
+pub mod timelines;
 pub mod troubles;
 pub mod usage;
 mod values;

@@ -235,6 +235,9 @@ pub struct NewDrill {
     /// The moment to have back; else an hour ago, or the present of a branch that is younger.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<Timestamp>,
+    /// In place of `at`: the oldest moment that is kept, once history has begun to go.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub oldest: bool,
 }
 
 /// `GET /ogel/v1/habits`: when databases were used, as far as that is remembered.

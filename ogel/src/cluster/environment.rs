@@ -20,13 +20,16 @@ const AUTH: &str = "OGEL_AUTH";
 const SCRAM: &str = "scram-sha-256";
 const ELSEWHERE: &str = "in another store its data is missing, and WAL that goes there is lost with that store";
 const LESS_HISTORY: &str = "with a shorter history, what is older is deleted for good";
+const LESS_WAL: &str = "archived WAL that is not kept is deleted for good";
 
-const KEPT: [Variable; 8] = [
+const KEPT: [Variable; 10] = [
     Variable { name: REMOTE, default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_REGION", default: "", consequence: None },
     Variable { name: "OGEL_RETENTION_S", default: "604800", consequence: Some(LESS_HISTORY) },
     Variable { name: "OGEL_RETENTION_BYTES", default: "0", consequence: Some(LESS_HISTORY) },
+    Variable { name: "OGEL_WAL_MARGIN_S", default: "86400", consequence: Some(LESS_WAL) },
+    Variable { name: "OGEL_KEEP_WAL", default: "false", consequence: Some(LESS_WAL) },
     Variable {
         name: "OGEL_NO_SYNC",
         default: "false",

@@ -27,6 +27,7 @@ pub mod psql;
 pub mod safekeeper;
 pub mod service;
 pub mod status;
+pub mod store;
 pub mod tier;
 pub mod token;
 pub mod up;

@@ -5,7 +5,7 @@
 //! One job at a time does all timelines ([`Rejoin::start`]); every step may be repeated, so after a crash or a failure the job
 //! is simply started again. The rules are `quorum`'s: [`quorum::Acceptor::adopt`] and [`quorum::Join::plan`].
 
-mod pull;
+pub mod pull;
 mod timeline;
 
 use std::{

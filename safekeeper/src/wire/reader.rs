@@ -226,6 +226,9 @@ impl Reader {
                 return Ok(Err(ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text)));
             }
             Ok(wal) => wal,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                return Ok(Err(ServerMessage::error("58P01", format!("WAL at {} is not here: {error}", self.sent))));
+            }
             Err(error) => {
                 let text = format!("WAL at {} cannot be read: {error}", self.sent);
                 tracing::error!(timeline = %self.timeline.key(), text);
