@@ -85,10 +85,7 @@ pub struct Starter<'a> {
 struct Waiting<'a> {
     started: &'a mut Postmaster,
     plan: StartPlan,
-    /// Where the WAL of earlier terms ends.
-    end: Lsn,
-    /// From where on replication slots need WAL.
-    slots_from: Option<Lsn>,
+    limit: SlotLimit,
     /// Postgres ends when this is dropped without a word.
     wal_arrival: PipeWriter,
     /// Where its part of the log begins.
@@ -121,13 +118,13 @@ impl Starter<'_> {
             () = self.start_stays_uncommitted() => return Err(StartOver(victory).into()),
         };
 
-        let Waiting { started, plan, end, slots_from, mut wal_arrival, log_start } = waiting;
-        let needed_from = slots_from.map_or(plan.checkpoint_lsn, |lsn| lsn.min(plan.checkpoint_lsn));
-        self.copy_wal(&victory, needed_from.segment_start(segment_size_bytes), segment_start, &local).await;
+        let Waiting { started, plan, limit, mut wal_arrival, log_start } = waiting;
+        let slots_from = self.copy_older_wal(&victory, plan.checkpoint_lsn, &limit, &local).await?;
+        self.write_own_slot(&plan)?;
         local.install(&self.life.pgdata.join("pg_wal")).context("moving WAL into the data directory")?;
         if let Some(from) = slots_from {
             let (pgdata, owner) = (self.life.pgdata.clone(), self.run_user);
-            let restore = move || slots::restore_mappings(&pgdata, (from, end), segment_size_bytes, owner);
+            let restore = move || slots::restore_mappings(&pgdata, (from, limit.end), segment_size_bytes, owner);
             tokio::task::spawn_blocking(restore).await?.context("preparing the replication slots")?;
         }
 
@@ -138,7 +135,7 @@ impl Starter<'_> {
         self.let_clients_in(started.pid(), &plan, log_start).await
     }
 
-    /// Fetches the basebackup, completes all of the folder but `pg_wal`, and starts Postgres on it.
+    /// Fetches the basebackup, completes all of the folder but WAL and slots, and starts Postgres on it.
     async fn spawn_on_basebackup<'p>(
         &self,
         victory: &Victory,
@@ -166,20 +163,41 @@ impl Starter<'_> {
             self.data_dir.tidy().await;
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         }
-        let slots_from = slots::restore(&self.life.pgdata, &limit)?.filter(|lsn| *lsn < manifest.lsn);
         if !plan.append.is_empty() {
             self.reign.append(manifest.lsn, plan.append.clone());
             local.write(manifest.lsn, &plan.append).context("writing the start checkpoint to pg_wal")?;
         }
         fs::write(&control_path, &plan.control_file).context("completing pg_control")?;
-        self.write_files(&plan)?;
+        self.write_settings()?;
 
         self.board.phase(State::Starting, "wal prefix");
         let log_start = fs::metadata(self.data_dir.log_path()).map_or(0, |metadata| metadata.len());
         let (awaited, wal_arrival) = io::pipe().context("making a pipe to Postgres")?;
         let started = postmaster.insert(self.spawn(victory, awaited)?);
         self.board.update(|shown| shown.pid = Some(started.pid()));
-        Ok(Waiting { started, plan, end: manifest.lsn, slots_from, wal_arrival, log_start })
+        Ok(Waiting { started, plan, limit, wal_arrival, log_start })
+    }
+
+    /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the slots do.
+    async fn copy_older_wal(
+        &self,
+        victory: &Victory,
+        checkpoint_lsn: Lsn,
+        limit: &SlotLimit,
+        local: &LocalWal,
+    ) -> anyhow::Result<Option<Lsn>> {
+        let start = |lsn: Lsn| lsn.segment_start(limit.segment_size_bytes);
+        loop {
+            let slots_from = slots::restore(&self.life.pgdata, limit)?.filter(|lsn| *lsn < limit.end);
+            let Some(from) = slots_from.filter(|lsn| *lsn < start(checkpoint_lsn)) else {
+                self.copy_wal(victory, start(checkpoint_lsn), start(limit.end), local).await;
+                return Ok(slots_from);
+            };
+            if self.copy_wal_unless(local_wal::is_gone, victory, (start(from), start(limit.end)), local).await {
+                return Ok(slots_from);
+            }
+            slots::lose(&self.life.pgdata, from)?;
+        }
     }
 
     fn slot_limit(&self, end: Lsn, segment_size_bytes: u64) -> anyhow::Result<SlotLimit> {
@@ -280,13 +298,25 @@ impl Starter<'_> {
 
     /// Copies committed WAL. Tries one safekeeper after the other, the donor first, until it succeeds.
     async fn copy_wal(&self, victory: &Victory, begin: Lsn, end: Lsn, local: &LocalWal) {
+        self.copy_wal_unless(|_| false, victory, (begin, end), local).await;
+    }
+
+    /// The same, but `false` when none has given it and the answer of one `is_final`.
+    async fn copy_wal_unless(
+        &self,
+        is_final: fn(&anyhow::Error) -> bool,
+        victory: &Victory,
+        (begin, end): (Lsn, Lsn),
+        local: &LocalWal,
+    ) -> bool {
         if begin >= end {
-            return;
+            return true;
         }
         let mut order: Vec<_> = self.config.safekeepers.iter().collect();
         order.sort_by_key(|safekeeper| safekeeper.node_id != victory.donor);
         let mut retry_after = RETRY_MIN;
         loop {
+            let mut is_hopeless = false;
             for safekeeper in &order {
                 let timeline = (self.config.tenant, self.config.timeline);
                 match local_wal::copy_from_safekeeper(
@@ -299,35 +329,44 @@ impl Starter<'_> {
                 {
                     Ok(()) => {
                         tracing::debug!(%begin, %end, "WAL copied");
-                        return;
+                        return true;
                     }
+                    Err(error) if is_final(&error) => is_hopeless = true,
                     Err(error) => self.board.waiting(format!(
                         "no WAL from {begin} to {end} from safekeeper {} yet: {error:#}",
                         safekeeper.node_id
                     )),
                 }
             }
+            if is_hopeless {
+                return false;
+            }
             tokio::time::sleep(retry_after).await;
             retry_after = (retry_after * 2).min(RETRY_MAX);
         }
     }
 
-    fn write_files(&self, plan: &StartPlan) -> anyhow::Result<()> {
-        let file = |name: &str, content: &[u8]| {
-            self.run_user.write_file(&self.life.pgdata.join(name), content).with_context(|| format!("writing {name}"))
-        };
+    fn write_file(&self, name: &str, content: &[u8]) -> anyhow::Result<()> {
+        self.run_user.write_file(&self.life.pgdata.join(name), content).with_context(|| format!("writing {name}"))
+    }
+
+    fn write_settings(&self) -> anyhow::Result<()> {
         self.conf_file.begin(self.life.pgdata.clone(), self.data_dir.soon_free_bytes())?;
-        file("pg_hba.conf", settings::pg_hba_conf(self.config.auth).as_bytes())?;
-        file("pg_ident.conf", b"")?;
+        self.write_file("pg_hba.conf", settings::pg_hba_conf(self.config.auth).as_bytes())?;
+        self.write_file("pg_ident.conf", b"")?;
         // Each process would say at each reload that it is missing.
-        file("postgresql.auto.conf", b"")?;
+        self.write_file("postgresql.auto.conf", b"")
+    }
+
+    /// After the users' slots were looked at, whose limits are not for this one.
+    fn write_own_slot(&self, plan: &StartPlan) -> anyhow::Result<()> {
         let slots = self.life.pgdata.join("pg_replslot");
         for folder in [slots.clone(), slots.join(slot_file::SLOT_NAME)] {
             if !folder.is_dir() {
                 self.run_user.create_dir(&folder).with_context(|| format!("making {}", folder.display()))?;
             }
         }
-        file(&format!("pg_replslot/{}/state", slot_file::SLOT_NAME), &slot_file::encode(plan.checkpoint_lsn))
+        self.write_file(&format!("pg_replslot/{}/state", slot_file::SLOT_NAME), &slot_file::encode(plan.checkpoint_lsn))
     }
 
     fn spawn(&self, victory: &Victory, wal_arrival: PipeReader) -> anyhow::Result<Postmaster> {
