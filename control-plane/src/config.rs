@@ -81,6 +81,10 @@ pub struct Config {
     /// its own, and reads all of it. The next one is another project's [default: 0, never]
     #[arg(long, env = "OGEL_DRILL_EVERY_S", value_name = "SECONDS", default_value_t = 0, hide_default_value = true)]
     pub drill_every_s: u32,
+    /// A deleted project, branch or snapshot can be taken back for so many seconds, one that has expired for a day at most; 0: not at all. What is
+    /// deleted already keeps its time
+    #[arg(long, env = "OGEL_KEEP_DELETED_S", value_name = "SECONDS", default_value_t = 7 * 24 * 3600)]
+    pub keep_deleted_s: u32,
     /// Time zone in which people keep their hours, such as Europe/Berlin: habits are learnt by its clock [default: this machine's]
     #[arg(long, env = "OGEL_TIME_ZONE", value_name = "NAME")]
     pub time_zone: Option<String>,

@@ -6,7 +6,7 @@ use axum::{
 };
 use jiff::Timestamp;
 use ogel_api::v2::{
-    CreateApiKey, KeyScope,
+    CreateApiKey, KeyScope, Right,
     answers::{
         Auth, BillingAccount, KeyOwner, ListedKey, NewKey, Organization, Organizations, PaymentSource, Region, Regions,
         RevokedKey, User,
@@ -22,6 +22,7 @@ use super::{
     view::{ORGANISATION, REGION, USER},
 };
 use crate::{
+    plane,
     problem::Problem,
     secrets,
     store::{ApiKey, Record},
@@ -33,11 +34,11 @@ const PLAN: &str = "self-hosted";
 
 pub fn routes() -> Routes {
     Routes::default()
-        .at("/auth", get("How the key is known.", auth))
-        .at("/users/me", get("The user.", async || Json(me())))
-        .at("/users/me/organizations", get("The user's organisations.", organizations))
-        .at("/organizations/{id}", get("An organisation.", show_organisation))
-        .at("/regions", get("All regions.", regions))
+        .at("/auth", get("How the key is known.", auth).needs(Right::Read))
+        .at("/users/me", get("The user.", async || Json(me())).needs(Right::Read))
+        .at("/users/me/organizations", get("The user's organisations.", organizations).needs(Right::Read))
+        .at("/organizations/{id}", get("An organisation.", show_organisation).needs(Right::Read))
+        .at("/regions", get("All regions.", regions).needs(Right::Read))
         .at(
             "/api_keys",
             get("All API keys.", list_keys).post("Makes an API key, which is shown this once.", create_key),
@@ -117,6 +118,8 @@ fn shown(key: ApiKey) -> ListedKey {
         created_by: KeyOwner { id: USER.into(), name: NAME.into(), image: String::new() },
         last_used_at: key.used_at,
         last_used_from_addr: String::new(),
+        right: key.right,
+        projects: key.projects,
     }
 }
 
@@ -147,12 +150,23 @@ async fn list_keys(State(plane): Server) -> Result<Json<Vec<ListedKey>>, Problem
 }
 
 async fn create_key(State(plane): Server, Sent(wanted): Sent<CreateApiKey>) -> Result<Json<NewKey>, Problem> {
-    let CreateApiKey { key_name, scope } = wanted;
+    let CreateApiKey { key_name, scope, right, projects } = wanted;
+    if scope != KeyScope::All && (right != Right::All || projects.is_some()) {
+        return Err(Problem::bad_request("a key for hosts or proxies has no right and no projects: leave them out"));
+    }
+    if projects.as_ref().is_some_and(Vec::is_empty) {
+        return Err(Problem::bad_request(
+            "a key without a project opens nothing: name one, or leave `projects` out for all",
+        ));
+    }
     let key = new_api_key();
     let hash = secrets::hash(&key);
-    let entered = plane.store.with(move |tx| ApiKey::enter(tx, &key_name, &hash, scope, Timestamp::now())).await?;
-    let ApiKey { id, name, created_at, .. } = entered;
-    Ok(Json(NewKey { id, key, name, created_at, created_by: USER.into() }))
+    let entered = plane.store.with(move |tx| {
+        projects.iter().flatten().try_for_each(|id| plane::project(tx, id).map(drop))?;
+        ApiKey { right, projects, ..ApiKey::new(&key_name, scope, Timestamp::now()) }.enter(tx, &hash)
+    });
+    let ApiKey { id, name, created_at, right, projects, .. } = entered.await?;
+    Ok(Json(NewKey { id, key, name, created_at, created_by: USER.into(), right, projects }))
 }
 
 async fn revoke_key(State(plane): Server, Path(id): Path<String>) -> Result<Json<RevokedKey>, Problem> {

@@ -10,8 +10,9 @@ use axum::{
 };
 use diffy::DiffOptions;
 use jiff::Timestamp;
+use ogel_api::deleted::HowToDelete;
 use ogel_api::v2::{
-    CreateBranch, Created, RestoreBranch, UpdateBranch,
+    self, CreateBranch, Created, RestoreBranch, Right, UpdateBranch,
     answers::{
         Annotated, Annotation, Branches, ChangedBranch, Done, MadeSnapshot, OneBranch, Schema, SchemaDiff, Snapshots,
     },
@@ -23,9 +24,9 @@ use ogel_service::http::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Asked, Ids, Routes, Sent, Server, projects::created, view, whole};
+use super::{Asked, Ids, Routes, Sent, Server, deleted, projects::created, view, whole};
 use crate::{
-    plane,
+    plane::{self, Removed, access},
     problem::Problem,
     store::{Branch, Record, Snapshot},
 };
@@ -37,22 +38,48 @@ pub fn routes() -> Routes {
     Routes::default()
         .at(
             "/projects/{project}/branches",
-            get("All branches.", list).post("Makes a branch, of the present, a time or a position.", create),
+            get("All branches.", list)
+                .needs(Right::Read)
+                .post("Makes a branch, of the present, a time or a position.", create)
+                .needs(Right::Branches),
         )
-        .at(&branch(""), get("A branch.", show).patch("Changes a branch.", update).delete("Deletes a branch.", delete))
-        .at(&branch("/restore"), post("Takes a branch to a moment of its own past or of another branch.", restore))
-        .at(&branch("/set_as_default"), post("Makes it the project's default branch.", set_default))
-        .at(&branch("/schema"), get("The schema of a database, now or at a moment.", schema))
-        .at(&branch("/compare_schema"), get("What a branch has changed beside another.", compare_schema))
-        .at(&branch("/snapshot"), post("Keeps a state under a name.", snapshot))
-        .at("/projects/{project}/snapshots", get("All snapshots.", list_snapshots))
-        .at("/projects/{project}/snapshots/{snapshot}", described::delete("Deletes a snapshot.", delete_snapshot))
-        .at("/projects/{project}/snapshots/{snapshot}/restore", post("Makes a branch of it.", restore_snapshot))
+        .at(
+            &branch(""),
+            get("A branch.", show)
+                .needs(Right::Read)
+                .patch("Changes a branch.", update)
+                .needs(Right::Branches)
+                .delete("Deletes a branch. It can be taken back for some days.", delete)
+                .needs(Right::Branches),
+        )
+        .at(
+            &branch("/restore"),
+            post("Takes a branch to a moment of its own past or of another branch.", restore).needs(Right::Branches),
+        )
+        .at(&branch("/set_as_default"), post("Makes it the project's default branch.", set_default).needs(Right::Write))
+        .at(&branch("/schema"), get("The schema of a database, now or at a moment.", schema).needs(Right::Read))
+        .at(
+            &branch("/compare_schema"),
+            get("What a branch has changed beside another.", compare_schema).needs(Right::Read),
+        )
+        .at(&branch("/snapshot"), post("Keeps a state under a name.", snapshot).needs(Right::Branches))
+        .at("/projects/{project}/snapshots", get("All snapshots.", list_snapshots).needs(Right::Read))
+        .at(
+            "/projects/{project}/snapshots/{snapshot}",
+            described::delete("Deletes a snapshot. It can be taken back for some days.", delete_snapshot)
+                .needs(Right::Write),
+        )
+        .at(
+            "/projects/{project}/snapshots/{snapshot}/restore",
+            post("Makes a branch of it.", restore_snapshot).needs(Right::Branches),
+        )
 }
 
 #[derive(Deserialize, ToSchema)]
 struct Filter {
     search: Option<String>,
+    /// Also those that can be taken back.
+    include_deleted: Option<bool>,
 }
 
 async fn list(
@@ -62,11 +89,13 @@ async fn list(
 ) -> Result<Json<Branches>, Problem> {
     let branches = plane.store.with(move |tx| {
         plane::project(tx, &project)?;
-        Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&project])
+        let live = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&project])?;
+        let hidden = if filter.include_deleted == Some(true) { deleted::branches(tx, &project)? } else { Vec::new() };
+        Ok(live.iter().map(view::branch).chain(hidden).collect::<Vec<_>>())
     });
     let search = filter.search.unwrap_or_default();
-    let is_wanted = |branch: &&Branch| branch.name.contains(&search) || branch.id.contains(&search);
-    let branches = branches.await?.iter().filter(is_wanted).map(view::branch).collect();
+    let is_wanted = |branch: &v2::Branch| branch.name.contains(&search) || branch.id.contains(&search);
+    let branches = branches.await?.into_iter().filter(is_wanted).collect();
     Ok(Json(Branches { branches, annotations: BTreeMap::new(), pagination: BTreeMap::new() }))
 }
 
@@ -75,7 +104,13 @@ async fn create(
     Path(project): Path<String>,
     Sent(wanted): Sent<CreateBranch>,
 ) -> Result<New<Created>, Problem> {
+    if wanted.branch.protected {
+        access::check(Right::Write, "protect a branch")?;
+    }
     for endpoint in &wanted.endpoints {
+        if !endpoint.settings.pg_settings.is_empty() {
+            access::check(Right::Write, "choose settings of PostgreSQL")?;
+        }
         plane.check_settings(&endpoint.settings.pg_settings).await?;
     }
     let asked = plane.clone();
@@ -96,7 +131,16 @@ async fn update(
     Sent(wanted): Sent<UpdateBranch>,
 ) -> Result<Json<ChangedBranch>, Problem> {
     let changes = wanted.branch;
+    if changes.protected == Some(true) {
+        access::check(Right::Write, "protect a branch")?;
+    }
     let _turn = plane.turn(&project).await;
+    let (asked, named) = (project.clone(), id.clone());
+    let found = plane.store.with(move |tx| {
+        let branch = plane::branch(tx, &asked, &named)?;
+        access::check_branch(tx, &branch).map(|()| branch.id)
+    });
+    let id = found.await?;
     if let Some(name) = &changes.name {
         plane.check_branch_name(&project, name)?;
         plane.rename_local(&project, &id, name).await?;
@@ -121,9 +165,16 @@ async fn update(
     Ok(Json(ChangedBranch { branch: view::branch(&updated?), operations: Vec::new() }))
 }
 
-async fn delete(State(plane): Server, Path((project, id)): Ids) -> Result<Json<ChangedBranch>, Problem> {
-    let (branch, operation) = whole(async move { plane.delete_branch(&project, &id).await }).await?;
-    Ok(Json(ChangedBranch { branch: view::branch(&branch), operations: vec![view::operation(&operation)] }))
+async fn delete(
+    State(plane): Server,
+    Path((project, id)): Ids,
+    Asked(how): Asked<HowToDelete>,
+) -> Result<Json<ChangedBranch>, Problem> {
+    let manner = deleted::manner(how)?;
+    let Removed { branch, deletion, operation } =
+        whole(async move { plane.delete_branch(&project, &id, manner).await }).await?;
+    let operations = vec![view::operation(&operation)];
+    Ok(Json(ChangedBranch { branch: deleted::hidden_branch(&branch, &deletion), operations }))
 }
 
 async fn restore(
@@ -249,7 +300,12 @@ async fn restore_snapshot(
     created(&plane, None, made).await.map(Json)
 }
 
-async fn delete_snapshot(State(plane): Server, Path((project, id)): Ids) -> Result<Json<Done>, Problem> {
-    let operation = plane.delete_snapshot(&project, &id).await?;
+async fn delete_snapshot(
+    State(plane): Server,
+    Path((project, id)): Ids,
+    Asked(how): Asked<HowToDelete>,
+) -> Result<Json<Done>, Problem> {
+    let manner = deleted::manner(how)?;
+    let operation = whole(async move { plane.delete_snapshot(&project, &id, manner).await }).await?;
     Ok(Json(Done { operations: vec![view::operation(&operation)] }))
 }

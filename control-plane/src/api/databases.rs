@@ -9,7 +9,7 @@ use axum::{
 use ogel_api::{
     catalog::Change,
     v2::{
-        CreateDatabase, CreateRole, UpdateDatabase,
+        CreateDatabase, CreateRole, Right, UpdateDatabase,
         answers::{ChangedDatabase, ChangedRole, Databases, OneDatabase, OneRole, Password, Roles},
     },
 };
@@ -31,17 +31,41 @@ pub fn routes() -> Routes {
     let branch = |rest: &str| format!("/projects/{{project}}/branches/{{branch}}/{rest}");
     let reveal = "The password of a role, when it is known here.";
     Routes::default()
-        .at(&branch("roles"), get("All roles.", list_roles).post("Makes a role.", create_role))
-        .at(&branch("roles/{role}"), get("A role.", show_role).delete("Deletes a role that owns nothing.", delete_role))
+        .at(
+            &branch("roles"),
+            get("All roles.", list_roles).needs(Right::Read).post("Makes a role.", create_role).needs(Right::Write),
+        )
+        .at(
+            &branch("roles/{role}"),
+            get("A role.", show_role)
+                .needs(Right::Read)
+                .delete("Deletes a role that owns nothing.", delete_role)
+                .needs(Right::Write),
+        )
         // Some clients ask by POST.
-        .at(&branch("roles/{role}/reveal_password"), get(reveal, reveal_password).post(reveal, reveal_password))
-        .at(&branch("roles/{role}/reset_password"), post("Gives a role a new password.", reset_password))
-        .at(&branch("databases"), get("All databases.", list_databases).post("Makes a database.", create_database))
+        .at(
+            &branch("roles/{role}/reveal_password"),
+            get(reveal, reveal_password).needs(Right::Write).post(reveal, reveal_password).needs(Right::Write),
+        )
+        .at(
+            &branch("roles/{role}/reset_password"),
+            post("Gives a role a new password.", reset_password).needs(Right::Write),
+        )
+        .at(
+            &branch("databases"),
+            get("All databases.", list_databases)
+                .needs(Right::Read)
+                .post("Makes a database.", create_database)
+                .needs(Right::Write),
+        )
         .at(
             &branch("databases/{database}"),
             get("A database.", show_database)
+                .needs(Right::Read)
                 .patch("Gives it another name or owner.", update_database)
-                .delete("Deletes a database with all that is in it.", delete_database),
+                .needs(Right::Write)
+                .delete("Deletes a database with all that is in it.", delete_database)
+                .needs(Right::Write),
         )
 }
 

@@ -6,7 +6,7 @@ use axum::{
 };
 use jiff::Timestamp;
 use ogel_api::v2::{
-    CreateEndpoint, UpdateEndpoint,
+    CreateEndpoint, Right, UpdateEndpoint,
     answers::{ChangedEndpoint, Endpoints, OneEndpoint},
 };
 use ogel_service::http::{
@@ -28,15 +28,29 @@ pub const SLEEP_OF_DOORS: &str =
 pub fn routes() -> Routes {
     let endpoint = |rest: &str| format!("/projects/{{project}}/endpoints/{{endpoint}}{rest}");
     Routes::default()
-        .at("/projects/{project}/endpoints", get("All endpoints.", list).post("Makes an endpoint.", create))
+        .at(
+            "/projects/{project}/endpoints",
+            get("All endpoints.", list).needs(Right::Read).post("Makes an endpoint.", create).needs(Right::Write),
+        )
         .at(
             &endpoint(""),
-            get("An endpoint.", show).patch("Changes an endpoint.", update).delete("Deletes an endpoint.", delete),
+            get("An endpoint.", show)
+                .needs(Right::Read)
+                .patch("Changes an endpoint.", update)
+                .needs(Right::Write)
+                .delete("Deletes an endpoint.", delete)
+                .needs(Right::Write),
         )
-        .at(&endpoint("/start"), post("Starts its compute.", start))
-        .at(&endpoint("/suspend"), post("Puts its compute to sleep.", suspend))
-        .at(&endpoint("/restart"), post("Starts its compute anew, with the settings that it has now.", restart))
-        .at("/projects/{project}/branches/{branch}/endpoints", get("The endpoints of a branch.", list_of_branch))
+        .at(&endpoint("/start"), post("Starts its compute.", start).needs(Right::Write))
+        .at(&endpoint("/suspend"), post("Puts its compute to sleep.", suspend).needs(Right::Write))
+        .at(
+            &endpoint("/restart"),
+            post("Starts its compute anew, with the settings that it has now.", restart).needs(Right::Write),
+        )
+        .at(
+            "/projects/{project}/branches/{branch}/endpoints",
+            get("The endpoints of a branch.", list_of_branch).needs(Right::Read),
+        )
 }
 
 fn shown(plane: &Plane, project: &str, all: &[Endpoint]) -> Json<Endpoints> {

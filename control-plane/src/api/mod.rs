@@ -1,12 +1,17 @@
 //! `/api/v2`: the interface that the clients of the Neon API speak, and `/ogel/v1` for the rest. Whoever uses them shows an API key, or is a browser that
 //! has logged in with one.
 //!
+//! A route says with `needs` which right opens it to a key with limits. The gate sees to that, and to the `{project}` of its path; a route without one
+//! leaves out by itself what the key may not see.
+//!
 //! Changes are carried out to their end even when the one who asked goes away, and answered when they are done.
 
 mod account;
 mod branches;
 mod databases;
+mod deleted;
 mod endpoints;
+mod gate;
 mod overview;
 mod own;
 mod projects;
@@ -21,23 +26,21 @@ use std::sync::Arc;
 use axum::{
     body::Bytes,
     extract::{FromRequest, FromRequestParts, Path, Query, Request, State},
-    http::{HeaderMap, Method, header, request::Parts},
-    middleware::{Next, from_fn_with_state},
-    response::{IntoResponse, Response},
+    http::request::Parts,
+    middleware::from_fn_with_state,
 };
-use jiff::Timestamp;
-use ogel_api::v2::KeyScope;
 use ogel_service::http::described::{self, Operation, Takes};
 use serde::de::DeserializeOwned;
 use utoipa::ToSchema;
 
 use crate::{
-    console::login,
-    plane::{self, ASKER, Plane},
+    plane::{
+        Plane,
+        access::{self, ASKER},
+    },
     problem::Problem,
-    secrets,
-    store::ApiKey,
 };
+use gate::Gate;
 
 type Server = State<Arc<Plane>>;
 type Routes = described::Routes<Arc<Plane>>;
@@ -51,67 +54,27 @@ pub fn routes(plane: Arc<Plane>) -> described::Routes {
         .merge(projects::routes())
         .merge(branches::routes())
         .merge(databases::routes())
+        .merge(deleted::routes())
         .merge(endpoints::routes());
     let ours = own::routes()
         .merge(branches::own_routes())
+        .merge(deleted::own_routes())
         .merge(overview::routes())
         .merge(series::routes())
         .merge(sql::routes())
         .merge(tiers::routes())
         .merge(usage::routes());
     let routes = [("/api/v2", all), ("/ogel/v1", ours)].into_iter().fold(Routes::default(), |routes, (at, part)| {
+        let gate = Gate::new(plane.clone(), at, &part);
         let part = part.wrap(|router| {
             // Clients take these words for "this server lacks the feature", and go on.
             let router = router.fallback(|| async { Problem::missing_route() });
             let router = router.method_not_allowed_fallback(|| async { Problem::missing_route() });
-            router.layer(from_fn_with_state((plane.clone(), at), check_key))
+            router.layer(from_fn_with_state(gate, gate::pass))
         });
         routes.nest(at, part)
     });
     routes.with_state(plane)
-}
-
-async fn check_key(State((plane, root)): State<(Arc<Plane>, &str)>, request: Request, next: Next) -> Response {
-    let called = (root, request.method().clone(), request.uri().path().to_owned());
-    let asker = match check(&plane, request.headers(), &called).await {
-        Ok(asker) => asker,
-        Err(problem) => return problem.into_response(),
-    };
-    let mut response = ASKER.scope(asker, next.run(request)).await;
-    // Answers hold passwords.
-    response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
-    // And what people have written into their databases, which no browser may take for a page.
-    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, header::HeaderValue::from_static("nosniff"));
-    response
-}
-
-/// Refuses whoever may not ask for this. Returns the name of the key, where one is needed.
-async fn check(plane: &Plane, headers: &HeaderMap, called: &(&str, Method, String)) -> Result<Option<String>, Problem> {
-    let Some(shown) = headers.get(header::AUTHORIZATION) else { return login::check(plane, headers).await };
-    let key = shown.to_str().ok().and_then(|value| value.strip_prefix("Bearer ")).ok_or_else(Problem::unauthorized)?;
-    let hash = secrets::hash(key.trim());
-    // When a key was used may be lost: nobody waits until that is copied.
-    match plane.store.with_late_copy(move |tx| ApiKey::used(tx, &hash, Timestamp::now())).await? {
-        Some(key) if !opens(key.scope, called) => {
-            Err(Problem::forbidden(format!("key {:?} does not open this: take another one", key.name)))
-        }
-        Some(key) => Ok(Some(key.name)),
-        None => Err(Problem::unauthorized()),
-    }
-}
-
-/// Whether a key is good for a request.
-fn opens(scope: KeyScope, (root, method, path): &(&str, Method, String)) -> bool {
-    let is_ours = (*root, method) == ("/ogel/v1", &Method::POST);
-    match scope {
-        KeyScope::All => true,
-        KeyScope::Hosts => is_ours && path == "/hosts",
-        KeyScope::Proxies => {
-            is_ours
-                && (["/logins", "/activity"].contains(&path.as_str())
-                    || path.starts_with("/endpoints/") && path.ends_with("/wake"))
-        }
-    }
 }
 
 /// The body of a request; an empty one has no fields.
@@ -157,5 +120,5 @@ impl<T: ToSchema> Takes for Asked<T> {
 async fn whole<T: Send + 'static>(
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
-    tokio::spawn(ASKER.scope(plane::asker(), work)).await.unwrap_or_else(|error| Err(Problem::internal(error)))
+    tokio::spawn(ASKER.scope(access::key(), work)).await.unwrap_or_else(|error| Err(Problem::internal(error)))
 }

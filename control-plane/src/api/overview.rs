@@ -14,13 +14,14 @@ use ogel_api::{
         ProjectState, WalHistory, WalPoint,
     },
     platform::{Level, Trouble},
+    v2::Right,
 };
 use ogel_ids::TimelineId;
 use ogel_service::http::described::get;
 
 use super::{Asked, Routes, Server};
 use crate::{
-    plane::{self, Plane, hour_of},
+    plane::{self, Plane, access, hour_of},
     problem::Problem,
     store::{
         Branch, Endpoint, Operation, Project, Record,
@@ -38,10 +39,10 @@ const MOST_POINTS: u32 = 500;
 
 pub fn routes() -> Routes {
     Routes::default()
-        .at("/overview", get("All projects at a glance.", overview))
-        .at("/projects/{project}/branches", get("Its branches, with what they hold.", branches))
-        .at("/projects/{project}/branches/{branch}/wal", get("When a branch was written to.", wal))
-        .at("/log", get("What was done, the newest first.", log))
+        .at("/overview", get("All projects at a glance.", overview).needs(Right::Read))
+        .at("/projects/{project}/branches", get("Its branches, with what they hold.", branches).needs(Right::Read))
+        .at("/projects/{project}/branches/{branch}/wal", get("When a branch was written to.", wal).needs(Right::Read))
+        .at("/log", get("What was done, the newest first.", log).needs(Right::Read))
 }
 
 fn page(asked: &AskedPage) -> Result<(i64, u32), Problem> {
@@ -72,9 +73,9 @@ async fn overview(
         let query = "SELECT rowid, id FROM project WHERE rowid > ?1 AND (?2 IS NULL OR id = ?2 OR name = ?2)
                      AND (NOT ?4 OR EXISTS (SELECT 1 FROM branch JOIN endpoint ON endpoint.branch = branch.id
                                             WHERE branch.project = project.id AND is_default AND is_awake))
-                     ORDER BY rowid LIMIT ?3";
+                     AND (?5 IS NULL OR id IN (SELECT value FROM json_each(?5))) ORDER BY rowid LIMIT ?3";
         let mut statement = tx.prepare_cached(query)?;
-        let values = (after, &asked.project, limit + 1, state.awake);
+        let values = (after, &asked.project, limit + 1, state.awake, access::seen_projects());
         let rows = statement.query_map(values, |row| Ok((row.get(0)?, row.get(1)?)))?;
         let rows = rows.collect::<rusqlite::Result<Vec<(i64, String)>>>()?;
         let all = rows.into_iter().map(|(row, id)| {
@@ -259,8 +260,8 @@ async fn log(State(plane): Server, Asked(asked): Asked<AskedPage>) -> Result<Jso
     let found = plane.store.with(move |tx| {
         let query = "SELECT operation.* FROM operation LEFT JOIN project ON project.id = operation.project
                      WHERE (?1 = 0 OR ended_at < ?1) AND (?2 IS NULL OR operation.project = ?2 OR project.name = ?2)
-                     ORDER BY ended_at DESC LIMIT ?3";
-        let entries = Operation::all(tx, query, (after, &asked.project, limit + 1))?;
+                     AND (?4 IS NULL OR operation.project IN (SELECT value FROM json_each(?4))) ORDER BY ended_at DESC LIMIT ?3";
+        let entries = Operation::all(tx, query, (after, &asked.project, limit + 1, access::seen_projects()))?;
         let ids = entries.iter().flat_map(|entry| [&entry.project].into_iter().chain(&entry.branch));
         let names = names::of_all(tx, ids)?;
         Ok((entries, names))

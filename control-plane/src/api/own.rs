@@ -9,12 +9,13 @@ use ogel_api::{
     host::{KnownHost, KnownHosts, NewHost},
     platform::{Drill, Drills, Limits, NewDrill, Troubles, Why},
     proxy::{Activity, Awake, Login, Noted, Target, Use},
+    v2::Right,
 };
 use ogel_service::http::described::{delete, get, post};
 
 use super::{Routes, Sent, Server, whole};
 use crate::{
-    plane::{self, Plane},
+    plane::{self, Plane, access},
     problem::Problem,
     store::{Endpoint, Host, Record, troubles},
 };
@@ -27,9 +28,15 @@ pub fn routes() -> Routes {
         .at("/activity", post("Whose clients have spoken, from proxies.", note_activity))
         .at("/endpoints/{endpoint}/wake", post("Wakes a compute; answers when clients can connect.", wake))
         .at("/drills", get("Restore drills.", list_drills).post("Begins one.", begin_drill))
-        .at("/troubles", get("Computes that do not start.", list_troubles))
-        .at("/projects/{project}/why", get("Why its computes run or sleep.", why))
-        .at("/projects/{project}/limits", get("What a project may have.", show_limits).put("Sets that.", set_limits))
+        .at("/troubles", get("Computes that do not start.", list_troubles).needs(Right::Read))
+        .at("/projects/{project}/why", get("Why its computes run or sleep.", why).needs(Right::Read))
+        .at(
+            "/projects/{project}/limits",
+            get("What a project may have.", show_limits)
+                .needs(Right::Read)
+                .put("Sets that.", set_limits)
+                .needs(Right::All),
+        )
 }
 
 async fn list_hosts(State(plane): Server) -> Json<KnownHosts> {
@@ -89,7 +96,9 @@ async fn begin_drill(State(plane): Server, Sent(wanted): Sent<NewDrill>) -> Resu
 }
 
 async fn list_troubles(State(plane): Server) -> Result<Json<Troubles>, Problem> {
-    plane.store.with(troubles::all).await.map(|troubles| Json(Troubles { troubles }))
+    let mut troubles = plane.store.with(troubles::all).await?;
+    troubles.retain(|one| access::sees(&one.project));
+    Ok(Json(Troubles { troubles }))
 }
 
 async fn login(State(plane): Server, Sent(login): Sent<Login>) -> Result<Json<Target>, Problem> {

@@ -8,8 +8,9 @@ use axum::{
 };
 use fleet::catalog::names::check_project;
 use jiff::Timestamp;
+use ogel_api::deleted::HowToDelete;
 use ogel_api::v2::{
-    CreateProject, Created, UpdateProject,
+    CreateProject, Created, Right, UpdateProject,
     answers::{ChangedProject, OneOperation, OneProject, Operations, Pagination, Projects, SharedProjects, Uri},
 };
 use ogel_service::http::{New, described::get};
@@ -17,9 +18,9 @@ use rusqlite::params;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::{Asked, Plane, Routes, Sent, Server, endpoints::SLEEP_OF_DOORS, view, whole};
+use super::{Asked, Plane, Routes, Sent, Server, deleted, endpoints::SLEEP_OF_DOORS, view, whole};
 use crate::{
-    plane::{self, Made},
+    plane::{self, Made, access},
     problem::Problem,
     store::{Database, Operation, Project, Record, Role},
 };
@@ -33,22 +34,34 @@ pub fn routes() -> Routes {
     Routes::default()
         .at(
             "/projects",
-            get("A page of projects.", list).post("Makes a project, with a branch, a database and its owner.", create),
+            get("A page of projects.", list)
+                .needs(Right::Read)
+                .post("Makes a project, with a branch, a database and its owner.", create)
+                .needs(Right::Write),
         )
         .at(
             "/projects/shared",
-            get("Projects of others: none.", async || Json(SharedProjects { projects: Vec::new() })),
+            get("Projects of others: none.", async || Json(SharedProjects { projects: Vec::new() })).needs(Right::Read),
         )
         .at(
             "/projects/{project}",
             get("A project.", show)
+                .needs(Right::Read)
                 .patch("Changes a project.", update)
-                .delete("Deletes a project with all its data.", delete),
+                .needs(Right::Write)
+                .delete("Deletes a project with all its data. It can be taken back for some days.", delete)
+                .needs(Right::All),
         )
-        .at("/projects/{project}/operations", get("What was done in a project.", list_operations))
-        .at("/projects/{project}/operations/{operation}", get("Something that was done.", show_operation))
-        .at("/projects/{project}/connection_uri", get("How to connect.", connection_uri))
-        .at("/consumption_history/v2/projects", get("What projects have used.", consumption::history))
+        .at("/projects/{project}/operations", get("What was done in a project.", list_operations).needs(Right::Read))
+        .at(
+            "/projects/{project}/operations/{operation}",
+            get("Something that was done.", show_operation).needs(Right::Read),
+        )
+        .at("/projects/{project}/connection_uri", get("How to connect.", connection_uri).needs(Right::Write))
+        .at(
+            "/consumption_history/v2/projects",
+            get("What projects have used.", consumption::history).needs(Right::Read),
+        )
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -61,15 +74,19 @@ struct Page {
 
 async fn list(State(plane): Server, Asked(page): Asked<Page>) -> Result<Json<Projects>, Problem> {
     let (applications, integrations) = Default::default();
-    if page.recoverable == Some(true) {
-        let pagination = Pagination { cursor: String::new() };
-        return Ok(Json(Projects { projects: Vec::new(), pagination, applications, integrations }));
-    }
     let limit = page.limit.unwrap_or(PAGE).clamp(1, LONGEST_PAGE);
+    if page.recoverable == Some(true) {
+        let (mut projects, search) = (deleted::projects(&plane).await?, page.search.unwrap_or_default().to_lowercase());
+        projects.retain(|one| one.name.to_lowercase().contains(&search) || one.id.contains(&search));
+        let first = projects.iter().position(|one| Some(&one.id) == page.cursor.as_ref()).map_or(0, |place| place + 1);
+        let projects: Vec<_> = projects.into_iter().skip(first).take(limit as usize).collect();
+        let pagination = Pagination { cursor: projects.last().map(|last| last.id.clone()).unwrap_or_default() };
+        return Ok(Json(Projects { projects, pagination, applications, integrations }));
+    }
     let search = page.search.unwrap_or_default().replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
     let search = format!("%{search}%");
     // The project of `ogel up` comes last: programs that take the first one mean one that they have made.
-    let last = plane.local_project().map(str::to_owned);
+    let last = plane.local_project().filter(|id| access::sees(id)).map(str::to_owned);
     let projects = plane.store.with(move |tx| {
         if last.is_some() && page.cursor == last {
             return Ok(Vec::new());
@@ -77,9 +94,9 @@ async fn list(State(plane): Server, Asked(page): Asked<Page>) -> Result<Json<Pro
         let fits = "(name LIKE ?1 ESCAPE '\\' OR id LIKE ?1 ESCAPE '\\')";
         let others = format!(
             "SELECT * FROM project WHERE rowid > coalesce((SELECT rowid FROM project WHERE id = ?3), 0)
-             AND {fits} AND id IS NOT ?2 ORDER BY rowid LIMIT ?4"
+             AND {fits} AND id IS NOT ?2 AND (?5 IS NULL OR id IN (SELECT value FROM json_each(?5))) ORDER BY rowid LIMIT ?4"
         );
-        let mut projects = Project::all(tx, &others, params![search, last, page.cursor, limit])?;
+        let mut projects = Project::all(tx, &others, params![search, last, page.cursor, limit, access::seen_projects()])?;
         if projects.len() < limit as usize {
             projects.extend(Project::one(
                 tx,
@@ -97,6 +114,11 @@ async fn list(State(plane): Server, Asked(page): Asked<Page>) -> Result<Json<Pro
 }
 
 async fn create(State(plane): Server, Sent(wanted): Sent<CreateProject>) -> Result<New<Created>, Problem> {
+    if access::seen_projects().is_some() {
+        return Err(Problem::forbidden(
+            "this key opens some projects only, and would not open a new one: take a key for all",
+        ));
+    }
     plane.check_settings(&wanted.project.default_endpoint_settings.pg_settings).await?;
     let asked = plane.clone();
     let (project, made) = whole(async move { asked.create_project(wanted.project).await }).await?;
@@ -113,7 +135,8 @@ pub async fn created(plane: &Plane, project: Option<&Project>, made: Made) -> Re
     let (roles, databases) = found.await?;
     let password = |role: &Role| role.password.as_ref().and_then(|sealed| plane.vault.reveal(sealed));
     let mut connection_uris = Vec::new();
-    for endpoint in &made.endpoints {
+    // A branch has the passwords of its parent (H42).
+    for endpoint in made.endpoints.iter().filter(|_| access::has(Right::Write)) {
         for database in &databases {
             let owner = roles.iter().find(|role| role.name == database.owner);
             connection_uris.extend(
@@ -179,10 +202,14 @@ async fn update(
     Ok(Json(ChangedProject { project: view::project(&plane, &project), operations: Vec::new() }))
 }
 
-async fn delete(State(plane): Server, Path(id): Path<String>) -> Result<Json<OneProject>, Problem> {
-    let asked = plane.clone();
-    let project = whole(async move { asked.delete_project(&id).await }).await?;
-    Ok(Json(OneProject { project: view::project(&plane, &project) }))
+async fn delete(
+    State(plane): Server,
+    Path(id): Path<String>,
+    Asked(how): Asked<HowToDelete>,
+) -> Result<Json<OneProject>, Problem> {
+    let (asked, manner) = (plane.clone(), deleted::manner(how)?);
+    let (project, deletion) = whole(async move { asked.delete_project(&id, manner).await }).await?;
+    Ok(Json(OneProject { project: deleted::hidden_project(&plane, &project, &deletion) }))
 }
 
 async fn list_operations(State(plane): Server, Path(id): Path<String>) -> Result<Json<Operations>, Problem> {

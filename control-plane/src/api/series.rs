@@ -4,7 +4,10 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use ogel_api::series::{AskedSeries, Series};
+use ogel_api::{
+    series::{AskedSeries, Series},
+    v2::Right,
+};
 use ogel_service::http::described::get;
 
 use super::{Asked, Ids, Routes, Server};
@@ -18,7 +21,10 @@ const DEFAULT_MINUTES: u32 = 60;
 
 pub fn routes() -> Routes {
     Routes::default()
-        .at("/projects/{project}/branches/{branch}/series", get("What a branch's compute did of late.", show))
+        .at(
+            "/projects/{project}/branches/{branch}/series",
+            get("What a branch's compute did of late.", show).needs(Right::Read),
+        )
         .at(
             "/prometheus/targets",
             get("What Prometheus can ask: services, and computes that are awake.", targets::list),

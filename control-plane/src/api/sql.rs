@@ -1,6 +1,6 @@
 //! `/ogel/v1`: SQL for those who have no driver.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, sync::Arc};
 
 use axum::{
     Json,
@@ -11,6 +11,7 @@ use axum::{
 };
 use futures::stream;
 use jiff::Timestamp;
+use ogel_api::v2::Right;
 use ogel_service::http::{
     New,
     described::{Answers, Operation, delete, post},
@@ -22,8 +23,9 @@ use utoipa::ToSchema;
 
 use super::{Routes, Sent, Server, whole};
 use crate::{
+    plane::{Plane, access},
     problem::Problem,
-    sql::{Run, Wanted},
+    sql::{Run, Session, Wanted},
 };
 
 /// Rows of each result, unless somebody wants more.
@@ -34,14 +36,15 @@ const NDJSON: &str = "application/x-ndjson";
 
 pub fn routes() -> Routes {
     let open = "Opens an SQL session, and wakes the database. After a minute without an open transaction it lets go of the database, and has it again \
-                with the next run. A transaction in which nothing is run for 15 minutes is rolled back, and ends the session.";
+                with the next run. A transaction in which nothing is run for 15 minutes is rolled back, and ends the session. A key without the right `write` gets a copy \
+                of the branch, which is thrown away.";
     let run = "Runs SQL. Each line of the answer is an object; the last one has `ready`, or `lost` when the session has ended. When the client goes away, \
                what it ran is cancelled.";
     Routes::default()
-        .at("/projects/{project}/sql", post(open, open_session))
-        .at("/sql/{session}", delete("Closes an SQL session.", close_session))
-        .at("/sql/{session}/run", post(run, run_sql))
-        .at("/sql/{session}/cancel", post("Cancels what an SQL session runs.", cancel))
+        .at("/projects/{project}/sql", post(open, open_session).needs(Right::Read))
+        .at("/sql/{session}", delete("Closes an SQL session.", close_session).needs(Right::Read))
+        .at("/sql/{session}/run", post(run, run_sql).needs(Right::Read))
+        .at("/sql/{session}/cancel", post("Cancels what an SQL session runs.", cancel).needs(Right::Read))
         .wrap(|router| router.layer(DefaultBodyLimit::max(LONGEST_SQL)))
 }
 
@@ -82,6 +85,8 @@ async fn open_session(
     Sent(wanted): Sent<NewSqlSession>,
 ) -> Result<New<SqlSession>, Problem> {
     let NewSqlSession { branch, database, role, password, at } = wanted;
+    // What such a key writes must reach nobody (H42).
+    let at = at.or_else(|| (!access::has(Right::Write)).then(Timestamp::now));
     let wanted = Wanted { branch, database, role, password, at };
     let session = whole(async move { plane.open_sql(&project, wanted).await }).await?;
     let target = &session.target;
@@ -95,6 +100,16 @@ async fn open_session(
     }))
 }
 
+/// A session, if whoever asks could have opened it.
+fn session(plane: &Plane, id: &str) -> Result<Arc<Session>, Problem> {
+    let session = plane.sql.find(id)?;
+    access::check_project(&session.target.project)?;
+    if session.target.needs_write {
+        access::check(Right::Write, "use this session")?;
+    }
+    Ok(session)
+}
+
 /// Whether anything was there to be stopped.
 #[derive(Serialize, ToSchema)]
 struct Stopped {
@@ -102,13 +117,13 @@ struct Stopped {
 }
 
 async fn close_session(State(plane): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    let was_running = plane.sql.find(&id)?.cancel();
+    let was_running = session(&plane, &id)?.cancel();
     whole(async move { plane.close_sql(&id).await }).await?;
     Ok(Json(Stopped { was_running }))
 }
 
 async fn cancel(State(plane): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    Ok(Json(Stopped { was_running: plane.sql.find(&id)?.cancel() }))
+    Ok(Json(Stopped { was_running: session(&plane, &id)?.cancel() }))
 }
 
 /// What shall be run.
@@ -148,7 +163,7 @@ async fn run_sql(State(plane): Server, Path(id): Path<String>, Sent(run): Sent<S
     if run.sql.contains('\0') {
         return Err(Problem::bad_request("the text has a NUL character, which PostgreSQL does not take: delete it"));
     }
-    let session = plane.sql.find(&id)?;
+    let session = session(&plane, &id)?;
     let SqlRun { sql, max_rows, copy, same_connection } = run;
     let run = Run { sql, most_rows: max_rows.unwrap_or(MOST_ROWS), copy, same_connection };
     session.run(plane, run).await.map(Lines)

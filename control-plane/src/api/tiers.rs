@@ -4,7 +4,10 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use ogel_api::platform::{Budget, Histories, SetTier, Tier};
+use ogel_api::{
+    platform::{Budget, Histories, SetTier, Tier},
+    v2::Right,
+};
 use ogel_service::http::described::get;
 
 use super::{Routes, Sent, Server, whole};
@@ -12,9 +15,18 @@ use crate::problem::Problem;
 
 pub fn routes() -> Routes {
     Routes::default()
-        .at("/projects/{project}/tier", get("What its computes may hold, and why.", show).put("Sets that.", set))
+        .at(
+            "/projects/{project}/tier",
+            get("What its computes may hold, and why.", show)
+                .needs(Right::Read)
+                .put("Sets that.", set)
+                .needs(Right::Write),
+        )
         .at("/habits", get("When databases were used in the last four weeks.", habits))
-        .at("/projects/{project}/budget", get("How it stands with what it may use in a month.", budget))
+        .at(
+            "/projects/{project}/budget",
+            get("How it stands with what it may use in a month.", budget).needs(Right::Read),
+        )
 }
 
 async fn show(State(plane): Server, Path(id): Path<String>) -> Result<Json<Vec<Tier>>, Problem> {

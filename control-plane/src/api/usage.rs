@@ -5,15 +5,19 @@ use std::collections::BTreeMap;
 use axum::{Json, extract::State};
 use fleet::meter::Meter;
 use jiff::{Timestamp, tz::TimeZone};
-use ogel_api::usage::{AskedUsage, Line, Usage};
+use ogel_api::{
+    usage::{AskedUsage, Line, Usage},
+    v2::Right,
+};
 use ogel_service::http::described::get;
 use rust_decimal::Decimal;
 
 use super::{Asked, Routes, Server};
 use crate::{
-    plane::{hour_of, month},
+    plane::{access, hour_of, month},
     problem::Problem,
     store::{
+        deleted,
         names::{self, Name},
         usage,
     },
@@ -22,7 +26,7 @@ use crate::{
 const HOURS_OF_A_DAY: i64 = 24;
 
 pub fn routes() -> Routes {
-    Routes::default().at("/usage", get("What was used, and what it costs.", show))
+    Routes::default().at("/usage", get("What was used, and what it costs.", show).needs(Right::Read))
 }
 
 async fn show(State(plane): Server, Asked(asked): Asked<AskedUsage>) -> Result<Json<Usage>, Problem> {
@@ -34,19 +38,21 @@ async fn show(State(plane): Server, Asked(asked): Asked<AskedUsage>) -> Result<J
     }
     let found = plane.store.with(move |tx| {
         let lines = usage::lines(tx, from, to)?;
-        let names = names::of_all(tx, lines.iter().flat_map(|line| [&line.project, &line.branch]))?;
-        Ok((lines, names))
+        let hidden = deleted::stored(tx, Timestamp::MAX)?;
+        let ids = lines.iter().flat_map(|line| [&line.project, &line.branch]);
+        let names = names::of_all(tx, ids.chain(hidden.iter().map(|one| &one.project)))?;
+        Ok((lines, hidden, names))
     });
-    let (lines, names) = found.await?;
+    let (lines, hidden, names) = found.await?;
     let name = |id: &String| names.get(id);
-    let wanted = |line: &usage::Line| {
-        let is_it =
-            |named: &String| *named == line.project || name(&line.project).and_then(Name::now).as_ref() == Some(named);
-        asked.project.as_ref().is_none_or(is_it)
+    let is_wanted = |project: &String| {
+        let is_it = |named: &String| named == project || name(project).and_then(Name::now).as_ref() == Some(named);
+        access::sees(project) && asked.project.as_ref().is_none_or(is_it)
     };
+    let deleted_bytes = hidden.iter().filter(|one| is_wanted(&one.project)).map(|one| one.kib * 1024).sum();
     // Each hour at its own price; money is added up exactly.
     let mut days: BTreeMap<(i64, String, String, Meter), (u64, Decimal)> = BTreeMap::new();
-    for line in lines.into_iter().filter(wanted) {
+    for line in lines.into_iter().filter(|line| is_wanted(&line.project)) {
         let cost = plane.prices.at(line.hour).of(line.meter, line.amount);
         let key = (line.hour.div_euclid(HOURS_OF_A_DAY), line.project, line.branch, line.meter);
         let sum = days.entry(key).or_default();
@@ -76,5 +82,5 @@ async fn show(State(plane): Server, Asked(asked): Asked<AskedUsage>) -> Result<J
         (cost * Decimal::from(all) / Decimal::from(gone)).round_dp(2).to_string()
     });
     let currency = plane.prices.currency.clone();
-    Ok(Json(Usage { from: at(from)?, to: at(to)?, currency, cost: cost.to_string(), forecast, lines }))
+    Ok(Json(Usage { from: at(from)?, to: at(to)?, currency, cost: cost.to_string(), forecast, deleted_bytes, lines }))
 }

@@ -13,7 +13,7 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use jiff::{SignedDuration, Timestamp};
-use ogel_api::{proxy::THROUGH, v2::KeyScope};
+use ogel_api::proxy::THROUGH;
 use ogel_service::{
     http::described::{Answers, Operation, Takes},
     listen::is_loopback,
@@ -108,8 +108,8 @@ fn key_of(plane: &Plane, headers: &HeaderMap, now: Timestamp) -> Option<i64> {
     (until.parse::<i64>().ok()? > now.as_second()).then(|| key.parse().ok()).flatten()
 }
 
-/// Lets a request without a key pass when it comes from a browser that may ask for anything. Returns the name of the key that it has logged in with.
-pub async fn check(plane: &Plane, headers: &HeaderMap) -> Result<Option<String>, Problem> {
+/// Lets a request without a key pass when it comes from a browser that may ask for anything. Returns the key that it has logged in with.
+pub async fn check(plane: &Plane, headers: &HeaderMap) -> Result<Option<ApiKey>, Problem> {
     if !is_ours(headers) {
         return Err(Problem::unauthorized());
     }
@@ -118,8 +118,7 @@ pub async fn check(plane: &Plane, headers: &HeaderMap) -> Result<Option<String>,
     }
     let id = key_of(plane, headers, Timestamp::now()).ok_or_else(Problem::unauthorized)?;
     let key = plane.store.with_late_copy(move |tx| ApiKey::one(tx, "SELECT * FROM api_key WHERE id = ?", [id]));
-    let key = key.await?.filter(|key| key.scope == KeyScope::All).ok_or_else(Problem::unauthorized)?;
-    Ok(Some(key.name))
+    key.await?.filter(ApiKey::opens_everything).map(Some).ok_or_else(Problem::unauthorized)
 }
 
 /// A session, and what the browser shall keep of it.
@@ -179,7 +178,7 @@ pub async fn log_in(
     let (hash, now) = (secrets::hash(wanted.key.trim()), Timestamp::now());
     let key = plane.store.with_late_copy(move |tx| ApiKey::used(tx, &hash, now)).await?;
     match key {
-        Some(key) if key.scope == KeyScope::All => {
+        Some(key) if key.opens_everything() => {
             Ok(Kept(cookie(&make_token(&plane, key.id, now), LASTS), session(needs_login(&plane, &headers), true)))
         }
         Some(key) => Err(Problem::forbidden(format!(

@@ -12,21 +12,22 @@ mod reset;
 mod restore;
 mod states;
 
-use fleet::catalog::{branches, ids::Kind};
+use fleet::catalog::{branches, deletions::Manner, ids::Kind};
 use jiff::Timestamp;
 use ogel_api::{
+    deleted::DeletedKind,
     local::Change,
     v2::{CreateBranch, EndpointType},
 };
 use rusqlite::Transaction;
 
 use super::{
-    Plane, branch, catalog, endpoints::new_endpoint, limits::check_branches, new_id, note, passwords, project,
+    Plane, access, branch, catalog, endpoints::new_endpoint, limits::check_branches, new_id, note, passwords, project,
 };
 use crate::{
     problem::Problem,
     storage::Source,
-    store::{Branch, Endpoint, Operation, Record, Unfinished},
+    store::{Branch, Endpoint, Operation, Record, Unfinished, deleted::Deletion},
 };
 
 /// A branch that was made, with what was made for it.
@@ -37,6 +38,16 @@ pub struct Made {
     pub endpoints: Vec<Endpoint>,
     /// What was done.
     pub operations: Vec<Operation>,
+}
+
+/// A branch that was deleted.
+pub struct Removed {
+    /// As it was.
+    pub branch: Branch,
+    /// For how long it can be taken back.
+    pub deletion: Deletion,
+    /// What was done.
+    pub operation: Operation,
 }
 
 /// A branch, and the names of those that were made from it.
@@ -217,13 +228,13 @@ impl Plane {
     }
 
     /// Deletes a branch that nobody needs.
-    pub async fn delete_branch(&self, project: &str, id: &str) -> Result<(Branch, Operation), Problem> {
-        self.delete_branch_if(project, id, BranchWithChildren::find_for_deletion).await
+    pub async fn delete_branch(&self, project: &str, id: &str, manner: Manner) -> Result<Removed, Problem> {
+        self.delete_branch_if(project, id, manner, BranchWithChildren::find_for_deletion).await
     }
 
     /// Deletes a branch, or a state that a reset has kept, also when other branches were made from that.
-    pub async fn delete_branch_or_state(&self, project: &str, id: &str) -> Result<Branch, Problem> {
-        Ok(self.delete_branch_if(project, id, BranchWithChildren::find_unless_kept).await?.0)
+    pub async fn delete_branch_or_state(&self, project: &str, id: &str, manner: Manner) -> Result<Removed, Problem> {
+        self.delete_branch_if(project, id, manner, BranchWithChildren::find_unless_kept).await
     }
 
     /// Deletes a branch whose time is over, unless somebody has put it off.
@@ -235,29 +246,43 @@ impl Plane {
                 false => Err(Problem::rule("its time was put off")),
             }
         };
-        self.delete_branch_if(project, id, is_over).await.map(drop)
+        self.delete_branch_if(project, id, Manner::Expired, is_over).await.map(drop)
     }
 
     async fn delete_branch_if(
         &self,
-        project: &str,
+        project_id: &str,
         id: &str,
+        manner: Manner,
         find: impl Fn(&Transaction<'_>, &str, &str) -> Result<BranchWithChildren, Problem> + Send + 'static,
-    ) -> Result<(Branch, Operation), Problem> {
+    ) -> Result<Removed, Problem> {
         let began_at = Timestamp::now();
-        let _turn = self.turn(project).await;
-        let (project, id) = (project.to_owned(), id.to_owned());
-        let mut found = self.store.with(move |tx| find(tx, &project, &id)).await?;
-        if self.is_local(&found.0.project) {
+        let _turn = self.turn(project_id).await;
+        let (asked, id) = (project_id.to_owned(), id.to_owned());
+        let found = self.store.with(move |tx| {
+            let found = find(tx, &asked, &id)?;
+            access::check_branch(tx, &found.0)?;
+            Ok((found, project(tx, &asked)?))
+        });
+        let (mut found, project) = found.await?;
+        if self.is_local(project_id) {
             found.1 = self.local_readers(&found.0).await?;
         }
         found.rules().may_go().map_err(Problem::rule)?;
         let branch = found.0;
-        self.forget_branch(&branch).await?;
+        let deletion = self.deletion(&project, DeletedKind::Branch, (&branch.id, &branch.name), manner);
         let deleted = branch.clone();
-        let operation =
-            self.enter_change(&branch.project, move |tx| note(tx, "delete_timeline", &deleted, None, began_at)).await?;
-        Ok((branch, operation))
+        let noted = move |tx: &Transaction<'_>| note(tx, "delete_branch", &deleted, None, began_at);
+        let operation = if deletion.is_kept() {
+            self.refresh_before_hiding(project_id, Some(&branch.id)).await?;
+            let Deletion { deleted_at, kept_until, .. } = deletion;
+            self.change_local(project_id, Change::Hide { timeline: branch.timeline, deleted_at, kept_until }).await?;
+            self.hide(deletion.clone(), move |tx, _| noted(tx)).await?
+        } else {
+            self.forget_branch(&branch).await?;
+            self.enter_change(project_id, noted).await?
+        };
+        Ok(Removed { branch, deletion, operation })
     }
 
     async fn forget_branch(&self, branch: &Branch) -> Result<(), Problem> {
@@ -274,8 +299,11 @@ impl Plane {
             let timelines = endpoints.iter().filter_map(|endpoint| endpoint.timeline).chain(own);
             timelines.into_iter().try_for_each(|timeline| Unfinished { timeline, tenant, endpoint: None }.save(tx))?;
             // Not below themselves: one of them may be the parent.
-            let query = "UPDATE branch SET parent = nullif(?1, id) WHERE parent = ?2";
-            tx.execute(query, [deleted.parent.as_ref(), Some(&deleted.id)])?;
+            for table in ["branch", "deleted_branch"] {
+                let query = format!("UPDATE {table} SET parent = nullif(?1, id) WHERE parent = ?2");
+                tx.execute(&query, [deleted.parent.as_ref(), Some(&deleted.id)])?;
+            }
+            tx.execute("DELETE FROM deleted_link WHERE branch = ?1 OR target = ?1", [&deleted.id])?;
             tx.execute("DELETE FROM branch WHERE id = ?", [&deleted.id])?;
             Ok(endpoints)
         });

@@ -9,10 +9,12 @@
 //! - `daemon`: the way there.
 //! - `pairs`: which row of the catalog is which branch of the file.
 //! - `rows`: the catalog follows.
+//! - `hidden`: branches that are deleted, and can be taken back.
 //! - `changes`: what is asked for.
 
 mod changes;
 mod daemon;
+mod hidden;
 mod pairs;
 mod rows;
 
@@ -160,12 +162,17 @@ impl Plane {
         self.tell_daemon(Change::Add { timeline, name, parent: None, settings: Default::default() }).await
     }
 
-    /// Whether clients are led to this timeline, whatever the catalog says of it.
+    /// Whether clients are led to this timeline, or can be again, whatever the catalog says of it.
     pub(super) async fn is_served(&self, tenant: TenantId, timeline: TimelineId) -> Result<bool, Problem> {
         if self.local_tenant() != Some(tenant) {
             return Ok(false);
         }
-        Ok(self.tell_daemon(Change::Nothing).await?.branches.iter().any(|branch| branch.timeline == timeline))
+        let Database { branches, hidden, .. } = self.tell_daemon(Change::Nothing).await?;
+        Ok(branches
+            .iter()
+            .map(|one| one.timeline)
+            .chain(hidden.iter().map(|one| one.timeline))
+            .any(|one| one == timeline))
     }
 
     /// Enters it before the first request is answered. What fails is tried again by [`Plane::follow_local`].

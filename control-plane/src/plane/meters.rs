@@ -1,7 +1,7 @@
 //! What is used is written down: that of computes each minute, that of branches each hour. Nobody is woken for it.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -10,12 +10,13 @@ use fleet::meter::{Totals, stored_kib};
 use futures::{StreamExt, stream};
 use jiff::{Timestamp, ToSpan, civil::Date, tz::TimeZone};
 use ogel_api::host::{Compute, Used};
+use ogel_ids::TenantId;
 
 use super::Plane;
 use crate::{
     problem::Problem,
     store::{
-        Branch, Project, Record, shorten,
+        Branch, Project, Record, deleted, shorten,
         stored::{self, Stored},
         usage,
     },
@@ -129,7 +130,7 @@ impl Plane {
         self.store.with_late_copy(move |tx| shorten::forget_old(tx, now)).await
     }
 
-    async fn count_data(&self, hour: i64) -> Result<(), Problem> {
+    pub(super) async fn count_data(&self, hour: i64) -> Result<(), Problem> {
         let found = self.store.with(|tx| {
             let projects = Project::all(tx, "SELECT * FROM project", [])?;
             Ok((projects, Branch::all(tx, "SELECT * FROM branch", [])?))
@@ -140,13 +141,26 @@ impl Plane {
         let asked = branches.filter_map(|branch| Some((*tenants.get(&branch.project)?, branch)));
         let sizes = stream::iter(asked).map(|(tenant, branch)| async move {
             // One that does not answer is not billed.
-            let state = self.storage.state(tenant, branch.timeline).await.ok()?;
-            let written = state.last_record_lsn?.0.saturating_sub(state.start_lsn?.0);
-            let kib = stored_kib(state.logical_size_bytes?, branch.parent.is_some().then_some(written));
+            let kib = self.stored_kib(tenant, &branch).await.ok()??;
             Some(Stored { branch: branch.id, project: branch.project, kib })
         });
-        let all: Vec<_> = sizes.buffer_unordered(PARALLEL_QUESTIONS).filter_map(std::future::ready).collect().await;
-        self.store.with_late_copy(move |tx| stored::count(tx, hour, &all)).await
+        let mut all: Vec<_> = sizes.buffer_unordered(PARALLEL_QUESTIONS).filter_map(std::future::ready).collect().await;
+        let end = Timestamp::from_second((hour + 1) * HOUR_S).map_err(Problem::internal)?;
+        let counted = self.store.with_late_copy(move |tx| {
+            // What is hidden takes room. One that was deleted since it was asked for is counted already.
+            let asked: HashSet<String> = all.iter().map(|one| one.branch.clone()).collect();
+            all.extend(deleted::stored(tx, end)?.into_iter().filter(|one| !asked.contains(&one.branch)));
+            stored::count(tx, hour, &all)
+        });
+        counted.await
+    }
+
+    /// The data that counts for a branch, if the storage knows it.
+    pub(super) async fn stored_kib(&self, tenant: TenantId, branch: &Branch) -> Result<Option<u64>, Problem> {
+        let state = self.storage.state(tenant, branch.timeline).await?;
+        let written = state.last_record_lsn.zip(state.start_lsn).map(|(end, start)| end.0.saturating_sub(start.0));
+        let known = state.logical_size_bytes.zip(written);
+        Ok(known.map(|(size, written)| stored_kib(size, branch.parent.is_some().then_some(written))))
     }
 }
 

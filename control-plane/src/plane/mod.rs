@@ -10,16 +10,19 @@
 //! - `local`: the database of `ogel up`.
 //! - `main_database`: what is there before anybody asks.
 //! - `projects`, `branches`, `endpoints`, `catalog`, `passwords`, `moments`: what can be asked for.
-//! - `limits`: how much of it.
+//! - `deleted`: what is hidden, and can be taken back.
+//! - `limits`: how much of it. [`access`]: by whom.
 //! - `logins`, `sleep`: for a proxy.
 //! - `troubles`: computes that do not start.
 //! - `host_power`: machines that are stopped.
 //! - `tidy`: what has to be done by itself.
 
+pub mod access;
 mod branches;
 mod budgets;
 mod busy;
 mod catalog;
+mod deleted;
 mod drills;
 mod endpoints;
 mod host_power;
@@ -56,7 +59,8 @@ use parking_lot::Mutex;
 use rusqlite::Transaction;
 use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
-pub use branches::{Made, default_branch, off::is_off, past::move_end_of_states};
+use access::asker;
+pub use branches::{Made, Removed, default_branch, off::is_off, past::move_end_of_states};
 pub use catalog::{database, role};
 pub use endpoints::Started;
 use local::Local;
@@ -229,7 +233,7 @@ impl Plane {
         let (hash, now) = (secrets::hash(key), Timestamp::now());
         let entered = self.store.with(move |tx| match ApiKey::used(tx, &hash, now)? {
             Some(_) => Ok(()),
-            None => ApiKey::enter(tx, name, &hash, scope, now).map(drop),
+            None => ApiKey::new(name, scope, now).enter(tx, &hash).map(drop),
         });
         entered.await.map_err(|problem| anyhow!(problem.message))
     }
@@ -302,16 +306,6 @@ pub fn writer(tx: &Transaction<'_>, project: &str, id: Option<&str>) -> Result<E
     };
     let found = Endpoint::one(tx, "SELECT * FROM endpoint WHERE branch = ? AND NOT is_read_only", [&branch.id])?;
     found.ok_or_else(|| Problem::not_found("endpoint of branch", &branch.name))
-}
-
-tokio::task_local! {
-    /// Name of the key that a request has shown.
-    pub static ASKER: Option<String>;
-}
-
-/// Who has asked for what is being done, if anybody has. On the catalog's thread, whose work that is.
-pub fn asker() -> Option<String> {
-    ASKER.try_with(Clone::clone).ok().flatten()
 }
 
 /// Notes what was done.

@@ -1,9 +1,10 @@
 //! Moments of a branch: those that are kept, and the schema that it had.
 
-use fleet::catalog::{ids::Kind, names::check_public_branch};
+use fleet::catalog::{deletions::Manner, ids::Kind, names::check_public_branch};
 use jiff::Timestamp;
 use ogel_api::{
     catalog::{Change, Database},
+    deleted::DeletedKind,
     proxy::Target,
     v2::{EndpointType, NewEndpointOptions, PgSettings},
 };
@@ -12,7 +13,7 @@ use ogel_ids::Lsn;
 use super::{
     Making, Plane, asker, branch,
     branches::{Made, check_name, meant, moment, past::state_at},
-    catalog,
+    catalog, default_branch,
     endpoints::new_endpoint,
     local::POSTGRES,
     new_id, note, passwords, project,
@@ -79,12 +80,19 @@ impl Plane {
         Ok(look)
     }
 
+    /// A look on which whoever asks will run SQL.
+    pub async fn look_for_sql(&self, branch: &Branch, at: String) -> Result<Look, Problem> {
+        let id = branch.project.clone();
+        self.check_may_look(&self.store.with(move |tx| project(tx, &id)).await?)?;
+        self.look_at(branch, Some(at)).await
+    }
+
     /// Shows a branch as it was to whoever logs in there: at the look's address, or through a proxy.
     pub async fn show(&self, project: &str, id: &str, at: String) -> Result<Shown, Problem> {
         let (project, id) = (project.to_owned(), id.to_owned());
         let found = self.store.with(move |tx| Ok((meant(tx, &project, &id)?, super::project(tx, &project)?.limits)));
         let (branch, limits) = found.await?;
-        let look = self.look_at(&branch, Some(at)).await?;
+        let look = self.look_for_sql(&branch, at).await?;
         let there = self.hosts.catalog(&look.compute).await?;
         let first = there.databases.into_iter().next();
         let Database { name: database, owner: role } =
@@ -185,8 +193,14 @@ impl Plane {
         let operation = self.store.with(move |tx| {
             entered.save(tx)?;
             // As far as it is known: PostgreSQL says what there is when it runs.
-            source.map_or(Ok(()), |source| catalog::inherit(tx, &source.id, &entered.id))?;
-            passwords::keep(tx, &entered.id, is_local)?;
+            match source {
+                Some(source) => {
+                    catalog::inherit(tx, &source.id, &entered.id)?;
+                    passwords::keep(tx, &entered.id, is_local)?;
+                }
+                // Its branch is deleted. Those of the default one stay known where the data has the same.
+                None => catalog::inherit(tx, &default_branch(tx, &entered.project)?.id, &entered.id)?,
+            }
             Unfinished::forget(tx, entered.timeline)?;
             note(tx, "create_branch", &entered, None, began_at)
         });
@@ -196,17 +210,20 @@ impl Plane {
     }
 
     /// Lets go of a moment.
-    pub async fn delete_snapshot(&self, project_id: &str, id: &str) -> Result<Operation, Problem> {
-        let (began_at, project_id, id) = (Timestamp::now(), project_id.to_owned(), id.to_owned());
-        let deleted = self.store.with(move |tx| {
-            let found = Snapshot::one(tx, "SELECT * FROM snapshot WHERE project = ? AND id = ?", [&project_id, &id])?;
-            let snapshot = found.ok_or_else(|| Problem::not_found("snapshot", &id))?;
-            let tenant = project(tx, &project_id)?.tenant;
-            Unfinished { timeline: snapshot.timeline, tenant, endpoint: None }.save(tx)?;
-            tx.execute("DELETE FROM snapshot WHERE id = ?", [&id])?;
+    pub async fn delete_snapshot(&self, project_id: &str, id: &str, manner: Manner) -> Result<Operation, Problem> {
+        let began_at = Timestamp::now();
+        let _turn = self.turn(project_id).await;
+        let (asked, id) = (project_id.to_owned(), id.to_owned());
+        let found = self.store.with(move |tx| {
+            let found = Snapshot::one(tx, "SELECT * FROM snapshot WHERE project = ? AND id = ?", [&asked, &id])?;
+            Ok((found.ok_or_else(|| Problem::not_found("snapshot", &id))?, project(tx, &asked)?))
+        });
+        let (snapshot, project) = found.await?;
+        let deletion = self.deletion(&project, DeletedKind::Snapshot, (&snapshot.id, &snapshot.name), manner);
+        let hidden = self.hide(deletion, move |tx, _| {
             let operation = Operation {
                 id: secrets::uuid(),
-                project: project_id,
+                project: project.id,
                 branch: Some(snapshot.branch),
                 endpoint: None,
                 action: "delete_timeline".into(),
@@ -214,12 +231,9 @@ impl Plane {
                 ended_at: Timestamp::now(),
                 by: asker(),
             };
-            operation.save(tx)?;
-            Ok(operation)
+            operation.save(tx).map(|()| operation)
         });
-        let operation = deleted.await?;
-        self.making.ended.notify_one();
-        Ok(operation)
+        hidden.await
     }
 
     /// What would make a database again, without its rows: as it is, or as it was.

@@ -63,6 +63,8 @@ pub struct Machines {
     pub metrics: Mutex<BTreeMap<String, String>>,
     /// What they have counted some seconds ago: those hear it who do not ask for more.
     pub metrics_before: Mutex<BTreeMap<String, String>>,
+    /// Timelines that the pageserver was told to remove.
+    pub removed: Mutex<Vec<String>>,
     /// It does not say what it runs.
     pub is_silent: AtomicBool,
 }
@@ -158,15 +160,24 @@ async fn host(
 }
 
 /// Has every timeline.
-async fn pageserver(method: Method, uri: Uri) -> Result<Response, ApiError> {
+async fn pageserver(State(machines): State<Arc<Machines>>, method: Method, uri: Uri) -> Result<Response, ApiError> {
     let start_lsn = Lsn(0x100_0000);
     match (method.as_str(), uri.path().rsplit('/').next()) {
         (_, Some("wal_prefix")) => Ok("".into_response()),
         ("GET", _) => {
             let has = Some(start_lsn);
-            let timeline =
-                Timeline { state: "active".into(), start_lsn: has, last_record_lsn: has, ..Timeline::default() };
+            let timeline = Timeline {
+                state: "active".into(),
+                start_lsn: has,
+                last_record_lsn: has,
+                logical_size_bytes: Some(8 << 20),
+                ..Timeline::default()
+            };
             Ok(Json(timeline).into_response())
+        }
+        ("DELETE", Some(timeline)) => {
+            machines.removed.lock().push(timeline.to_owned());
+            Ok(Json(()).into_response())
         }
         ("PUT", _) => Ok(Json(MadeTimeline {
             system_identifier: "1".into(),
@@ -206,7 +217,7 @@ impl World {
     pub async fn new() -> Self {
         let machines = Arc::<Machines>::default();
         let host = served(Router::new().fallback(host).with_state(machines.clone())).await;
-        let pageserver = served(Router::new().fallback(pageserver)).await;
+        let pageserver = served(Router::new().fallback(pageserver).with_state(machines.clone())).await;
         let safekeeper = served(Router::new().fallback(safekeeper)).await;
         let folder = tempfile::tempdir().expect("folder");
         let path = folder.path().to_str().expect("plain");

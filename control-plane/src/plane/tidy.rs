@@ -1,4 +1,4 @@
-//! What has to be done by itself: what is neither whole nor gone is removed, branches go at their time, what shall be awake is, and restore drills are held.
+//! What has to be done by itself: what is neither whole nor gone is removed, branches and what was deleted go at their time, what shall be awake is, and restore drills are held.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,11 +48,13 @@ impl Plane {
     /// Each of these is done, whatever becomes of the others; the first failure is returned. No start is waited for: one may take its time.
     pub(super) async fn tidy(self: &Arc<Self>, settled: &Arc<Notify>) -> Result<(), Problem> {
         let deleted = self.delete_expired().await;
+        let purged = self.purge_due(Timestamp::now()).await;
         let removed = self.remove_unfinished().await;
         let forgotten = self.forget_gone_hosts().await;
         let awake = self.keep_awake(settled).await;
         let drilled = self.drill_when_due().await;
-        deleted.and(removed).and(forgotten).and(awake).and(drilled)
+        let measured = self.measure_deleted().await;
+        deleted.and(purged).and(removed).and(forgotten).and(awake).and(drilled).and(measured)
     }
 
     async fn forget_gone_hosts(&self) -> Result<(), Problem> {
@@ -100,7 +102,7 @@ impl Plane {
     }
 
     /// Removes what is neither whole nor gone, as far as no branch reads through it.
-    async fn remove_unfinished(&self) -> Result<(), Problem> {
+    pub(super) async fn remove_unfinished(&self) -> Result<(), Problem> {
         loop {
             let all = self.store.with(|tx| Unfinished::all(tx, "SELECT * FROM unfinished", [])).await?;
             let (mut removed, mut failed) = (false, Ok(()));

@@ -1,11 +1,11 @@
 //! A look at how a branch was: a compute for the session only.
 
 use jiff::Timestamp;
-use ogel_api::catalog::Change;
+use ogel_api::{catalog::Change, v2::Right};
 
 use super::target::{Target, Wanted};
 use crate::{
-    plane::{Look, Plane},
+    plane::{Look, Plane, access},
     problem::Problem,
     secrets,
     store::Branch,
@@ -25,7 +25,7 @@ impl Plane {
     /// Finds there what is asked for: it may have had other names then. The role gets a password that holds there only: the one that it had then may be
     /// forgotten.
     pub(super) async fn find_past(&self, of: &Branch, at: Timestamp, wanted: Wanted) -> Result<Target, Problem> {
-        let look = self.look_at(of, Some(at.to_string())).await?;
+        let look = self.look_for_sql(of, format!("{at:.6}")).await?;
         let there = self.hosts.catalog(&look.compute).await?;
         let database = match &wanted.database {
             Some(name) => there.databases.iter().find(|database| database.name == *name),
@@ -42,6 +42,7 @@ impl Plane {
         let change = Change::SetPassword { name: role.clone(), verifier: verifier.clone() };
         self.hosts.change(&look.compute, vec![change]).await?;
         let (project, branch, endpoint) = (of.project.clone(), of.name.clone(), look.compute.clone());
-        Ok(Target { project, branch, endpoint, database, role, password, past: Some(Past { at, look, verifier }) })
+        let (past, needs_write) = (Some(Past { at, look, verifier }), access::has(Right::Write));
+        Ok(Target { project, branch, endpoint, database, role, password, past, needs_write })
     }
 }

@@ -43,6 +43,8 @@ pub struct Target {
     pub password: String,
     /// As it was then.
     pub past: Option<Past>,
+    /// It was opened by somebody who may write, and is for those only.
+    pub needs_write: bool,
 }
 
 /// The role's password is not known, or is another one.
@@ -120,6 +122,7 @@ impl Plane {
             role: role.name,
             password,
             past: None,
+            needs_write: true,
         })
     }
 

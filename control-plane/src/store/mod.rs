@@ -6,9 +6,11 @@
 //! - [`copy`]: the copy in the object store.
 //! - `tail`: what is new for it.
 //! - [`usage`], [`stored`], [`drills`], [`names`]: what outlives its project; [`shorten`] keeps that short.
+//! - [`deleted`]: what can be taken back.
 //! - [`troubles`]: computes that do not start.
 
 pub mod copy;
+pub mod deleted;
 pub mod drills;
 pub mod names;
 mod records;
@@ -35,7 +37,7 @@ use tokio::{
 };
 
 use crate::{
-    plane::{self, ASKER},
+    plane::access::{self, ASKER},
     problem::Problem,
 };
 use copy::Change;
@@ -46,7 +48,7 @@ pub use records::{
 };
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 11] = [
+const MIGRATIONS: [&str; 13] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -58,6 +60,8 @@ const MIGRATIONS: [&str; 11] = [
     include_str!("migrations/0010.sql"),
     include_str!("migrations/0011.sql"),
     include_str!("migrations/0012.sql"),
+    include_str!("migrations/0013.sql"),
+    include_str!("migrations/0014.sql"),
 ];
 /// Of 4 KiB each: less room is not worth the work.
 const LEAST_FREE_PAGES: u32 = 4096;
@@ -127,7 +131,7 @@ impl Store {
     /// The same code for every kind of work: there are a hundred.
     async fn carry_out(&self, work: Work, waits_for_copy: bool) -> Result<(), Problem> {
         let (done, answer) = oneshot::channel();
-        let asker = plane::asker();
+        let asker = access::key();
         let job = move |connection: &mut Connection| {
             let result = connection.transaction().map_err(Problem::from).and_then(|transaction| {
                 ASKER.sync_scope(asker, || work(&transaction))?;
@@ -244,6 +248,22 @@ mod tests {
             let now: u32 = newer.pragma_query_value(None, "user_version", |row| row.get(0)).expect("read");
             assert_eq!(now as usize, MIGRATIONS.len());
         }
+    }
+
+    #[tokio::test]
+    async fn a_key_of_the_release_opens_what_it_did() {
+        const RELEASED: usize = 5;
+        let folder = tempfile::tempdir().expect("folder");
+        let path = folder.path().join("catalog.sqlite");
+        let older = Connection::open(&path).expect("opened");
+        MIGRATIONS[..RELEASED].iter().for_each(|migration| older.execute_batch(migration).expect("made"));
+        older.pragma_update(None, "user_version", RELEASED as u32).expect("written");
+        let keys = r#"INSERT INTO api_key (name, hash, created_at, scope) VALUES ('ci', 'a', 0, '"all"'), ('host', 'b', 0, '"hosts"')"#;
+        older.execute(keys, []).expect("written");
+        drop(older);
+        let store = Store::open(&path, None).expect("brought up to date");
+        let keys = store.with(|tx| ApiKey::all(tx, "SELECT * FROM api_key ORDER BY id", [])).await.expect("read");
+        assert_eq!(keys.iter().map(ApiKey::opens_everything).collect::<Vec<_>>(), [true, false]);
     }
 
     #[test]

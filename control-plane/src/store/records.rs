@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use ogel_api::{
     platform::{Level, Limits},
-    v2::{BareNames, EndpointDefaults, EndpointSettings, KeyScope},
+    v2::{BareNames, EndpointDefaults, EndpointSettings, KeyScope, Right},
 };
 use ogel_ids::{TenantId, TimelineId};
 use rusqlite::{OptionalExtension, Params, Row, Transaction, params};
@@ -127,6 +127,9 @@ pub struct ApiKey {
     pub id: i64,
     pub name: String,
     pub scope: KeyScope,
+    pub right: Right,
+    /// Ids of those that it opens; none: all.
+    pub projects: Option<Vec<String>>,
     pub created_at: Timestamp,
     pub used_at: Option<Timestamp>,
 }
@@ -502,6 +505,8 @@ impl Record for ApiKey {
             id: row.get("id")?,
             name: row.get("name")?,
             scope: row.get::<_, Json<_>>("scope")?.0,
+            right: row.get::<_, Json<_>>("may")?.0,
+            projects: row.get::<_, Option<Json<_>>>("projects")?.map(|ids| ids.0),
             created_at: time(row, "created_at")?,
             used_at: maybe_time(row, "used_at")?,
         })
@@ -509,17 +514,25 @@ impl Record for ApiKey {
 }
 
 impl ApiKey {
-    /// Enters a key by its hash.
-    pub fn enter(
-        tx: &Transaction<'_>,
-        name: &str,
-        hash: &str,
-        scope: KeyScope,
-        now: Timestamp,
-    ) -> Result<Self, Problem> {
-        let values = params![name, hash, Json(scope), Time(now)];
-        tx.execute("INSERT INTO api_key (name, hash, scope, created_at) VALUES (?, ?, ?, ?)", values)?;
-        Ok(Self { id: tx.last_insert_rowid(), name: name.to_owned(), scope, created_at: now, used_at: None })
+    /// One without limits, which is not entered yet.
+    pub fn new(name: &str, scope: KeyScope, now: Timestamp) -> Self {
+        Self { id: 0, name: name.to_owned(), scope, right: Right::All, projects: None, created_at: now, used_at: None }
+    }
+
+    /// Enters it by its hash, and gives it its number.
+    pub fn enter(self, tx: &Transaction<'_>, hash: &str) -> Result<Self, Problem> {
+        let Self { name, scope, right, projects, created_at, .. } = &self;
+        let values = params![name, hash, Json(scope), Json(right), projects.as_ref().map(Json), Time(*created_at)];
+        tx.execute(
+            "INSERT INTO api_key (name, hash, scope, may, projects, created_at) VALUES (?, ?, ?, ?, ?, ?)",
+            values,
+        )?;
+        Ok(Self { id: tx.last_insert_rowid(), ..self })
+    }
+
+    /// Whether it has no limit at all.
+    pub fn opens_everything(&self) -> bool {
+        self.scope == KeyScope::All && self.right == Right::All && self.projects.is_none()
     }
 
     /// Whose hash this is. Notes that it was used, once a minute at most.

@@ -22,6 +22,9 @@ pub enum Refusal {
     /// Somebody has locked it.
     #[error("branch {0} is protected: take its protection away first")]
     Protected(String),
+    /// It would take locked branches along.
+    #[error("project {0} has protected branches, so it stays: take the protection of {1} away first")]
+    HasProtected(String, String),
     /// Others read from it.
     #[error("branch {0} has branches of its own: delete {1} first")]
     HasChildren(String, String),
@@ -44,6 +47,11 @@ impl Branch<'_> {
     pub fn may_change(&self) -> Result<(), Refusal> {
         if self.is_protected { Err(Refusal::Protected(self.name.to_owned())) } else { Ok(()) }
     }
+}
+
+/// Whether a project may be deleted whose branches with these names are protected.
+pub fn project_may_go(name: &str, protected: &[String]) -> Result<(), Refusal> {
+    if protected.is_empty() { Ok(()) } else { Err(Refusal::HasProtected(name.to_owned(), protected.join(", "))) }
 }
 
 #[cfg(test)]

@@ -50,6 +50,12 @@ pub fn numbered(branch: &str, word: &str, number: u32) -> String {
     name + &suffix
 }
 
+/// A name if it is free, else the first that is free of `NAME-WORD-1`, `NAME-WORD-2` and so on.
+pub fn free_name(name: &str, word: &str, taken: &[String]) -> String {
+    let mut names = [name.to_owned()].into_iter().chain((1..=u32::MAX).map(|number| numbered(name, word, number)));
+    names.find(|name| !taken.contains(name)).expect("there are fewer names than numbers")
+}
+
 /// Whether a project can have this name.
 pub fn check_project(name: &str) -> Result<(), BadName> {
     let is_good = !name.trim().is_empty() && name.len() <= MAX_PROJECT_BYTES && !name.contains(char::is_control);

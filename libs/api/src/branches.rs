@@ -71,6 +71,9 @@ pub struct DeletedBranch {
     pub branch: String,
     /// Its WAL history.
     pub deleted: TimelineId,
+    /// Until when it can be taken back; none when it is gone for good.
+    #[serde(default)]
+    pub kept_until: Option<Timestamp>,
 }
 
 /// `POST /ogel/v1/projects/ID/branches/BRANCH/reset`: without a branch and a moment it gets the present of its parent.

@@ -1,6 +1,7 @@
 //! What our services say to each other and to programs over HTTP, as types: a field that is renamed no longer compiles at the other end.
 //!
 //! - [`branches`]: branches as `ogel` works with them.
+//! - [`deleted`]: what can still be taken back.
 //! - [`host`]: computes on a host.
 //! - [`doors`]: those of the machine's own branches.
 //! - [`local`]: the database of `ogel up`, as its daemon tells the control plane.
@@ -19,6 +20,7 @@ pub mod branches;
 pub mod catalog;
 #[cfg(feature = "client")]
 pub mod client;
+pub mod deleted;
 pub mod doors;
 pub mod host;
 pub mod local;

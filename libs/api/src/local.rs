@@ -26,6 +26,12 @@ pub enum Change {
     Add { timeline: TimelineId, name: String, parent: Option<TimelineId>, settings: BTreeMap<String, String> },
     /// A branch goes, and its timeline as soon as no other reads through it.
     Remove { timeline: TimelineId },
+    /// A branch loses its name and is not served any more. Its timeline stays, and its port is given to no other.
+    Hide { timeline: TimelineId, deleted_at: Timestamp, kept_until: Timestamp },
+    /// A hidden branch is served again under this name, at its port if that is free.
+    Unhide { timeline: TimelineId, name: String },
+    /// A hidden branch is struck from the list. The control plane removes its timeline.
+    Forget { timeline: TimelineId },
     /// Timelines go that have only stayed for a reader, which has gone.
     Sweep,
     /// Its port stays.
@@ -49,6 +55,22 @@ pub struct Database {
     pub unfinished: Vec<TimelineId>,
     /// PostgreSQL settings of all computes.
     pub settings: BTreeMap<String, String>,
+    /// Branches that were deleted and can be taken back.
+    #[serde(default)]
+    pub hidden: Vec<Hidden>,
+}
+
+/// A branch that was deleted and can be taken back.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hidden {
+    /// The name that it had.
+    pub name: String,
+    /// Its WAL history.
+    pub timeline: TimelineId,
+    /// When it was deleted.
+    pub deleted_at: Timestamp,
+    /// Then it goes for good.
+    pub kept_until: Timestamp,
 }
 
 /// A branch, or a state that a reset has put aside.

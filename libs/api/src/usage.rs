@@ -32,6 +32,9 @@ pub struct Usage {
     /// What the month will cost at this pace, when this month is asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<String>,
+    /// Data of what is deleted and can still be taken back. It is counted like all data until it goes.
+    #[serde(default)]
+    pub deleted_bytes: u64,
     /// By day, project, branch and meter.
     pub lines: Vec<Line>,
 }

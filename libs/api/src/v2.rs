@@ -1,7 +1,7 @@
 //! Objects of `/api/v2`, written from what the clients of the Neon API need. Many fields mean nothing here and always have the same value: the
 //! clients refuse an answer without them. Fields of requests that are not listed are ignored, as newer clients send more of them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -55,6 +55,12 @@ pub struct Project {
     pub consumption_period_end: Timestamp,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
+    /// Of one that is deleted and can be taken back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<Timestamp>,
+    /// Then it goes for good.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recoverable_until: Option<Timestamp>,
 }
 
 /// Where programs get that name only a database of a project.
@@ -109,6 +115,19 @@ pub struct Branch {
     pub last_reset_at: Option<Timestamp>,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
+    /// Of one that is deleted and can be taken back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<Recovery>,
+}
+
+/// Until when a deleted branch can be taken back.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[allow(missing_docs)]
+pub struct Recovery {
+    pub deleted_at: Timestamp,
+    pub recoverable_until: Timestamp,
+    /// `user`, or `ttl` when it has expired.
+    pub deletion_method: String,
 }
 
 /// Whether an endpoint takes writes.
@@ -473,6 +492,38 @@ pub struct CreateApiKey {
     /// What it opens; a field of ours.
     #[serde(default)]
     pub scope: KeyScope,
+    /// What it may do; a field of ours.
+    #[serde(default)]
+    pub right: Right,
+    /// Ids of the projects that it opens; all, also later ones, when this is left out. A field of ours.
+    #[serde(default)]
+    pub projects: Option<Vec<String>>,
+}
+
+/// What an API key may do in its projects. Each right includes those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Right {
+    /// See everything but passwords, and run SQL on a copy that is thrown away.
+    Read,
+    /// Make snapshots and branches; change, reset, delete and undelete branches that are neither protected nor the default.
+    Branches,
+    /// See passwords, and change data, roles, computes, settings and all branches.
+    Write,
+    /// Delete projects, delete for good, and set limits.
+    #[default]
+    All,
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Read => "read",
+            Self::Branches => "branches",
+            Self::Write => "write",
+            Self::All => "all",
+        })
+    }
 }
 
 /// What an API key opens.

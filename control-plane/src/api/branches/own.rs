@@ -14,13 +14,14 @@ use ogel_api::branches::{
     AskedStates, BranchStates, DeletedBranch, LookAtBranch, ReachBranch, Reached, ResetBranch, SeenBranch, SwitchedOff,
     WasReset,
 };
+use ogel_api::{deleted::HowToDelete, v2::Right};
 use ogel_service::http::described::{Answers, Operation, delete, get, post};
 use percent_encoding::utf8_percent_encode;
 use tokio::time::sleep;
 
 use crate::{
-    api::{Asked, Ids, Routes, Sent, Server, view, whole},
-    plane::{self, Look},
+    api::{Asked, Ids, Routes, Sent, Server, deleted::manner, view, whole},
+    plane::{self, Look, Removed},
     problem::Problem,
     store::{Database, Endpoint, Record, Role},
 };
@@ -35,12 +36,18 @@ pub fn routes() -> Routes {
     let look = "Shows a branch as it was, read-only. The first line of the answer tells how to connect; it lasts until the client goes away.";
     let gone = "Deletes a branch; a state that a reset has kept also when branches were made from it.";
     Routes::default()
-        .at(&branch(""), delete(gone, delete_branch))
-        .at("/projects/{project}/states", get("What its branches are, and were.", states))
-        .at(&branch("/reset"), post("Takes a branch back; the state that it had can stay beside it.", reset))
-        .at(&branch("/reach"), post(reach, reach_branch))
-        .at(&branch("/stop"), post("Stops the compute of a branch: nobody wakes it by connecting.", stop))
-        .at(&branch("/look"), post(look, look_at))
+        .at(&branch(""), delete(gone, delete_branch).needs(Right::Branches))
+        .at("/projects/{project}/states", get("What its branches are, and were.", states).needs(Right::Read))
+        .at(
+            &branch("/reset"),
+            post("Takes a branch back; the state that it had can stay beside it.", reset).needs(Right::Branches),
+        )
+        .at(&branch("/reach"), post(reach, reach_branch).needs(Right::Write))
+        .at(
+            &branch("/stop"),
+            post("Stops the compute of a branch: nobody wakes it by connecting.", stop).needs(Right::Write),
+        )
+        .at(&branch("/look"), post(look, look_at).needs(Right::Read))
 }
 
 async fn states(
@@ -58,9 +65,16 @@ async fn states(
     Ok(Json(BranchStates { branches: branches.collect() }))
 }
 
-async fn delete_branch(State(plane): Server, Path((project, id)): Ids) -> Result<Json<DeletedBranch>, Problem> {
-    let gone = whole(async move { plane.delete_branch_or_state(&project, &id).await }).await?;
-    Ok(Json(DeletedBranch { branch: gone.name, deleted: gone.timeline }))
+async fn delete_branch(
+    State(plane): Server,
+    Path((project, id)): Ids,
+    Asked(how): Asked<HowToDelete>,
+) -> Result<Json<DeletedBranch>, Problem> {
+    let manner = manner(how)?;
+    let Removed { branch, deletion, .. } =
+        whole(async move { plane.delete_branch_or_state(&project, &id, manner).await }).await?;
+    let kept_until = deletion.is_kept().then_some(deletion.kept_until);
+    Ok(Json(DeletedBranch { branch: branch.name, deleted: branch.timeline, kept_until }))
 }
 
 async fn reset(

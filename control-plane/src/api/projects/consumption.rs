@@ -13,7 +13,7 @@ use rusqlite::params;
 
 use super::super::{Asked, Server};
 use crate::{
-    plane::hour_of,
+    plane::{access, hour_of},
     problem::Problem,
     store::{Branch, Project, Record, usage},
 };
@@ -126,13 +126,18 @@ pub async fn history(
     let (from, to) = (hour_of(cuts[0]), hour_of(cuts[cuts.len() - 1]));
     let found = plane.store.with(move |tx| {
         let query = "SELECT * FROM project WHERE rowid > coalesce((SELECT rowid FROM project WHERE id = ?1), 0)
-                     AND (?2 = '' OR instr(?2, ',' || id || ',') > 0) ORDER BY rowid LIMIT ?3";
+                     AND (?2 = '' OR instr(?2, ',' || id || ',') > 0)
+                     AND (?4 IS NULL OR id IN (SELECT value FROM json_each(?4))) ORDER BY rowid LIMIT ?3";
         let wanted = if ids.is_empty() { String::new() } else { format!(",{},", ids.join(",")) };
-        let projects = Project::all(tx, query, params![asked.cursor, wanted, limit])?.into_iter().map(|project| {
-            let branches = Branch::all(tx, "SELECT * FROM branch WHERE project = ?", [&project.id])?;
-            let children = branches.into_iter().filter(|branch| branch.parent.is_some()).map(|branch| branch.id);
-            Ok((children.collect::<Vec<_>>(), usage::lines_of(tx, &project.id, from, to)?, project))
-        });
+        let projects = Project::all(tx, query, params![asked.cursor, wanted, limit, access::seen_projects()])?
+            .into_iter()
+            .map(|project| {
+                let branches = Branch::all(tx, "SELECT * FROM branch WHERE project = ?", [&project.id])?;
+                let hidden = Branch::all(tx, "SELECT * FROM deleted_branch WHERE project = ?", [&project.id])?;
+                let children =
+                    branches.into_iter().chain(hidden).filter(|branch| branch.parent.is_some()).map(|branch| branch.id);
+                Ok((children.collect::<Vec<_>>(), usage::lines_of(tx, &project.id, from, to)?, project))
+            });
         projects.collect::<Result<Vec<_>, Problem>>()
     });
     let found = found.await?;

@@ -6,7 +6,7 @@ use ogel_api::{local::Change, v2::RestoreBranch};
 
 use super::{BranchWithChildren, Made, check_name, moment, past};
 use crate::{
-    plane::{Plane, branch, catalog, limits::check_branches, new_id, note, passwords, project},
+    plane::{Plane, access, branch, catalog, limits::check_branches, new_id, note, passwords, project},
     problem::Problem,
     storage::Source,
     store::{Branch, Endpoint, Record, Unfinished},
@@ -25,6 +25,7 @@ impl Plane {
         let is_local = self.is_local(project_id);
         let found = self.store.with(move |tx| {
             let target = BranchWithChildren::find(tx, &asked, &id)?;
+            access::check_branch(tx, &target.0)?;
             target.rules().may_change().map_err(Problem::rule)?;
             // The one that takes writes first: the others are made from what it has then.
             let query = "SELECT * FROM endpoint WHERE branch = ? ORDER BY is_read_only, id";
@@ -128,6 +129,8 @@ impl Plane {
 mod tests {
     use std::sync::atomic::Ordering;
 
+    use fleet::catalog::deletions::Manner;
+
     use super::*;
     use crate::{
         plane::{default_branch, testing::World},
@@ -199,7 +202,11 @@ mod tests {
             world.plane.restore(&project, &id, to_the_past(&branch, Some(name))).await.expect("restored");
         }
         for name in ["second", "third", "first"] {
-            world.plane.delete_branch(&project, name).await.unwrap_or_else(|refused| panic!("{name}: {refused:?}"));
+            world
+                .plane
+                .delete_branch(&project, name, Manner::Asked)
+                .await
+                .unwrap_or_else(|refused| panic!("{name}: {refused:?}"));
         }
     }
 

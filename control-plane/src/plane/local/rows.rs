@@ -14,7 +14,7 @@ use ogel_ids::TimelineId;
 use rusqlite::{Transaction, params};
 
 use super::{
-    MAIN, POSTGRES,
+    MAIN, POSTGRES, hidden,
     pairs::{Pairs, pair},
 };
 use crate::{
@@ -41,6 +41,7 @@ pub struct Entered {
 /// Enters it.
 pub fn enter(tx: &Transaction<'_>, database: &local::Database) -> Result<Entered, Problem> {
     let project = enter_project(tx, database)?;
+    hidden::follow(tx, &project, database)?;
     let before = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&project.id])?;
     let Pairs { rows, strays } = pair(&database.branches, before.clone());
     let ids: Vec<String> =

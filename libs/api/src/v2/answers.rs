@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Branch, Database, Endpoint, Operation, Project, Role};
+use super::{Branch, Database, Endpoint, Operation, Project, Right, Role};
 
 macro_rules! answers {
     ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty),* $(,)? })*) => { $(
@@ -32,6 +32,10 @@ answers! {
     OneProject { project: Project }
     /// A project, and what was done to it.
     ChangedProject { project: Project, operations: Vec<Operation> }
+    /// A project that was taken back, with its branches.
+    RecoveredProject { project: Project, branches: Vec<Branch> }
+    /// A branch that was taken back, with its computes.
+    RecoveredBranch { branch: Branch, endpoints: Vec<Endpoint> }
     /// The branches of a project.
     Branches { branches: Vec<Branch>, annotations: BTreeMap<String, String>, pagination: BTreeMap<String, String> }
     /// A branch.
@@ -111,9 +115,12 @@ answers! {
     /// A key, without what it opens the doors with.
     ListedKey {
         id: i64, name: String, created_at: Timestamp, created_by: KeyOwner, last_used_at: Option<Timestamp>, last_used_from_addr: String,
+        right: Right, projects: Option<Vec<String>>,
     }
     /// A key that was made: it is shown this once.
-    NewKey { id: i64, key: String, name: String, created_at: Timestamp, created_by: String }
+    NewKey {
+        id: i64, key: String, name: String, created_at: Timestamp, created_by: String, right: Right, projects: Option<Vec<String>>,
+    }
     /// A key that opens nothing any more.
     RevokedKey {
         id: i64, name: String, created_at: Timestamp, created_by: String, last_used_at: Option<Timestamp>, last_used_from_addr: String,

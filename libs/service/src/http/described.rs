@@ -14,6 +14,7 @@ use axum::{
     http::{HeaderMap, Method, StatusCode, Uri, header::CONTENT_TYPE},
     routing::{self, MethodRouter},
 };
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
@@ -21,6 +22,8 @@ use super::ApiError;
 
 const BYTES: &str = "application/octet-stream";
 const JSON: &str = "application/json";
+/// The field of an operation that says which right a caller needs.
+const NEEDS: &str = "x-needs";
 const SEE_DESCRIPTION: &str = "GET /v1/openapi.json describes all paths";
 
 /// What is said of one method of a path.
@@ -170,10 +173,18 @@ pub struct Methods<S> {
     router: MethodRouter<S>,
     operations: Map<String, Value>,
     schemas: BTreeMap<String, Value>,
+    /// The method that was added last.
+    last: &'static str,
 }
 
 impl<S: Clone + Send + Sync + 'static> Methods<S> {
-    fn add<D, H: Described<D>>(mut self, method: &str, says: &str, router: MethodRouter<S>) -> Self {
+    /// Says which right a caller needs for the method that was added last. The service enforces it, from [`Routes::needs`].
+    pub fn needs(mut self, right: impl Serialize) -> Self {
+        self.operations[self.last][NEEDS] = json!(right);
+        self
+    }
+
+    fn add<D, H: Described<D>>(mut self, method: &'static str, says: &str, router: MethodRouter<S>) -> Self {
         let mut operation = Operation::default();
         H::describe(&mut operation);
         let mut described =
@@ -183,7 +194,7 @@ impl<S: Clone + Send + Sync + 'static> Methods<S> {
         }
         self.operations.insert(method.to_owned(), described);
         self.schemas.extend(operation.schemas);
-        Self { router: self.router.merge(router), ..self }
+        Self { router: self.router.merge(router), last: method, ..self }
     }
 }
 
@@ -204,8 +215,8 @@ macro_rules! methods {
                 T: 'static,
                 H: Handler<T, S> + Described<D>,
             {
-                let none = Methods { router: MethodRouter::new(), operations: Map::new(), schemas: BTreeMap::new() };
-                none.$method(says, handler)
+                let (operations, schemas) = (Map::new(), BTreeMap::new());
+                Methods { router: MethodRouter::new(), operations, schemas, last: "" }.$method(says, handler)
             }
         )*
     };
@@ -254,6 +265,15 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self.paths.extend(other.paths.into_iter().map(|(path, described)| (format!("{root}{path}"), described)));
         self.learn(other.schemas);
         Self { router: self.router.nest(root, other.router), ..self }
+    }
+
+    /// Each path and method, with the right that its description says it needs.
+    pub fn needs(&self) -> impl Iterator<Item = (&str, Method, Option<&Value>)> {
+        self.paths.iter().flat_map(|(path, described)| {
+            let operations = described.as_object().into_iter().flatten().filter(|(_, one)| one.is_object());
+            operations
+                .filter_map(|(method, one)| Some((path.as_str(), method.to_uppercase().parse().ok()?, one.get(NEEDS))))
+        })
     }
 
     /// Puts something before or behind all that there is so far.
@@ -309,7 +329,7 @@ async fn nothing_there(uri: Uri) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use serde::{Deserialize, Serialize};
+    use serde::Deserialize;
 
     use super::*;
     use crate::http::Sent;
@@ -333,6 +353,15 @@ mod tests {
 
     async fn make(_: Path<String>, thing: Sent<Thing>) -> Result<Json<Thing>, ApiError> {
         thing.read("").map(Json)
+    }
+
+    #[test]
+    fn a_right_belongs_to_the_method_before_it() {
+        let methods = put("Makes one.", make).needs("write").get("All things.", list);
+        let routes = Routes::<u8>::default().at("/{colour}", methods);
+        let mut needs: Vec<_> = routes.needs().collect();
+        needs.sort_by_key(|(_, method, _)| method.to_string());
+        assert_eq!(needs, [("/{colour}", Method::GET, None), ("/{colour}", Method::PUT, Some(&json!("write")))]);
     }
 
     #[test]

@@ -36,6 +36,7 @@ fn listed(name: &str, number: u8, parent: Option<u8>) -> local::Branch {
 
 fn file(branches: Vec<local::Branch>) -> local::Database {
     local::Database {
+        hidden: Vec::new(),
         tenant: TenantId::from_bytes([7; 16]),
         branches,
         unfinished: Vec::new(),

@@ -1,0 +1,104 @@
+//! Who is let in: a key, or a browser that has logged in with one. What a route needs stands in its description, and is taken from there (H42).
+
+use std::{collections::HashMap, sync::Arc};
+
+use axum::{
+    RequestExt,
+    extract::{MatchedPath, RawPathParams, Request, State},
+    http::{HeaderMap, Method, header},
+    middleware::Next,
+    response::{IntoResponse, Response},
+};
+use jiff::Timestamp;
+use ogel_api::v2::{KeyScope, Right};
+
+use super::Routes;
+use crate::{
+    console::login,
+    plane::{
+        Plane,
+        access::{self, ASKER},
+    },
+    problem::Problem,
+    secrets,
+    store::ApiKey,
+};
+
+/// What stands before the routes below one root.
+pub struct Gate {
+    plane: Arc<Plane>,
+    root: &'static str,
+    /// By method and whole path. A route that says nothing is closed to keys with limits.
+    needs: HashMap<(Method, String), Option<Right>>,
+}
+
+impl Gate {
+    /// For routes that will lie below this root.
+    pub fn new(plane: Arc<Plane>, root: &'static str, routes: &Routes) -> Arc<Self> {
+        let needs = routes.needs().map(|(path, method, right)| {
+            let right =
+                right.map(|right| serde_json::from_value(right.clone()).expect("routes name rights by their type"));
+            ((method, format!("{root}{path}")), right)
+        });
+        Arc::new(Self { plane, root, needs: needs.collect() })
+    }
+
+    /// The key that is shown, where one is needed.
+    async fn key(&self, headers: &HeaderMap) -> Result<Option<ApiKey>, Problem> {
+        let Some(shown) = headers.get(header::AUTHORIZATION) else { return login::check(&self.plane, headers).await };
+        let key =
+            shown.to_str().ok().and_then(|value| value.strip_prefix("Bearer ")).ok_or_else(Problem::unauthorized)?;
+        let hash = secrets::hash(key.trim());
+        // When a key was used may be lost: nobody waits until that is copied.
+        let key = self.plane.store.with_late_copy(move |tx| ApiKey::used(tx, &hash, Timestamp::now())).await?;
+        key.map(Some).ok_or_else(Problem::unauthorized)
+    }
+
+    /// Refuses a request that the key of this task does not open.
+    async fn check(&self, request: &mut Request) -> Result<(), Problem> {
+        let Some(key) = access::key().filter(|key| !key.opens_everything()) else { return Ok(()) };
+        let closed = || Problem::forbidden(format!("key {:?} does not open this: take another one", key.name));
+        if key.scope != KeyScope::All {
+            let is_ours = self.root == "/ogel/v1" && request.method() == Method::POST;
+            return if is_ours && is_for_service(key.scope, request.uri().path()) { Ok(()) } else { Err(closed()) };
+        }
+        let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
+        let path = request.extensions().get::<MatchedPath>().map(|path| path.as_str().to_owned());
+        let needs = path.and_then(|path| self.needs.get(&(method, path))).ok_or_else(Problem::missing_route)?;
+        access::check(needs.ok_or_else(closed)?, "do this")?;
+        let named = request.extract_parts::<RawPathParams>().await;
+        let named = named.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
+        named.iter().filter(|(name, _)| *name == "project").try_for_each(|(_, id)| access::check_project(id))
+    }
+}
+
+/// Whether hosts or proxies post to this path.
+fn is_for_service(scope: KeyScope, path: &str) -> bool {
+    match scope {
+        KeyScope::All => false,
+        KeyScope::Hosts => path == "/hosts",
+        KeyScope::Proxies => {
+            ["/logins", "/activity"].contains(&path) || path.starts_with("/endpoints/") && path.ends_with("/wake")
+        }
+    }
+}
+
+/// Lets a request pass, or refuses it.
+pub async fn pass(State(gate): State<Arc<Gate>>, mut request: Request, next: Next) -> Response {
+    let key = match gate.key(request.headers()).await {
+        Ok(key) => key.map(Arc::new),
+        Err(problem) => return problem.into_response(),
+    };
+    let answered = async move {
+        match gate.check(&mut request).await {
+            Ok(()) => next.run(request).await,
+            Err(problem) => problem.into_response(),
+        }
+    };
+    let mut response = ASKER.scope(key, answered).await;
+    // Answers hold passwords.
+    response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
+    // And what people have written into their databases, which no browser may take for a page.
+    response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, header::HeaderValue::from_static("nosniff"));
+    response
+}
