@@ -66,7 +66,8 @@ class Api:
         config, found, unfinished = self.cluster.config(), [], self.catalog("SELECT timeline FROM unfinished")
         read = {timeline for timeline in unfinished if self.is_read(timeline)}
         timelines = """SELECT timeline FROM branch UNION SELECT timeline FROM snapshot
-                       UNION SELECT timeline FROM endpoint WHERE timeline IS NOT NULL"""
+                       UNION SELECT timeline FROM endpoint WHERE timeline IS NOT NULL
+                       UNION SELECT timeline FROM deleted_branch UNION SELECT timeline FROM deleted_snapshot"""
         # What a branch reads through stays as long as that.
         wanted = self.catalog(timelines) | read | set(config.get("unfinished", []))
         for node in ["pageserver", "safekeeper-1", "safekeeper-2", "safekeeper-3"]:

@@ -1,6 +1,7 @@
 //! The cluster's configuration file, `ogel.json`.
 
 pub mod environment;
+pub mod hidden;
 pub mod settings;
 
 use std::{
@@ -93,6 +94,9 @@ pub struct Cluster {
     pub pageserver: StorageNode,
     /// Branches by name.
     pub branches: Vec<Branch>,
+    /// Branches that were deleted and can be taken back. They have a file of their own.
+    #[serde(skip)]
+    pub hidden: Vec<hidden::Hidden>,
     /// Whether the first timeline exists on all nodes.
     pub created: bool,
     /// Timelines that are being deleted, and those of looks into the past: whatever is left of them is removed when the cluster
@@ -155,6 +159,7 @@ impl Cluster {
             safekeepers,
             pageserver,
             branches: vec![main],
+            hidden: Vec::new(),
             created: false,
             unfinished: Vec::new(),
             sleep_after_s: None,
@@ -277,6 +282,7 @@ impl Cluster {
             );
         }
         let mut cluster: Cluster = serde_json::from_str(&text).with_context(damaged)?;
+        cluster.load_hidden(layout);
         let mut free = ports::FreePorts::besides(cluster.ports());
         if let Some(platform) = cluster.platform.as_mut().filter(|platform| platform.proxy_sql_port == 0) {
             (platform.proxy_sql_port, platform.proxy_http_port) = (free.take()?, free.take()?);
@@ -315,7 +321,8 @@ impl Cluster {
         let platform = self.platform.iter().flat_map(|platform| {
             [platform.host_port, platform.control_plane_port, platform.proxy_sql_port, platform.proxy_http_port]
         });
-        storage.chain(computes).chain(platform).chain(self.console_port).collect()
+        let hidden = self.hidden.iter().map(|one| one.branch.sql_port);
+        storage.chain(computes).chain(platform).chain(self.console_port).chain(hidden).collect()
     }
 
     /// Changes the SQL port of `main`. 0 keeps the one that it has, if that is free.

@@ -1,5 +1,6 @@
 //! The commands' side of the control plane's API.
 
+pub mod deleted;
 mod place;
 mod trust;
 
@@ -41,6 +42,21 @@ pub type Held = Response;
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Unknown(String);
+
+/// The control plane has said no.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Refused {
+    status: StatusCode,
+    message: String,
+}
+
+impl Refused {
+    /// Whether an error is a refusal with this status.
+    pub fn is(error: &anyhow::Error, status: StatusCode) -> bool {
+        error.downcast_ref::<Self>().is_some_and(|refused| refused.status == status)
+    }
+}
 
 /// The API of a cluster.
 pub struct Api {
@@ -191,7 +207,7 @@ impl Api {
         if self.is_login && status == StatusCode::UNAUTHORIZED {
             bail!("{message}; with a new key, `ogel login {}`", self.root());
         }
-        bail!(message)
+        bail!(Refused { status, message })
     }
 
     /// Why nobody has answered, and what to do.

@@ -229,7 +229,7 @@ def test_what_is_refused(cluster: Cluster):
     assert "unfinished" not in cluster.config(), "nothing is left of what was refused"
     assert len(cluster.http("pageserver", "/v1/status")["timelines"]) == 3
     for name in ("deep", "dev"):
-        cluster.ogel("branch", "delete", name)
+        cluster.ogel("branch", "delete", name, "--for-good", "--yes")
     assert len(cluster.http("pageserver", "/v1/status")["timelines"]) == 1
     assert len(cluster.http("safekeeper-1", "/v1/status")["timelines"]) == 1
 

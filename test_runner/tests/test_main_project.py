@@ -295,9 +295,9 @@ def test_a_deleted_branch_goes_with_its_last_snapshot(cluster: Cluster):
     cluster.sql("CREATE TABLE t AS SELECT 1 AS a", branch="dev")
     main = Main(cluster)
     snapshot = main.ask("POST", "/branches/dev/snapshot")["snapshot"]["id"]
-    cluster.ogel("branch", "delete", "dev")
+    cluster.ogel("branch", "delete", "dev", "--for-good", "--yes")
     assert len(cluster.config()["unfinished"]) == 1
-    main.ask("DELETE", f"/snapshots/{snapshot}")
+    main.ask("DELETE", f"/snapshots/{snapshot}?hard_delete=true")
     wait_until(lambda: "unfinished" not in cluster.config(), "nobody reads it any more", 30)
     main.api.wait_until_whole()
 

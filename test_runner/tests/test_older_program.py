@@ -26,9 +26,11 @@ def test_back_to_the_last_release_and_forth_again(make_cluster: Callable[..., Cl
     older = programs()
     cluster = make_cluster().up()
     cluster.sql("CREATE TABLE notes AS SELECT 'first' AS text")
-    for name in ("dev", "untouched", "gone"):
+    for name in ("dev", "untouched", "gone", "hidden"):
         cluster.ogel("branch", "create", name)
     write(cluster, "dev", "new")
+    write(cluster, "hidden", "kept")
+    cluster.ogel("branch", "delete", "hidden")
     before = {"main": ["first"], "dev": ["first", "new"], "untouched": ["first"], "gone": ["first"]}
     cluster.ogel("down")
 
@@ -53,3 +55,5 @@ def test_back_to_the_last_release_and_forth_again(make_cluster: Callable[..., Cl
     listed = api.ask("GET", f"/projects/{project['id']}/branches")["branches"]
     assert {branch["name"] for branch in listed} == set(after)
     assert cluster.ogel("status")["healthy"]
+    cluster.ogel("branch", "undelete", "hidden")
+    assert notes(cluster)["hidden"] == ["first", "kept"]

@@ -127,7 +127,7 @@ def test_a_branch_has_the_data_and_the_passwords_of_its_parent(cluster: Cluster)
         connection.execute("CREATE TABLE only_here ()")
     differs = api.ask("GET", f"{project}/branches/then/compare_schema?db_name=branched&base_branch_id=from-snapshot")["diff"]
     assert "+CREATE TABLE public.only_here" in differs and "-CREATE" not in differs
-    api.ask("DELETE", project)
+    api.ask("DELETE", f"{project}?hard_delete=true")
     api.wait_until_whole()
 
 
@@ -295,7 +295,7 @@ def test_a_killed_host_has_its_computes_back_at_their_addresses(cluster: Cluster
 
 def change(api: Api, rng: random.Random, projects: list[str]) -> None:
     """One random change. Those that are refused, or whose answer never comes, are as good."""
-    verb = rng.choice(["create", "branch", "branch", "restore", "suspend", "delete"]) if projects else "create"
+    verb = rng.choice(["create", "branch", "branch", "restore", "suspend", "delete", "undelete"]) if projects else "create"
     path = f"/projects/{rng.choice(projects)}" if projects else ""
     if verb == "create":
         api.create("random")
@@ -307,11 +307,13 @@ def change(api: Api, rng: random.Random, projects: list[str]) -> None:
         target, source = rng.choice(branches)["id"], rng.choice(branches)["id"]
         kept = {"preserve_under_name": f"kept-{rng.randrange(10**6)}"} if rng.random() < 0.5 else {}
         api.ask("POST", f"{path}/branches/{target}/restore", {"source_branch_id": source, **kept})
+    elif verb == "undelete":
+        api.ask("POST", f"/projects/{rng.choice(api.ask('GET', '/projects?recoverable=true')['projects'])['id']}/recover")
     elif verb == "suspend":
         endpoint = rng.choice(api.ask("GET", f"{path}/endpoints")["endpoints"])["id"]
         api.ask("POST", f"{path}/endpoints/{endpoint}/{rng.choice(['suspend', 'start', 'restart'])}")
     else:
-        api.ask("DELETE", path)
+        api.ask("DELETE", f"{path}?hard_delete={rng.choice(['true', 'false'])}")
 
 
 def kill_during_changes(api: Api, kills: int) -> None:

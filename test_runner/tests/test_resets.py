@@ -113,7 +113,7 @@ def test_a_state_that_was_put_aside_can_be_deleted(two_rows):
     cluster.up()
     cluster.ogel("compute", "start", "deep")
     assert values(cluster, "deep") == [1, 2, 3, 4]
-    cluster.ogel("branch", "delete", "deep")
+    cluster.ogel("branch", "delete", "deep", "--for-good", "--yes")
     assert timelines() == 2 and "unfinished" not in cluster.config()
 
 

@@ -198,7 +198,7 @@ class RestlessLife(Life):
                     raise Difference(f"on a branch, {statement[:40]}: {outcome.message} {damage[:10]}")
             session.close()
         finally:
-            ours.cluster.ogel("branch", "delete", name)
+            ours.cluster.ogel("branch", "delete", name, "--for-good", "--yes")
 
     def compare(self, branch: Session) -> None:
         """Every table that nobody has locked. Unlogged ones are empty on a branch."""

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use ogel_api::v2::KeyScope;
+use ogel_api::v2::{KeyScope, Right};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -71,8 +71,14 @@ enum KeyVerb {
         /// Whom it is for: a host of computes, or a proxy. Such a key opens nothing else [default: programs, for everything]
         #[arg(long = "for", value_name = "WHOM")]
         scope: Option<Holder>,
+        /// What it may do; each right includes those before it
+        #[arg(long, value_name = "RIGHT", default_value = "all", conflicts_with = "scope")]
+        right: KeyRight,
+        /// The projects that it opens, by name or id [default: all, also later ones]
+        #[arg(long = "project", short, value_name = "PROJECT,…", value_delimiter = ',', conflicts_with = "scope")]
+        projects: Vec<String>,
     },
-    /// Show all keys by name and number
+    /// Show all keys by name and number, with what they may do
     #[command(visible_alias = "ls")]
     List,
     /// Make a key worthless
@@ -97,6 +103,63 @@ impl Holder {
     }
 }
 
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum KeyRight {
+    /// See everything but passwords, and run SQL on a copy that is thrown away
+    Read,
+    /// Make branches and snapshots; reset and delete branches that are neither protected nor the default
+    Branches,
+    /// See passwords, and change data, roles, computes and settings
+    Write,
+    /// Delete projects, delete for good, set limits; with all projects also keys, hosts and the console
+    All,
+}
+
+impl KeyRight {
+    fn right(self) -> Right {
+        match self {
+            Self::Read => Right::Read,
+            Self::Branches => Right::Branches,
+            Self::Write => Right::Write,
+            Self::All => Right::All,
+        }
+    }
+}
+
+async fn create_key(
+    api: &Api,
+    name: &str,
+    scope: KeyScope,
+    right: Right,
+    projects: &[String],
+) -> anyhow::Result<Value> {
+    let mut ids = Vec::new();
+    for named in projects {
+        ids.push(shown(&api.project(named).await?, "id"));
+    }
+    let ids = Some(ids).filter(|ids| !ids.is_empty());
+    let wanted = json!({ "key_name": name, "scope": scope, "right": right, "projects": ids });
+    let made = api.ask(Method::POST, "/api_keys", Some(&wanted)).await?;
+    // An older control plane ignores the fields that it does not know.
+    if made["right"].is_null() && (right != Right::All || ids.is_some()) {
+        api.ask(Method::DELETE, &format!("/api_keys/{}", shown(&made, "id")), None).await?;
+        bail!(
+            "the control plane is older than keys with limits, so no key was made: update it, and repeat the command"
+        );
+    }
+    Ok(made)
+}
+
+/// What a key is limited to, for its line in the list.
+fn limits(key: &Value) -> String {
+    let right = key["right"].as_str().unwrap_or("all");
+    match key["projects"].as_array() {
+        Some(ids) => format!("  ({right} in {})", ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")),
+        None if right != "all" => format!("  ({right})"),
+        None => String::new(),
+    }
+}
+
 /// The number of a key that is named, or called by its number.
 fn key_id(keys: &Value, named: &str) -> anyhow::Result<String> {
     let all = || keys.as_array().into_iter().flatten();
@@ -117,20 +180,15 @@ fn key_id(keys: &Value, named: &str) -> anyhow::Result<String> {
 pub async fn key(layout: &Layout, args: &KeyArgs, json: bool) -> anyhow::Result<ExitCode> {
     let api = Api::open(layout).await?;
     match &args.verb {
-        KeyVerb::Create { name, scope } => {
-            let made = api
-                .ask(
-                    Method::POST,
-                    "/api_keys",
-                    Some(&json!({ "key_name": name, "scope": scope.map_or(KeyScope::All, Holder::scope) })),
-                )
-                .await?;
+        KeyVerb::Create { name, scope, right, projects } => {
+            let made =
+                create_key(&api, name, scope.map_or(KeyScope::All, Holder::scope), right.right(), projects).await?;
             print(json, &made, |key| shown(key, "key"));
         }
         KeyVerb::List => {
             let keys = api.get("/api_keys").await?;
             print(json, &keys, |keys| {
-                let row = |key: &Value| format!("{:>4}  {}", shown(key, "id"), shown(key, "name"));
+                let row = |key: &Value| format!("{:>4}  {}{}", shown(key, "id"), shown(key, "name"), limits(key));
                 keys.as_array().into_iter().flatten().map(row).collect::<Vec<_>>().join("\n")
             });
         }

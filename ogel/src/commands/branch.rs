@@ -5,13 +5,16 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
+use ogel_api::deleted::{DeletedKind, Undeleted};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{confirm, local_branch, print, project_branch, say, to_the_end};
 use crate::{
     layout::Layout,
     moment::Moment,
-    target::{MAIN, Named, Target},
+    platform::deleted,
+    target::{MAIN, Named, Project, Target},
 };
 
 /// Characters of a branch's name in a table.
@@ -29,12 +32,12 @@ pub struct Args {
 impl Args {
     /// `ogel branch list`
     pub fn list() -> Args {
-        Args { named: Named::default(), verb: Verb::List }
+        Args { named: Named::default(), verb: Verb::List { deleted: false } }
     }
 
     /// `ogel branch delete`
     pub fn delete(name: String, yes: bool) -> Args {
-        Args { named: Named::default(), verb: Verb::Delete { name, yes, with_kept: false } }
+        Args { named: Named::default(), verb: Verb::Delete { name, yes, with_kept: false, for_good: false } }
     }
 }
 
@@ -53,8 +56,12 @@ pub enum Verb {
     },
     /// Show all branches as a tree: when they were made, and how far back one can go
     #[command(visible_alias = "ls")]
-    List,
-    /// Delete a branch that has no branches of its own, for good
+    List {
+        /// Show the deleted ones that can be taken back
+        #[arg(long)]
+        deleted: bool,
+    },
+    /// Delete a branch that has no branches of its own; it can be taken back for 7 days, unless the cluster says otherwise
     #[command(visible_alias = "rm")]
     Delete {
         /// Its name
@@ -65,6 +72,14 @@ pub enum Verb {
         /// Delete the states that its resets have kept, too
         #[arg(long)]
         with_kept: bool,
+        /// Keep nothing; this also lets one go that is deleted already
+        #[arg(long)]
+        for_good: bool,
+    },
+    /// Take the deletion of a branch back: its data, address and passwords are as before
+    Undelete {
+        /// Its id, or its name for the last one that had it
+        name: String,
     },
     /// Give a branch another name; its compute is restarted
     Rename {
@@ -99,30 +114,20 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         Target::Local => String::new(),
         Target::Project(project) => format!(" of {}", project.name),
     };
-    if let Verb::Delete { name, yes: false, with_kept } = verb {
-        let kept = if *with_kept { " and the states that its resets have kept," } else { "" };
-        match &target {
-            _ if confirm::can_ask() => confirm::ask(&format!("branch {name}{place}{kept} for good"))?,
-            // A script that is older than the choice means the local database.
-            Target::Project(project) if project.is_chosen => {
-                bail!("this deletes branch {name}{place} for good: name the project with -p {}", project.typed())
-            }
-            _ => {}
-        }
-    }
+    ask_before_deleting(layout, &target, verb, &place).await?;
     let kept = match verb {
-        Verb::Delete { name, .. } => kept_of(carry_out(layout, &target, &Verb::List).await?, name),
+        Verb::Delete { name, .. } => kept_of(carry_out(layout, &target, &Verb::List { deleted: false }).await?, name),
         _ => Vec::new(),
     };
     let Some(mut value) = carry_out(layout, &target, verb).await? else { return Ok(ExitCode::from(130)) };
-    if let Verb::Delete { with_kept, .. } = verb {
-        for name in kept.iter().filter(|_| *with_kept) {
-            let state = Verb::Delete { name: name.clone(), yes: true, with_kept: false };
+    if let Verb::Delete { with_kept, for_good, .. } = *verb {
+        for name in kept.iter().filter(|_| with_kept) {
+            let state = Verb::Delete { name: name.clone(), yes: true, with_kept: false, for_good };
             if carry_out(layout, &target, &state).await?.is_none() {
                 return Ok(ExitCode::from(130));
             }
         }
-        value["kept"] = if *with_kept { json!([]) } else { json!(kept) };
+        value["kept"] = if with_kept { json!([]) } else { json!(kept) };
     }
     if let (Verb::Create { name, .. }, Target::Project(_), false) = (verb, &target, json) {
         // Scripts take the connection string, which has the password.
@@ -134,11 +139,30 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
+async fn ask_before_deleting(layout: &Layout, target: &Target, verb: &Verb, place: &str) -> anyhow::Result<()> {
+    let Verb::Delete { name, yes: false, with_kept, for_good } = verb else { return Ok(()) };
+    let kept = if *with_kept { " and the states that its resets have kept" } else { "" };
+    let what = format!("branch {name}{place}{kept}");
+    let outlook = match target {
+        _ if *for_good => return confirm::for_good(&what, name, false),
+        Target::Local if confirm::can_ask() => project_branch::bin(&Project::local(layout).await?).await?.outlook(),
+        Target::Project(project) if confirm::can_ask() => project_branch::bin(project).await?.outlook(),
+        // A script that is older than the choice means the local database.
+        Target::Project(project) if project.is_chosen => {
+            bail!("this deletes branch {name}{place}: name the project with -p {}", project.typed())
+        }
+        _ => return Ok(()),
+    };
+    confirm::ask(&format!("{what}{outlook}"))
+}
+
 /// None when somebody has interrupted it.
 async fn carry_out(layout: &Layout, target: &Target, verb: &Verb) -> anyhow::Result<Option<Value>> {
     match target {
         Target::Local => local_branch::run(layout, verb).await,
-        Target::Project(project) => to_the_end(project_branch::run(project, verb), !matches!(verb, Verb::List)).await,
+        Target::Project(project) => {
+            to_the_end(project_branch::run(project, verb), !matches!(verb, Verb::List { .. })).await
+        }
     }
 }
 
@@ -159,9 +183,9 @@ pub fn read(moment: Option<&str>) -> anyhow::Result<Option<String>> {
 fn refuse_old_scripts(target: &Target, verb: &Verb) -> anyhow::Result<()> {
     match (target, verb) {
         (Target::Project(project), Verb::Delete { name, .. } | Verb::Reset { name, .. }) if project.api.is_login => {
-            let is_for_good = !matches!(verb, Verb::Reset { keep, .. } if keep == "yes");
+            let is_deleting = !matches!(verb, Verb::Reset { keep, .. } if keep == "yes");
             ensure!(
-                !is_for_good,
+                !is_deleting,
                 "you are logged in at {}, and this deletes what branch {name} has there: name the project with -p {}",
                 project.api.root(),
                 project.typed()
@@ -191,13 +215,21 @@ fn text(verb: &Verb, value: &Value, place: &str) -> String {
             text("lsn"),
             text("connection_string")
         ),
-        Verb::List => table(&value["branches"]),
+        Verb::List { deleted: false } => table(&value["branches"]),
+        Verb::List { deleted: true } => {
+            deleted::table(DeletedKind::Branch, &Vec::deserialize(&value["deleted"]).unwrap_or_default())
+        }
+        Verb::Undelete { .. } => {
+            let said = Undeleted::deserialize(value).map(|back| deleted::is_back(&back, place)).unwrap_or_default();
+            format!("{said}\n{}", text("connection_string")).trim_end().to_owned()
+        }
         Verb::Delete { name, .. } => {
             let names = |field: &str| {
                 let names = value[field].as_array().into_iter().flatten().filter_map(Value::as_str);
                 names.collect::<Vec<_>>().join(", ")
             };
-            let mut said = format!("branch {name}{place} is deleted");
+            let mut said =
+                format!("branch {name}{place} is deleted{}", deleted::way_back(&value["kept_until"], text("undo")));
             if !names("read_by").is_empty() {
                 said += &format!("; what others read of it stays until they go: {}", names("read_by"));
             }

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 
 /// Whether somebody sees a question, and can answer it. Scripts cannot.
 pub fn can_ask() -> bool {
@@ -14,6 +14,18 @@ pub fn ask(what: &str) -> anyhow::Result<()> {
     if !is_agreed(&format!("Delete {what}?"))? {
         bail!("nothing was deleted");
     }
+    Ok(())
+}
+
+/// Has the name of something typed again that cannot be taken back. A script says `--yes`.
+pub fn for_good(what: &str, name: &str, yes: bool) -> anyhow::Result<()> {
+    if yes {
+        return Ok(());
+    }
+    ensure!(can_ask(), "this deletes {what} for good: say so with --yes");
+    eprint!("Delete {what} for good? Nobody can take that back. Type {name}: ");
+    io::stderr().flush()?;
+    ensure!(read_line()?.trim() == name, "nothing was deleted");
     Ok(())
 }
 

@@ -19,12 +19,12 @@ use crate::{
 
 /// Carries it out. None when somebody has interrupted it.
 pub async fn run(layout: &Layout, verb: &Verb) -> anyhow::Result<Option<Value>> {
-    if let Verb::List = verb {
+    if let Verb::List { deleted: false } = verb {
         // From `ogel.json`: whoever has trouble with the control plane still finds the branches.
         let mut daemon = Client::connect_running(layout).await?;
         return ask_to_the_end(&mut daemon, &Request::Branch(BranchRequest::List), false).await;
     }
-    to_the_end(change(layout, verb), true).await
+    to_the_end(change(layout, verb), !matches!(verb, Verb::List { .. })).await
 }
 
 async fn change(layout: &Layout, verb: &Verb) -> anyhow::Result<Value> {

@@ -4,14 +4,21 @@ use std::{process::ExitCode, str::FromStr};
 
 use anyhow::bail;
 use clap::Subcommand;
-use ogel_api::platform::{Limits, Outlook, Trouble, Why};
+use ogel_api::{
+    deleted::DeletedKind,
+    platform::{Limits, Outlook, Trouble, Why},
+};
 use reqwest::Method;
 use serde_json::{Value, json};
 
 use super::{confirm, drill, place::connection_string, print, say, to_the_end, why::told};
 use crate::{
     layout::Layout,
-    platform::{Api, is_of_ogel_up},
+    platform::{
+        Api, Unknown,
+        deleted::{self, Bin},
+        is_of_ogel_up,
+    },
     target::Project,
 };
 
@@ -34,7 +41,11 @@ enum Verb {
     },
     /// Show all projects
     #[command(visible_alias = "ls")]
-    List,
+    List {
+        /// Show the deleted ones that can be taken back
+        #[arg(long)]
+        deleted: bool,
+    },
     /// Print the connection string of a project
     Url {
         /// Its name or id
@@ -76,7 +87,7 @@ enum Verb {
         #[arg(long, value_name = "yes|no", value_parser = ["yes", "no"])]
         stops: Option<String>,
     },
-    /// Delete a project with all its branches, for good
+    /// Delete a project with all its branches; it can be taken back for 7 days, unless the cluster says otherwise
     #[command(visible_alias = "rm")]
     Delete {
         /// Its name or id
@@ -84,6 +95,14 @@ enum Verb {
         /// Do not ask
         #[arg(short, long)]
         yes: bool,
+        /// Keep nothing; this also lets one go that is deleted already
+        #[arg(long)]
+        for_good: bool,
+    },
+    /// Take the deletion of a project back: its data, addresses and passwords are as before
+    Undelete {
+        /// Its id, or its name for the last one that had it
+        project: String,
     },
 }
 
@@ -107,7 +126,11 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let api = Api::open(layout).await?;
     match &args.verb {
         Verb::Create { name } => return create(&api, name, json).await,
-        Verb::List => {
+        Verb::List { deleted: true } => {
+            let all = Bin::open(&api, DeletedKind::Project, None).await?.deleted;
+            print(json, &json!({ "deleted": all }), |_| deleted::table(DeletedKind::Project, &all));
+        }
+        Verb::List { deleted: false } => {
             let projects = api.projects().await?;
             print(json, &json!({ "projects": projects }), |_| table(&projects));
         }
@@ -135,7 +158,14 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             };
             limits(&api, project, change, json).await?;
         }
-        Verb::Delete { project, yes } => delete(&api, project, *yes, json).await?,
+        Verb::Delete { project, yes, for_good: false } => return delete(&api, project, *yes, json).await,
+        Verb::Delete { project, yes, for_good: true } => return delete_for_good(&api, project, *yes, json).await,
+        Verb::Undelete { project } => {
+            let bin = Bin::open(&api, DeletedKind::Project, None).await?;
+            let back = to_the_end(bin.undelete(project, "ogel project list --deleted"), true).await?;
+            let Some(back) = back else { return Ok(ExitCode::from(130)) };
+            print(json, &json!(back), |_| deleted::is_back(&back, ""));
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -221,18 +251,45 @@ async fn limits(api: &Api, project: &str, change: impl FnOnce(&mut Limits), json
     Ok(())
 }
 
-async fn delete(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result<()> {
-    let project = api.project(named).await?;
-    let id = shown(&project, "id");
+async fn delete(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result<ExitCode> {
+    let id = shown(&api.project(named).await?, "id");
     if !yes {
         if !confirm::can_ask() {
             bail!("this deletes all data of the project {named}: say so with `ogel project delete {named} --yes`");
         }
-        confirm::ask(&format!("all data of the project {named} ({id})"))?;
+        let outlook = Bin::open(api, DeletedKind::Project, Some(&id)).await?.outlook();
+        confirm::ask(&format!("all data of the project {named} ({id}){outlook}"))?;
     }
-    api.ask(Method::DELETE, &format!("/projects/{id}"), None).await?;
-    print(json, &json!({ "deleted": id }), |_| format!("project {named} is gone"));
-    Ok(())
+    let gone = to_the_end(api.ask(Method::DELETE, &format!("/projects/{id}"), None), true).await?;
+    let Some(gone) = gone else { return Ok(ExitCode::from(130)) };
+    let kept_until = &gone["project"]["recoverable_until"];
+    let way_back = deleted::way_back(kept_until, &format!("ogel project undelete {id}"));
+    print(json, &json!({ "deleted": id, "kept_until": kept_until }), |_| {
+        format!("project {named} is deleted{way_back}")
+    });
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn delete_for_good(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result<ExitCode> {
+    let bin = Bin::open(api, DeletedKind::Project, None).await?;
+    let live = match api.project(named).await {
+        Err(error) if !error.is::<Unknown>() => return Err(error),
+        found => found.map(|project| shown(&project, "id")),
+    };
+    let hidden = bin.meant(named, live.as_deref().ok())?;
+    let id = hidden.map_or(live, |hidden| Ok(hidden.id.clone()))?;
+    confirm::for_good(&format!("all data of the project {named} ({id})"), named, yes)?;
+    let gone = async {
+        match hidden {
+            Some(hidden) => bin.purge(hidden).await,
+            None => api.ask(Method::DELETE, &format!("/projects/{id}{}", deleted::query(true)), None).await.map(drop),
+        }
+    };
+    if to_the_end(gone, true).await?.is_none() {
+        return Ok(ExitCode::from(130));
+    }
+    print(json, &json!({ "deleted": id, "kept_until": null }), |_| format!("project {named} is deleted for good"));
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A field as text.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ogel_api::branches::WasReset;
+use ogel_api::{branches::WasReset, deleted::DeletedKind};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -10,7 +10,11 @@ use super::{
     branch::{Verb, read},
     say,
 };
-use crate::{moment::Moment, target::Project};
+use crate::{
+    moment::Moment,
+    platform::deleted::{self, Bin},
+    target::Project,
+};
 
 /// Carries it out.
 pub async fn run(project: &Project, verb: &Verb) -> anyhow::Result<Value> {
@@ -25,18 +29,15 @@ pub async fn run(project: &Project, verb: &Verb) -> anyhow::Result<Value> {
 pub async fn run_at(project: &Project, verb: &Verb, at: Option<String>) -> anyhow::Result<Value> {
     Ok(match verb {
         Verb::Create { name, from, .. } => create(project, name, from.as_deref(), at.as_deref()).await?,
-        Verb::List => json!({ "branches": project.states().await? }),
-        Verb::Delete { name, .. } => {
-            let id = project.branch(Some(name)).await?;
-            let all = project.states().await?;
-            let readers = all.iter().filter(|one| one.parent.as_ref() == Some(name));
-            let readers = readers.map(|one| match one.branched_at {
-                Some(lsn) => format!("{} (from {lsn})", one.name),
-                None => one.name.clone(),
-            });
-            let path = format!("/ogel/v1/projects/{}/branches/{id}", project.id);
-            let gone = project.api.ask(Method::DELETE, &path, None).await?;
-            json!({ "branch": name, "deleted": gone["deleted"], "read_by": readers.collect::<Vec<_>>() })
+        Verb::List { deleted: false } => json!({ "branches": project.states().await? }),
+        Verb::List { deleted: true } => json!({ "deleted": bin(project).await?.deleted }),
+        Verb::Delete { name, for_good, .. } => delete(project, name, *for_good).await?,
+        Verb::Undelete { name } => {
+            let list = format!("ogel branch list --deleted{}", project.option());
+            let back = bin(project).await?.undelete(name, &list).await?;
+            let mut told = json!(back);
+            told["connection_string"] = project.state(&back.id).await?.connection_string.into();
+            told
         }
         Verb::Rename { name, to } => {
             let id = project.branch(Some(name)).await?;
@@ -49,6 +50,35 @@ pub async fn run_at(project: &Project, verb: &Verb, at: Option<String>) -> anyho
             reset(project, name, from.as_deref(), &wanted).await?
         }
     })
+}
+
+/// The deleted branches of a project.
+pub async fn bin(project: &Project) -> anyhow::Result<Bin<'_>> {
+    Bin::open(&project.api, DeletedKind::Branch, Some(&project.id)).await
+}
+
+async fn delete(project: &Project, name: &str, for_good: bool) -> anyhow::Result<Value> {
+    let all = project.states().await?;
+    if for_good {
+        let (bin, live) = (bin(project).await?, all.iter().find(|one| one.name == name || one.id == name));
+        if let Some(hidden) = bin.meant(name, live.map(|one| one.id.as_str()))? {
+            bin.purge(hidden).await?;
+            return Ok(json!({ "branch": name, "id": hidden.id, "read_by": [], "kept_until": null }));
+        }
+    }
+    let id = project.branch(Some(name)).await?;
+    let readers = all.iter().filter(|one| one.parent.as_deref() == Some(name));
+    let readers = readers.map(|one| match one.branched_at {
+        Some(lsn) => format!("{} (from {lsn})", one.name),
+        None => one.name.clone(),
+    });
+    let path = format!("/ogel/v1/projects/{}/branches/{id}{}", project.id, deleted::query(for_good));
+    let gone = project.api.ask(Method::DELETE, &path, None).await?;
+    let undo = gone["kept_until"].is_string().then(|| format!("ogel branch undelete {name}{}", project.option()));
+    Ok(json!({
+        "branch": name, "id": id, "deleted": gone["deleted"], "read_by": readers.collect::<Vec<_>>(),
+        "kept_until": gone["kept_until"], "undo": undo,
+    }))
 }
 
 async fn create(project: &Project, name: &str, from: Option<&str>, at: Option<&str>) -> anyhow::Result<Value> {

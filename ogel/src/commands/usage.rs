@@ -74,6 +74,12 @@ fn table(usage: &Usage) -> String {
         let sent = amount("sent_bytes") as f64 / 1e9;
         text += &format!("{name:<24} {awake:>9.2} {cpu:>9.3} {memory:>12.3} {data:>12.3} {sent:>9.3} {cost:>10.4}\n");
     }
+    if usage.deleted_bytes > 0 {
+        text += &format!(
+            "{:.3} GB are deleted, and count as data while they can be taken back: `ogel project list --deleted`, `ogel branch list --deleted`\n",
+            usage.deleted_bytes as f64 / 1e9
+        );
+    }
     let all = usage.cost.parse::<f64>().unwrap_or_default();
     let forecast = usage.forecast.as_ref().map(|cost| format!("; the whole month will cost about {cost} at this pace"));
     text + &format!("from {} to {}: {all:.4} {}{}", usage.from, usage.to, usage.currency, forecast.unwrap_or_default())

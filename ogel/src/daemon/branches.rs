@@ -4,10 +4,12 @@
 //! What is no branch and has a timeline is written down (`unfinished`), and removed when the cluster comes up at the latest.
 //!
 //! - `changes`: what the control plane has written down.
+//! - `hidden`: branches that are deleted, and can be taken back.
 //! - `looks`: moments that somebody looks at.
 //! - `left_out`: what a wrong clock hides.
 
 mod changes;
+mod hidden;
 mod left_out;
 mod looks;
 

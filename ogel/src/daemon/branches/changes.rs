@@ -50,6 +50,11 @@ impl Daemon {
             }
             Change::Add { timeline, name, parent, settings } => self.add(timeline, &name, parent, &settings).await,
             Change::Remove { timeline } => self.remove(self.with_timeline(timeline).await?).await,
+            Change::Hide { timeline, deleted_at, kept_until } => {
+                self.hide(self.with_timeline(timeline).await?, deleted_at, kept_until).await
+            }
+            Change::Unhide { timeline, name } => self.unhide(timeline, &name).await,
+            Change::Forget { timeline } => self.forget_hidden(timeline).await,
             Change::Rename { timeline, name } => self.rename(self.with_timeline(timeline).await?, name).await,
             Change::Replace { timeline, by, kept_as } => {
                 self.replace(self.with_timeline(timeline).await?, by, kept_as).await
@@ -205,7 +210,14 @@ impl Daemon {
             settings: branch.settings.by_name().clone(),
             compute: self.compute(&cluster, branch, doors.remove(&branch.node()).unwrap_or_default()),
         });
+        let hidden = cluster.hidden.iter().map(|one| local::Hidden {
+            name: one.branch.name.clone(),
+            timeline: one.branch.timeline,
+            deleted_at: one.deleted_at,
+            kept_until: one.kept_until,
+        });
         local::Database {
+            hidden: hidden.collect(),
             tenant: cluster.tenant,
             branches: branches.collect(),
             unfinished: cluster.unfinished.clone(),

@@ -1,0 +1,203 @@
+"""Keys that open some projects, or may do little: each route of the API's own description is tried with each kind of key."""
+
+from __future__ import annotations
+
+import json
+import re
+import urllib.error
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+from api import Api, read_url
+from cluster import Cluster
+
+RIGHTS = ["read", "branches", "write", "all"]
+FOR_SERVICES = {
+    "hosts": {"/ogel/v1/hosts"},
+    "proxies": {"/ogel/v1/logins", "/ogel/v1/activity", "/ogel/v1/endpoints/{endpoint}/wake"},
+}
+BRANCH = "/projects/{project}/branches/{branch}"
+# All that is open to these rights but for GET. A route that joins them is looked at by somebody first.
+CHANGES = {
+    "read": {
+        "POST /ogel/v1/projects/{project}/sql",
+        "POST /ogel/v1/sql/{session}/run",
+        "POST /ogel/v1/sql/{session}/cancel",
+        "DELETE /ogel/v1/sql/{session}",
+        f"POST /ogel/v1{BRANCH}/look",
+    },
+    "branches": {
+        "POST /api/v2/projects/{project}/branches",
+        "POST /api/v2/projects/{project}/snapshots/{snapshot}/restore",
+        "POST /ogel/v1/projects/{project}/deleted/{deleted}/undelete",
+        f"PATCH /api/v2{BRANCH}",
+        f"DELETE /api/v2{BRANCH}",
+        f"DELETE /ogel/v1{BRANCH}",
+        f"POST /ogel/v1{BRANCH}/reset",
+        *(f"POST /api/v2{BRANCH}/{verb}" for verb in ("restore", "snapshot", "recover")),
+    },
+}
+
+
+@dataclass
+class Key:
+    """A key, and the control plane that it is shown to."""
+
+    root: str
+    secret: str
+
+    def send(self, method: str, path: str, body: Any = None, **headers: str) -> tuple[int, str]:
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(
+            self.root + path, data, {"authorization": f"Bearer {self.secret}", **headers}, method=method
+        )
+        try:
+            with urllib.request.urlopen(request, timeout=120) as response:
+                return response.status, response.read().decode()
+        except urllib.error.HTTPError as error:
+            return error.code, error.read().decode()
+
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        status, text = self.send(method, path, body)
+        assert status < 300, text
+        return json.loads(text)
+
+
+def make_key(cluster: Cluster, api: Api, *options: str) -> Key:
+    return Key(api.url.removesuffix("/api/v2"), cluster.ogel("key", "create", "tried", *options)["key"])
+
+
+def routes(key: Key) -> Iterator[tuple[str, str, dict[str, Any]]]:
+    """Method, path and description of all that asks for a key."""
+    for path, item in key.ask("GET", "/v1/openapi.json")["paths"].items():
+        if path.startswith(("/api/v2/", "/ogel/v1/")) and path != "/ogel/v1/session":
+            yield from ((method.upper(), path, one) for method, one in item.items() if method != "parameters")
+
+
+def filled(path: str, names: dict[str, str]) -> str:
+    return re.sub(r"{(\w+)}", lambda name: names.get(name[1], "none"), path)
+
+
+def test_each_route_with_each_kind_of_key(cluster: Cluster):
+    api = Api(cluster)
+    mine, other = api.create("mine"), api.create("theirs")
+    cluster.ogel("branch", "create", "dev", "-p", "theirs")
+    cluster.ogel("branch", "delete", "dev", "-p", "theirs")
+    hidden = api.create("hidden")["project"]["id"]
+    api.ask("DELETE", f"/projects/{hidden}")
+    # No request of the sweep changes anything: what it names is not there or is protected, and no body is understood.
+    for made in (mine, other):
+        api.ask("PATCH", f"/projects/{made['project']['id']}/branches/main", {"branch": {"protected": True}})
+    keys = {
+        (right, some): make_key(cluster, api, "--right", right, *["-p", "mine"] * some)
+        for right in RIGHTS
+        for some in (False, True)
+    }
+    services = {scope: make_key(cluster, api, "--for", scope) for scope in FOR_SERVICES}
+    all_routes, wrong = list(routes(keys["all", False])), []
+    assert len(all_routes) >= 90
+    for method, path, described in all_routes:
+        needs, body = described.get("x-needs"), None if method == "GET" else "no object"
+        for made in (mine, other) if "{project}" in path else (mine,):
+            at = filled(path, {"project": made["project"]["id"]})
+            for (right, some), key in keys.items():
+                has_right = RIGHTS.index(right) >= RIGHTS.index(needs) if needs else (right, some) == ("all", False)
+                status, text = key.send(method, at, body)
+                if status >= 500 or status == 401 or (status != 403) != (has_right and not (some and made is other)):
+                    wrong.append(f"{method} {at}, {right}, {some=}: {status} {text[:200]}")
+            for scope, key in services.items():
+                if (key.send(method, at, body)[0] != 403) != (method == "POST" and path in FOR_SERVICES[scope]):
+                    wrong.append(f"{method} {at}, {scope}")
+    assert not wrong, "\n".join(wrong)
+    for right, expected in CHANGES.items():
+        assert {
+            f"{method} {path}" for method, path, one in all_routes if method != "GET" and one.get("x-needs") == right
+        } == expected
+
+    # All that can be read, of things that are there: no password, and no word of another project.
+    project, (endpoint,) = mine["project"]["id"], mine["endpoints"]
+    names = {"project": project, "branch": "main", "endpoint": endpoint["id"], "role": "mine", "database": "mine"}
+    names |= {"operation": mine["operations"][0]["id"], "id": "org-local-ogel-00000001"}
+    query = "database_name=mine&role_name=mine&db_name=mine&base_branch_id=main&include_deleted=true"
+    query += "&from=2026-01-01T00:00:00Z&to=2036-01-01T00:00:00Z&granularity=monthly&points=1"
+    password, others = mine["roles"][0]["password"], api.catalog("SELECT id FROM project") - {project} | {hidden}
+    reads = [f"{filled(path, names)}?{query}" for method, path, _ in all_routes if method == "GET"] + [
+        "/api/v2/projects?recoverable=true"
+    ]
+    seen = {
+        kind: "".join(keys[kind].send("GET", path)[1] for path in reads)
+        for kind in [("branches", True), ("write", False)]
+    }
+    for secret in (password, *others):
+        assert secret in seen["write", False] and secret not in seen["branches", True], secret
+
+
+def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
+    api, made = Api(cluster), cluster.ogel("project", "create", "shop")
+    url, project = made["connection_string"], made["project"]["id"]
+    with psycopg.connect(url, autocommit=True) as client:
+        client.execute("CREATE TABLE t AS SELECT 1 AS a")
+    reader, brancher, writer = (make_key(cluster, api, "--right", right, "-p", "shop,main") for right in RIGHTS[:3])
+    v2, own = f"/api/v2/projects/{project}", f"/ogel/v1/projects/{project}"
+
+    session = reader.ask("POST", f"{own}/sql", {})["session"]
+    text = reader.send("POST", f"/ogel/v1/sql/{session}/run", {"sql": "SELECT a + 41 FROM t"})[1]
+    assert '"42"' in text, text
+    reader.send("POST", f"/ogel/v1/sql/{session}/run", {"sql": "BEGIN READ WRITE; UPDATE t SET a = 2; COMMIT"})
+    with psycopg.connect(url) as client:
+        assert client.execute("SELECT a FROM t").fetchall() == [(1,)]
+    writers = writer.ask("POST", f"{own}/sql", {})["session"]
+    assert reader.send("POST", f"/ogel/v1/sql/{writers}/run", {"sql": "SELECT 1"})[0] == 403
+    assert make_key(cluster, api, "-p", "main").send("POST", f"/ogel/v1/sql/{session}/cancel")[0] == 403
+    (main,) = api.catalog("SELECT id FROM project WHERE name = 'main'")
+    for path, body in [("sql", {}), ("branches/main/look", {"at": "2036-01-01T00:00:00Z"})]:
+        assert "owner is a superuser" in reader.send("POST", f"/ogel/v1/projects/{main}/{path}", body)[1]
+
+    wanted = {"branch": {"name": "ci"}, "endpoints": [{"type": "read_write"}]}
+    branch = brancher.ask("POST", f"{v2}/branches", wanted)
+    assert read_url(url)[0]["password"] not in json.dumps(branch)
+    brancher.ask("POST", f"{own}/branches/ci/reset", {"keep": False})
+    writer.ask("POST", f"{own}/branches/main/reset", {"from": "ci", "keep": True})
+    writer.ask("POST", f"{v2}/branches", {"branch": {"name": "locked", "protected": True}})
+    for key, method, path, body in [
+        *(
+            (brancher, "POST", f"{own}/branches/{name}/reset", {"from": "ci", "keep": False})
+            for name in ("main", "-", "main-before-1")
+        ),
+        *(
+            (brancher, "PATCH", f"{v2}/branches/{name}", {"branch": {"name": "x", "protected": False}})
+            for name in ("main", "locked")
+        ),
+        (brancher, "POST", f"{v2}/branches/main/restore", {"source_branch_id": "ci"}),
+        (brancher, "DELETE", f"{own}/branches/main-before-1", None),
+        (brancher, "PATCH", f"{v2}/branches/ci", {"branch": {"protected": True}}),
+        (brancher, "POST", f"{v2}/branches", {"branch": {"protected": True}}),
+        (
+            brancher,
+            "POST",
+            f"{v2}/branches",
+            {"endpoints": [{"type": "read_write", "settings": {"pg_settings": {"jit": "off"}}}]},
+        ),
+        *((writer, "DELETE", f"{root}/branches/ci?hard_delete=true", None) for root in (v2, own)),
+        (writer, "DELETE", f"{v2}/snapshots/none?hard_delete=true", None),
+        (writer, "POST", "/api/v2/projects", {"project": {}}),
+    ]:
+        assert key.send(method, path, body)[0] == 403, (method, path)
+    brancher.ask("DELETE", f"{v2}/branches/ci")
+    brancher.ask("POST", f"{v2}/branches/{branch['branch']['id']}/recover")
+    assert reader.send("POST", "/ogel/v1/session", {"key": writer.secret}, **{"x-ogel-console": "1"})[0] == 403
+    assert "this route does not exist" in reader.send("GET", f"{v2}/jwks")[1]
+    assert f"(branches in {project}, {main})" in cluster.run("key", "list").stdout
+
+    writer.ask("PATCH", f"{v2}/branches/locked", {"branch": {"protected": False}})
+    api.ask("DELETE", f"/projects/{project}")
+    assert writer.send("POST", f"{own}/deleted/{project}/undelete")[0] == 403
+    for body, words in [
+        ({"projects": []}, "opens nothing"),
+        ({"projects": ["no"]}, "not found"),
+        ({"scope": "hosts", "right": "read"}, "no right"),
+    ]:
+        assert words in api.refusal("POST", "/api_keys", {"key_name": "bad", **body})
