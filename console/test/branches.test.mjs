@@ -51,16 +51,21 @@ test("a branch of an hour ago: a name that cannot be had is said, and what was t
   assert.ok(Math.abs(ago - 3_600_000) < 60_000, `${ago} ms ago`);
 });
 
-test("whoever deletes a branch is told what is lost, and has to mean it", async () => {
+test("whoever deletes a branch is told what goes, has to mean it, and can take it back", async () => {
   const { project, page, details } = await openBranch("preview/pr-900");
   await details.getByRole("button", { name: "Delete branch" }).click();
   const dialog = page.getByRole("dialog");
-  await dialog.getByText(/is lost for good: [\d.]+ [kM]B/).waitFor();
+  await dialog.getByText(/goes with it: [\d.]+ [kM]B/).waitFor();
+  await dialog.getByText("For 7 days it can be taken back under Branches").waitFor();
   assert.ok(await dialog.getByRole("button", { name: "Delete branch" }).isDisabled());
   await dialog.getByRole("textbox").fill("preview/pr-900");
   await dialog.getByRole("button", { name: "Delete branch" }).click();
   await page.getByText("preview/pr-900 was deleted").waitFor();
   assert.ok(!(await branches(project)).some((one) => one.name === "preview/pr-900"));
+  await page.getByRole("button", { name: /deleted, can be taken back/ }).click();
+  await page.getByRole("button", { name: "Undelete branch preview/pr-900" }).click();
+  await page.getByText("preview/pr-900 is back").waitFor();
+  assert.ok((await branches(project)).some((one) => one.name === "preview/pr-900"));
 });
 
 test("what a branch was before its reset is kept, and can be connected to", async () => {

@@ -20,6 +20,23 @@ test("a key is shown once, and revoked for good", async () => {
   await page.getByRole("button", { name: "Revoke key nightly" }).waitFor({ state: "detached" });
 });
 
+test("a key is made for one project, with a right", async () => {
+  const [project] = (await console.fixture("/ogel/v1/overview?limit=1")).projects;
+  const page = await console.open("/operator");
+  await page.getByRole("button", { name: "Create key" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel(/^Name/).fill("reports");
+  await dialog.getByRole("combobox", { name: "Right" }).selectOption("read");
+  await dialog.getByLabel(/^Projects/).fill("nobody's");
+  await page.keyboard.press("Enter");
+  await dialog.getByText("No project is named nobody's").waitFor();
+  await dialog.getByLabel(/^Projects/).fill(project.id);
+  await page.keyboard.press("Enter");
+  await page.getByRole("dialog", { name: "Key reports" }).waitFor();
+  const made = (await console.fixture("/api/v2/api_keys")).find((key) => key.name === "reports");
+  assert.deepEqual([made.right, made.projects], ["read", [project.id]]);
+});
+
 test("the owner's key stays, and the dialog says why", async () => {
   const page = await console.open("/operator");
   await page.getByRole("button", { name: "Revoke key local" }).click();

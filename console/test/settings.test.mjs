@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { faults } from "../browser.mjs";
 import { startConsole } from "./console.mjs";
 
 const console = startConsole();
@@ -77,4 +78,12 @@ test("a project goes only when its name is typed; one whose name cannot be typed
   await dialog.getByRole("button", { name: "Delete project" }).click();
   await page.getByRole("heading", { name: "Projects", exact: true }).waitFor();
   assert.equal((await console.fixture(`/api/v2/projects/${id}`)).code, "NOT_FOUND");
+  await page.getByRole("button", { name: "1 deleted, can be taken back" }).click();
+  assert.deepEqual(await faults(page), []);
+  await page.getByRole("button", { name: /^Delete for good: project/ }).click();
+  assert.ok(await dialog.getByRole("button", { name: "Delete for good" }).isDisabled());
+  await dialog.getByRole("textbox").fill(id);
+  await page.keyboard.press("Enter");
+  await page.getByText("is gone for good").waitFor();
+  assert.deepEqual((await console.fixture("/ogel/v1/deleted")).deleted, []);
 });

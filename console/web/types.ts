@@ -118,9 +118,34 @@ export interface ListedKey {
   name: string;
   created_at: Time;
   last_used_at?: Time;
+  right?: Right;
+  /** Ids; none: all. */
+  projects?: string[] | null;
 }
 
+export type Right = "read" | "branches" | "write" | "all";
+
 // /ogel/v1
+
+export interface Deleted {
+  id: string;
+  kind: "project" | "branch" | "snapshot";
+  name: string;
+  project: string;
+  deleted_at: Time;
+  kept_until: Time;
+  size_bytes: number | null;
+}
+
+export interface AllDeleted {
+  deleted: Deleted[];
+  keep_s: number;
+}
+
+export interface Undeleted {
+  name: string;
+  was: string | null;
+}
 
 export type Level = "cold" | "warm" | "hot" | "persistent";
 
@@ -302,6 +327,7 @@ export interface Usage {
   currency: string;
   cost: Decimal;
   forecast?: Decimal;
+  deleted_bytes?: number;
   lines: UsageLine[];
 }
 

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { url } from "../api";
 import { useGet } from "../data";
+import { DeletedList } from "../parts/deleted";
 import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
 import { Icon } from "../parts/icon";
@@ -35,6 +36,7 @@ export default function Branches({ project }: Params) {
           </button>
         )}
       </header>
+      <DeletedList project={project} />
       <Loaded got={got} what="The branches">
         {({ branches }) => <Tree project={project} branches={branches} />}
       </Loaded>

@@ -2,6 +2,7 @@ import { useMemo, useState } from "preact/hooks";
 import { type Answer, get, url } from "../api";
 import { useAnswer } from "../data";
 import { Bytes, Money, money } from "../parts/amounts";
+import { DeletedList } from "../parts/deleted";
 import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
 import { Icon } from "../parts/icon";
@@ -96,6 +97,7 @@ export default function Projects() {
         </div>
         {count > 0 && create}
       </header>
+      <DeletedList />
       <Loaded got={got} what="The projects">
         {(value) =>
           value.projects.length > 0 ? (

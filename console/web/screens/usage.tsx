@@ -1,6 +1,7 @@
 import { useMemo } from "preact/hooks";
 import { url } from "../api";
 import { useGet } from "../data";
+import { bytes } from "../parts/amounts";
 import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
 import { Tabs } from "../parts/tabs";
@@ -62,6 +63,9 @@ function Month({ bill, month, project }: { bill: Bill; month: string; project: s
   return (
     <>
       <Totals bill={bill} all={all} project={project} measure={measure.id} isThisMonth={month === thisMonth()} />
+      {month === thisMonth() && Boolean(bill.deleted_bytes) && (
+        <p class="muted">{bytes(bill.deleted_bytes!)} of the data is deleted. It is billed as long as it can be taken back.</p>
+      )}
       <DayChart name={measure.name} days={days} show={(value) => measure.show(value, bill.currency)} />
       <div>
         <Tabs label="What is added up" tabs={tabs} shown={shown} show={(id) => setQuery("by", id === "days" ? id : "")}>

@@ -1,6 +1,7 @@
 import { remove, url } from "../../api";
 import { refresh } from "../../data";
 import { bytes } from "../../parts/amounts";
+import { DELETED, WayBack } from "../../parts/deleted";
 import { Confirm, Dialog } from "../../parts/dialog";
 import { toast } from "../../parts/toast";
 import { setQuery } from "../../router";
@@ -41,15 +42,17 @@ export function Delete({ project, branch, branches, close }: AboutBranch) {
     if (problem && problem.code !== "NOT_FOUND") return problem;
     setQuery("branch", "");
     refresh(url`/ogel/v1/projects/${project}`);
+    refresh(DELETED);
     toast(problem ? `${branch.name} was gone already` : `${branch.name} was deleted`);
   };
   const isAwake = branch.endpoints.some((one) => one.is_awake);
   return (
     <Confirm title="Delete branch?" action="Delete branch" name={branch.name} run={run} close={close}>
       <p>
-        All that was written to it is lost for good{branch.own_bytes === undefined ? "" : `: ${bytes(branch.own_bytes)}`}. No other branch changes.
+        All that was written to it goes with it{branch.own_bytes === undefined ? "" : `: ${bytes(branch.own_bytes)}`}. No other branch changes.
       </p>
-      <p>{isAwake ? "It is awake: whoever is connected is cut off. Its" : "Its"} connection strings lead nowhere any more.</p>
+      <WayBack project={project} where="Branches" />
+      <p>{isAwake ? "It is awake: whoever is connected is cut off. Its" : "Its"} connection strings lead nowhere while it is deleted.</p>
     </Confirm>
   );
 }

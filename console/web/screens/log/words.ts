@@ -25,9 +25,21 @@ export function told(entry: LogEntry, found?: Branch): Told {
       return { deed: "Changed roles or databases of", branch: named };
     case "create_branch":
       return { deed: found ? MEANT[meaning(entry, found)] : "Created or restored", branch: named };
+    case "delete_branch":
+      return { deed: "Deleted", branch: named };
     case "delete_timeline":
       // The branch is still there when only a snapshot of it is gone.
       return branch_name === undefined ? { deed: "Deleted", branch: named } : { deed: "Deleted a snapshot of", branch: named };
+    case "delete_project":
+      return { deed: "Deleted the project" };
+    case "undelete_project":
+      return { deed: "Undeleted the project" };
+    case "undelete_branch":
+      return { deed: "Undeleted", branch: named };
+    case "undelete_snapshot":
+      return { deed: "Undeleted a snapshot" };
+    case "delete_for_good":
+      return named ? { deed: "Deleted", branch: named, rest: "for good" } : { deed: "Deleted a snapshot for good" };
     default:
       return { deed: sentence(action), branch: named };
   }

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { post, remove, url } from "../../api";
+import { type Answer, get, post, remove, url } from "../../api";
 import { refresh, useGet } from "../../data";
 import { Confirm } from "../../parts/dialog";
 import { Empty } from "../../parts/empty";
@@ -12,13 +12,20 @@ import { Secret } from "../../parts/secret";
 import { type Column, Table } from "../../parts/table";
 import { Ago } from "../../parts/time";
 import { toast } from "../../parts/toast";
-import type { ListedKey } from "../../types";
+import type { ListedKey, OverviewPage, Right } from "../../types";
 
 const PATH = "/api/v2/api_keys";
 const SCOPES = [
-  { value: "all", name: "Everything" },
+  { value: "all", name: "What a program or a person needs" },
   { value: "hosts", name: "A host that makes itself known" },
   { value: "proxies", name: "What a proxy needs" },
+] as const;
+
+const RIGHTS = [
+  { value: "all", name: "all: also delete projects, and delete for good" },
+  { value: "write", name: "write: passwords, data, roles and computes" },
+  { value: "branches", name: "branches: make, reset and delete unprotected ones" },
+  { value: "read", name: "read: no passwords, SQL on a copy" },
 ] as const;
 
 type Scope = (typeof SCOPES)[number]["value"];
@@ -32,6 +39,8 @@ export function Keys() {
   const [revoked, revoke] = useState<ListedKey>();
   const columns: Column<ListedKey>[] = [
     { name: "Name", width: "minmax(0, 1fr)", cell: (key) => <bdi>{key.name}</bdi> },
+    { name: "Right", width: "84px", cell: (key) => key.right ?? "all" },
+    { name: "Projects", width: "minmax(0, 1fr)", isWide: true, cell: (key) => key.projects?.join(", ") ?? "all" },
     { name: "Created", width: "100px", isNumber: true, isWide: true, cell: (key) => <Ago at={key.created_at} /> },
     { name: "Last use", width: "100px", isNumber: true, cell: (key) => (key.last_used_at ? <Ago at={key.last_used_at} /> : "never") },
     {
@@ -87,11 +96,30 @@ export function Keys() {
   );
 }
 
+/** The ids of the projects that a text names; none for an empty one. */
+async function idsOf(text: string): Promise<Answer<string[] | undefined>> {
+  if (text.trim() === "") return { value: undefined };
+  const ids: string[] = [];
+  for (const named of text.split(",").map((part) => part.trim()).filter(Boolean)) {
+    const { value, problem } = await get<OverviewPage>(url`/ogel/v1/overview?project=${named}`);
+    if (problem) return { problem };
+    const [one, second] = value.projects;
+    if (!one || second) return { problem: { status: 0, code: "", message: `${one ? "several projects are" : "no project is"} named ${named}: take the id from its address` } };
+    ids.push(one.id);
+  }
+  return { value: ids };
+}
+
 function Create({ show, close }: { show: (made: NewKey) => void; close: () => void }) {
   const [name, setName] = useState("");
   const [scope, setScope] = useState<Scope>("all");
+  const [right, setRight] = useState<Right>("all");
+  const [named, setNamed] = useState("");
   const run = async () => {
-    const { value, problem } = await post<NewKey>(PATH, { key_name: name.trim(), scope });
+    const projects = await idsOf(scope === "all" ? named : "");
+    if (projects.problem) return projects.problem;
+    const limits = scope === "all" ? { right, projects: projects.value } : {};
+    const { value, problem } = await post<NewKey>(PATH, { key_name: name.trim(), scope, ...limits });
     if (problem) return problem;
     refresh(PATH);
     close();
@@ -103,6 +131,14 @@ function Create({ show, close }: { show: (made: NewKey) => void; close: () => vo
         <input value={name} onInput={(event) => setName(event.currentTarget.value)} autocomplete="off" spellcheck={false} required autofocus />
       </Field>
       <Select label="It opens" value={scope} options={SCOPES} onChange={setScope} />
+      {scope === "all" && (
+        <>
+          <Select label="Right" value={right} options={RIGHTS} onChange={setRight} />
+          <Field label="Projects" hint="Separated by commas; empty for all. A key with limits does not log in here.">
+            <input value={named} onInput={(event) => setNamed(event.currentTarget.value)} autocomplete="off" spellcheck={false} />
+          </Field>
+        </>
+      )}
     </FormDialog>
   );
 }

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import { remove, url } from "../../api";
 import { refresh, useGet } from "../../data";
 import { bytes } from "../../parts/amounts";
+import { WayBack } from "../../parts/deleted";
 import { Confirm } from "../../parts/dialog";
 import { toast } from "../../parts/toast";
 import { typeable } from "../../parts/typeable";
@@ -26,7 +27,7 @@ export function Delete({ project }: { project: Project }) {
     <section class="settings-part" aria-label="Delete project">
       <div>
         <h2>Delete project</h2>
-        <p class="muted">With all branches, snapshots and their history, for good.</p>
+        <p class="muted">With all branches, snapshots and their history. A protected branch keeps it from being deleted.</p>
       </div>
       <div>
         <button class="button danger" onClick={() => setIsAsking(true)}>
@@ -36,8 +37,9 @@ export function Delete({ project }: { project: Project }) {
       {isAsking && (
         <Confirm title="Delete project?" name={typeable(project.name, project.id)} action="Delete project" run={run} close={() => setIsAsking(false)}>
           <p>
-            <strong><bdi>{project.name}</bdi></strong> is lost for good: {branches}, all databases, roles, snapshots and the history. Nobody can bring it back.
+            <strong><bdi>{project.name}</bdi></strong> is deleted: {branches}, all databases, roles, snapshots and the history.
           </p>
+          <WayBack project={project.id} where="Projects" />
           <p>Clients are cut off at once. What it has used stays on this month's bill.</p>
         </Confirm>
       )}

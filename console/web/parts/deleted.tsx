@@ -1,0 +1,104 @@
+// What was deleted and can be taken back: the list, and the words for it before something is deleted.
+import { useState } from "preact/hooks";
+import { consequence, post, remove, url } from "../api";
+import { refresh, useGet } from "../data";
+import type { AllDeleted, Deleted, Undeleted } from "../types";
+import { Bytes } from "./amounts";
+import { Confirm } from "./dialog";
+import { RowActions } from "./row-actions";
+import { type Column, Table } from "./table";
+import { Ago, Clock } from "./time";
+import { toast } from "./toast";
+import { typeable } from "./typeable";
+
+export const DELETED = "/ogel/v1/deleted";
+const CHANGE = { limitMs: 120_000 };
+const EVERY_S = 60;
+
+const pathOf = (project?: string) => DELETED + (project ? url`?project=${project}` : "?kind=project");
+
+/** The deleted projects; or the deleted branches and snapshots of one project. */
+const useDeleted = (project?: string) => useGet<AllDeleted>(pathOf(project), EVERY_S);
+
+function span(seconds: number): string {
+  if (seconds >= 2 * 86_400) return `${Math.floor(seconds / 86_400)} days`;
+  if (seconds >= 2 * 3600) return `${Math.floor(seconds / 3600)} hours`;
+  return seconds >= 120 ? `${Math.floor(seconds / 60)} minutes` : `${seconds} s`;
+}
+
+/** What becomes of something of this project that is deleted now. `where` is the screen that lists it then. */
+export function WayBack({ project, where }: { project: string; where: string }) {
+  const keep = useDeleted(project).value?.keep_s;
+  if (keep === undefined) return <p>Whether it can be taken back is not known yet.</p>;
+  if (keep === 0) return <p>It is lost for good: this cluster keeps nothing that is deleted.</p>;
+  return (
+    <p>
+      For {span(keep)} it can be taken back under {where}, and its data is billed. Then it is lost for good.
+    </p>
+  );
+}
+
+function changed(): void {
+  refresh("/ogel/v1/");
+  refresh("/api/v2/projects");
+}
+
+async function undelete({ project, id, name }: Deleted): Promise<void> {
+  const { value, problem } = await post<Undeleted>(url`/ogel/v1/projects/${project}/deleted/${id}/undelete`, undefined, CHANGE);
+  changed();
+  if (problem) toast(`${consequence(problem, `${name} was not taken back`)}: ${problem.message}`, "problem");
+  else toast(value.was ? `${name} is back as ${value.name}: another one has its name` : `${name} is back`);
+}
+
+function columns(purge: (one: Deleted) => void): Column<Deleted>[] {
+  const actions = (one: Deleted) => (
+    <RowActions>
+      <button class="button quiet" aria-label={`Undelete ${one.kind} ${one.name}`} onClick={() => void undelete(one)}>
+        Undelete
+      </button>
+      <button class="button quiet" aria-label={`Delete for good: ${one.kind} ${one.name}`} onClick={() => purge(one)}>
+        Delete for good
+      </button>
+    </RowActions>
+  );
+  return [
+    { name: "Name", width: "minmax(0, 1fr)", cell: (one) => <bdi>{one.name}</bdi> },
+    { name: "Kind", width: "84px", isWide: true, cell: (one) => one.kind },
+    { name: "Size", width: "72px", isWide: true, isNumber: true, cell: (one) => <Bytes size={one.size_bytes ?? undefined} /> },
+    { name: "Deleted", width: "100px", isWide: true, isNumber: true, cell: (one) => <Ago at={one.deleted_at} /> },
+    { name: "Kept until", width: "140px", isWide: true, isNumber: true, cell: (one) => <Clock at={one.kept_until} /> },
+    { name: "Actions", width: "220px", isNumber: true, cell: actions },
+  ];
+}
+
+/** Nothing while nothing is deleted; else a button that opens the list. */
+export function DeletedList({ project }: { project?: string }) {
+  const got = useDeleted(project);
+  const [isOpen, setIsOpen] = useState(false);
+  const [doomed, purge] = useState<Deleted>();
+  const all = got.value?.deleted ?? [];
+  if (all.length === 0) return null;
+  const run = async () => {
+    const { problem } = await remove(url`/ogel/v1/projects/${doomed!.project}/deleted/${doomed!.id}`, CHANGE);
+    changed();
+    if (!problem) toast(`${doomed!.name} is gone for good`);
+    return problem;
+  };
+  return (
+    <section class="stack" aria-label="Deleted">
+      <div class="row">
+        <button class="button" aria-expanded={isOpen} onClick={() => setIsOpen(!isOpen)}>
+          {all.length.toLocaleString("en")} deleted, can be taken back
+        </button>
+      </div>
+      {isOpen && <Table label="Deleted" rows={all} columns={columns(purge)} rowKey={(one) => one.id} />}
+      {doomed && (
+        <Confirm title={`Delete ${doomed.kind} for good?`} name={typeable(doomed.name, doomed.id)} action="Delete for good" run={run} close={() => purge(undefined)}>
+          <p>
+            <strong><bdi>{doomed.name}</bdi></strong> is lost with all its data. Nobody can bring it back.
+          </p>
+        </Confirm>
+      )}
+    </section>
+  );
+}
