@@ -105,7 +105,7 @@ def test_a_state_that_was_put_aside_can_be_deleted(two_rows):
     cluster.sql("INSERT INTO t VALUES (4)", branch="dev")
     cluster.ogel("branch", "reset", "dev", "--to", first)
     cluster.ogel("branch", "create", "deep", "--from", "dev-before-1")
-    deleted = cluster.ogel("branch", "delete", "dev-before-1")
+    deleted = cluster.ogel("branch", "delete", "dev-before-1", "--for-good", "--yes")
     assert len(deleted["read_by"]) == 1 and deleted["read_by"][0].startswith("deep ")
     timelines = lambda: len(cluster.http("pageserver", "/v1/status")["timelines"])
     assert timelines() == 4

@@ -17,10 +17,9 @@ use ogel_api::{
 use rusqlite::Transaction;
 use tokio::time::timeout;
 
-use super::{Plane, access, asker, limits::check_branches, project};
+use super::{Plane, access, asker, limits::check_branches, note_by_ids, project};
 use crate::{
     problem::Problem,
-    secrets,
     store::{
         Branch, Operation, Project, Record,
         deleted::{self, Deletion},
@@ -39,18 +38,8 @@ pub(super) fn note(
     deletion: &Deletion,
     began_at: Timestamp,
 ) -> Result<Operation, Problem> {
-    let operation = Operation {
-        id: secrets::uuid(),
-        project: deletion.project.clone(),
-        branch: (deletion.kind == DeletedKind::Branch).then(|| deletion.id.clone()),
-        endpoint: None,
-        action: action.to_owned(),
-        began_at,
-        ended_at: Timestamp::now(),
-        by: asker(),
-    };
-    operation.save(tx)?;
-    Ok(operation)
+    let branch = (deletion.kind == DeletedKind::Branch).then_some(deletion.id.as_str());
+    note_by_ids(tx, action, (&deletion.project, branch), None, began_at)
 }
 
 fn find(tx: &Transaction<'_>, project: &str, id: &str) -> Result<Deletion, Problem> {

@@ -316,10 +316,21 @@ fn note(
     endpoint: Option<&str>,
     began_at: Timestamp,
 ) -> Result<Operation, Problem> {
+    note_by_ids(tx, action, (&branch.project, Some(&branch.id)), endpoint, began_at)
+}
+
+/// The same for a project, and a branch that need not be there.
+fn note_by_ids(
+    tx: &Transaction<'_>,
+    action: &str,
+    (project, branch): (&str, Option<&str>),
+    endpoint: Option<&str>,
+    began_at: Timestamp,
+) -> Result<Operation, Problem> {
     let operation = Operation {
         id: secrets::uuid(),
-        project: branch.project.clone(),
-        branch: Some(branch.id.clone()),
+        project: project.to_owned(),
+        branch: branch.map(str::to_owned),
         endpoint: endpoint.map(str::to_owned),
         action: action.to_owned(),
         began_at,

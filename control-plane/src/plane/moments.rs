@@ -11,12 +11,12 @@ use ogel_api::{
 use ogel_ids::Lsn;
 
 use super::{
-    Making, Plane, asker, branch,
+    Making, Plane, branch,
     branches::{Made, check_name, meant, moment, past::state_at},
     catalog, default_branch,
     endpoints::new_endpoint,
     local::POSTGRES,
-    new_id, note, passwords, project,
+    new_id, note, note_by_ids, passwords, project,
 };
 use crate::{
     problem::Problem,
@@ -221,17 +221,7 @@ impl Plane {
         let (snapshot, project) = found.await?;
         let deletion = self.deletion(&project, DeletedKind::Snapshot, (&snapshot.id, &snapshot.name), manner);
         let hidden = self.hide(deletion, move |tx, _| {
-            let operation = Operation {
-                id: secrets::uuid(),
-                project: project.id,
-                branch: Some(snapshot.branch),
-                endpoint: None,
-                action: "delete_timeline".into(),
-                began_at,
-                ended_at: Timestamp::now(),
-                by: asker(),
-            };
-            operation.save(tx).map(|()| operation)
+            note_by_ids(tx, "delete_timeline", (&project.id, Some(&snapshot.branch)), None, began_at)
         });
         hidden.await
     }

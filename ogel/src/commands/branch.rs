@@ -6,6 +6,7 @@ use anyhow::{bail, ensure};
 use clap::Subcommand;
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
 use ogel_api::deleted::{DeletedKind, Undeleted};
+use reqwest::Url;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -130,8 +131,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         value["kept"] = if with_kept { json!([]) } else { json!(kept) };
     }
     if let (Verb::Create { name, .. }, Target::Project(_), false) = (verb, &target, json) {
-        // Scripts take the connection string, which has the password.
-        say(&format!("branch {name}{place} is there{}; its connection string, with the password:", newest(&value)));
+        // Scripts take the connection string, which has the password unless the key may not know it.
+        let has_password = Url::parse(&shown(&value["connection_string"])).is_ok_and(|url| url.password().is_some());
+        let with = if has_password { "with" } else { "without" };
+        say(&format!("branch {name}{place} is there{}; its connection string, {with} the password:", newest(&value)));
         print(json, &value, |value| shown(&value["connection_string"]));
     } else {
         print(json, &value, |value| text(verb, value, &place));
