@@ -3,6 +3,7 @@
 //! ```text
 //! .ogel/
 //!   ogel.json            the cluster's configuration (cluster.rs)
+//!   deleted.json         branches that can be taken back (cluster/hidden.rs)
 //!   daemon.lock          held by the daemon while it lives
 //!   ogel.sock            where the daemon listens
 //!   safekeeper-1..3/     a store each

@@ -81,6 +81,8 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Keep moments of branches under a name, and make branches of them
+    Snapshot(commands::snapshot::Args),
     /// Show the logs
     Logs(commands::logs::Args),
     /// Tell why the compute of a branch runs or sleeps
@@ -233,6 +235,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             }
             Command::Console(args) => commands::console::run(&layout, &args, json).await,
             Command::Exec(args) => commands::exec::run(&layout, &args).await,
+            Command::Snapshot(args) => commands::snapshot::run(&layout, &args, json).await,
             Command::Project(args) => commands::project::run(&layout, &args, json).await,
             Command::Use(args) => commands::use_project::run(&layout, &args, json).await,
             Command::Login(args) => commands::login::login(&layout, &args, json).await,

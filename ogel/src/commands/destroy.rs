@@ -66,7 +66,7 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
             "ogel-extensions" | "ogel-postgresql" => remove(&path)?,
             "logs" => delete_files(&path, is_log)?,
             "remote" => delete_objects(&path, &tenants)?,
-            "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" => remove(&path)?,
+            "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" | "deleted.json" => remove(&path)?,
             name if is_data_folder(&path, name, cluster.as_ref()) => remove(&path)?,
             _ => {}
         }

@@ -26,6 +26,7 @@ mod project_branch;
 pub mod psql;
 pub mod safekeeper;
 pub mod service;
+pub mod snapshot;
 pub mod status;
 pub mod tier;
 pub mod token;

@@ -8,11 +8,16 @@ use ogel_api::{
     overview::{Overview, ProjectCard, ProjectState},
     platform::Troubles,
 };
+use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::{print, shortened};
-use crate::{cluster::Cluster, layout::Layout, platform::Api};
+use crate::{
+    cluster::Cluster,
+    layout::Layout,
+    platform::{Api, Refused},
+};
 
 /// The state of a local cluster is told without its projects when the control plane takes longer.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -41,7 +46,11 @@ pub async fn awake(layout: &Layout, cluster: &Cluster) -> Option<String> {
 /// Shows the projects of a cluster elsewhere, and says whether all is well: else it ends with 3.
 pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     let projects = list(api, false).await?;
-    let hosts = ask::<KnownHosts>(api, "hosts").await?.hosts;
+    let hosts = match ask::<KnownHosts>(api, "hosts").await {
+        // A key with limits sees its projects only.
+        Err(error) if Refused::is(&error, StatusCode::FORBIDDEN) => Vec::new(),
+        known => known?.hosts,
+    };
     let troubles = ask::<Troubles>(api, "troubles").await?.troubles;
     let mut complaints: Vec<String> = troubles
         .iter()
