@@ -18,11 +18,15 @@ impl Record for TimelineName {
     }
 }
 
-/// Of all branches and snapshots.
+/// Of all branches and snapshots, also of those that are deleted and can still be taken back: they take room, too.
 pub fn names(tx: &Transaction<'_>) -> Result<TimelineNames, Problem> {
-    let query = "SELECT tenant, timeline, project.name AS project, named.name AS name, is_snapshot
+    let query = "SELECT tenant, timeline, owner.name AS project, named.name AS name, is_snapshot
                  FROM (SELECT project, timeline, name, 0 AS is_snapshot FROM branch
-                       UNION ALL SELECT project, timeline, name, 1 FROM snapshot) AS named
-                 JOIN project ON project.id = named.project";
+                       UNION ALL SELECT project, timeline, name, 1 FROM snapshot
+                       UNION ALL SELECT project, timeline, name || ' (deleted)', 0 FROM deleted_branch
+                       UNION ALL SELECT project, timeline, name || ' (deleted)', 1 FROM deleted_snapshot) AS named
+                 JOIN (SELECT id, tenant, name FROM project
+                       UNION ALL SELECT id, tenant, name || ' (deleted)' FROM deleted_project) AS owner
+                 ON owner.id = named.project";
     Ok(TimelineNames { timelines: TimelineName::all(tx, query, [])? })
 }
