@@ -169,6 +169,25 @@ def startup(cluster: Cluster) -> bytes:
     return struct.pack(">I", len(body) + 4) + body
 
 
+def test_wal_is_cut_only_where_a_standby_expects_it(cluster: Cluster):
+    """Where a page ends, or the committed WAL; also for a reader that stands within a page and is far behind."""
+    start = lsn(cluster.sql("SELECT pg_logical_emit_message(true, 'first', '')::text")[0][0]) | 64
+    end = lsn(cluster.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 3000000))::text")[0][0])
+    wait_until(lambda: lsn(cluster.http("safekeeper-1", cluster.timeline_path())["commit_lsn"]) >= end, "it is known as committed")
+    port = cluster.config()["safekeepers"][0]["pg_port"]
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection, connection.makefile("rb") as answers:
+        connection.sendall(startup(cluster) + message(b"Q", f"START_REPLICATION {start >> 32:X}/{start & 0xFFFFFFFF:X}\0".encode()))
+        while start < end:
+            tag, length = struct.unpack(">cI", answers.read(5))
+            body = answers.read(length - 4)
+            assert tag != b"E", body
+            if tag == b"d" and body[:1] == b"w":
+                position, committed = struct.unpack(">QQ", body[1:17])
+                assert position == start
+                start += len(body) - 25
+                assert start % 8192 == 0 or start == committed
+
+
 def rubbish(cluster: Cluster, dice: random.Random) -> Iterator[bytes]:
     """From pure noise to conversations that go wrong late."""
     noise = dice.randbytes

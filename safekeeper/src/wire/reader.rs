@@ -19,8 +19,8 @@ use crate::{
     timeline::{FlushReader, Position, Timeline},
 };
 
-/// WAL in one message.
-const CHUNK_BYTES: usize = 128 << 10;
+/// WAL in one message, at most; whole pages.
+const CHUNK_BYTES: u64 = 128 << 10;
 /// WAL read from a file at once: one hop to a blocking thread for several messages.
 const READ_BYTES: usize = 1 << 20;
 /// Sign of life when there is nothing to send; an answer is asked for.
@@ -232,17 +232,19 @@ impl Reader {
                 return Ok(Err(ServerMessage::error(sqlstate::DATA_CORRUPTED, text)));
             }
         };
-        for chunk in wal.chunks(CHUNK_BYTES) {
+        let begin = self.sent;
+        for end in message_ends(begin, Lsn(begin.0 + wal.len() as u64), until) {
+            let chunk = &wal[self.sent.bytes_since(begin) as usize..end.bytes_since(begin) as usize];
             let head = xlog_data_head(self.sent, until);
             timeout(SILENCE, writer.send_copy_data(&head, chunk))
                 .await
                 .map_err(|_| WireError::TimedOut("sending WAL to a reader"))??;
-            self.sent = Lsn(self.sent.0 + chunk.len() as u64);
+            self.sent = end;
         }
         if self.kind == Kind::Pageserver {
             self.timeline.pageserver_reads_from(self.sent);
         }
-        self.metrics.wal_sent_bytes.inc_by(wal.len() as u64);
+        self.metrics.wal_sent_bytes.inc_by(self.sent.bytes_since(begin));
         self.last_sent = Instant::now();
         Ok(Ok(()))
     }
@@ -282,5 +284,30 @@ impl Reader {
             _ => {}
         }
         Ok(false)
+    }
+}
+
+/// Where the messages end that carry the WAL which was read, `begin..read_end`: with a page, or at `until`, where a record ends. A standby takes
+/// a page for complete up to the end of a message, and would find a record with a wrong checksum (H52). What is left over is read again.
+fn message_ends(begin: Lsn, read_end: Lsn, until: Lsn) -> impl Iterator<Item = Lsn> {
+    let whole_pages = Lsn(read_end.0 - read_end.page_offset());
+    let last = if read_end < until && whole_pages > begin { whole_pages } else { read_end };
+    let next = move |at: &Lsn| (*at < last).then(|| Lsn(at.0 - at.page_offset() + CHUNK_BYTES).min(last));
+    std::iter::successors(next(&begin), next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_ends_with_a_page_or_with_the_wal() {
+        let ends = |begin, read_end, until| {
+            message_ends(Lsn(begin), Lsn(read_end), Lsn(until)).map(|end| end.0).collect::<Vec<_>>()
+        };
+        assert_eq!(ends(0x28, 0x100, 0x100), [0x100]);
+        assert_eq!(ends(0x2028, 0x4_2128, 0x4_2128), [0x2_2000, 0x4_2000, 0x4_2128]);
+        assert_eq!(ends(0x2028, 0x4_2128, 0x9_0000), [0x2_2000, 0x4_2000]);
+        assert_eq!(ends(0x28, 0x100, 0x9_0000), [0x100], "a short read must not stop the stream");
     }
 }
