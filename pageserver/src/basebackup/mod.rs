@@ -5,6 +5,7 @@
 
 mod control;
 mod entries;
+mod export;
 
 use std::{
     collections::BTreeSet,
@@ -13,13 +14,14 @@ use std::{
 
 use anyhow::Context;
 use entries::Entries;
-use ogel_ids::Lsn;
+use ogel_ids::{Lsn, TimelineId};
 use wal_decoder::{
     key::{Fork, PAGE_SIZE, RelFork, SlruKind},
     v17::{CATALOG_VERSION_NO, GLOBAL_TABLESPACE},
 };
 
 use crate::{
+    branch::point::Origin,
     keyspace::{AuxFile, Key, KeyRange, RunningState},
     layer::Io,
     template::DEFAULT_TABLESPACE,
@@ -59,21 +61,19 @@ const REPLICATION_STATE_MAGIC: u32 = 0x1257_dade;
 /// Writes the basebackup at `lsn`, which must be ingested. Blocks.
 pub fn write(timeline: &Timeline, lsn: Lsn, out: impl Write) -> anyhow::Result<()> {
     let state = timeline.state_at(lsn)?;
-    let original = timeline.original_control_file().context("the timeline's original pg_control cannot be read")?;
-    let control = control::build(&original, &state)?;
     let mut backup = Backup { timeline, lsn, entries: Entries::new(out) };
-    backup.description(&state)?;
-    backup.entries.file("PG_VERSION", PG_VERSION)?;
-    FOLDERS.iter().try_for_each(|folder| backup.entries.folder(folder))?;
-    SlruKind::ALL.into_iter().try_for_each(|kind| backup.slru(kind))?;
-    backup.databases()?;
-    backup.unlogged_relations()?;
-    backup.two_phase_files()?;
-    backup.replication_origins()?;
-    backup.aux_files()?;
-    backup.entries.file("global/pg_control", &control)?;
-    backup.entries.finish()?;
-    Ok(())
+    backup.description(timeline.id, &state)?;
+    backup.finish(&state, |_| true)
+}
+
+/// Writes the basebackup with which an export of `asked` begins. Blocks.
+pub fn write_for_export(asked: &Timeline, origin: &Origin, out: impl Write) -> anyhow::Result<()> {
+    let Origin { timeline, lsn, state } = origin;
+    let mut backup = Backup { timeline, lsn: *lsn, entries: Entries::new(out) };
+    backup.description(asked.id, state)?;
+    let inventory = export::inventory(asked, origin)?;
+    backup.entries.file(export::INVENTORY_NAME, inventory.to_string().as_bytes())?;
+    backup.finish(state, export::is_for_stock)
 }
 
 struct Backup<'a, W: Write> {
@@ -83,12 +83,28 @@ struct Backup<'a, W: Write> {
 }
 
 impl<W: Write> Backup<'_, W> {
-    fn description(&mut self, state: &RunningState) -> io::Result<()> {
+    /// All that follows the description, with those auxiliary files whose paths are wanted.
+    fn finish(mut self, state: &RunningState, is_wanted: fn(&str) -> bool) -> anyhow::Result<()> {
+        let original = self.timeline.original_control_file();
+        let control = control::build(&original.context("the timeline's original pg_control cannot be read")?, state)?;
+        self.entries.file("PG_VERSION", PG_VERSION)?;
+        FOLDERS.iter().try_for_each(|folder| self.entries.folder(folder))?;
+        SlruKind::ALL.into_iter().try_for_each(|kind| self.slru(kind))?;
+        self.databases()?;
+        self.unlogged_relations()?;
+        self.two_phase_files()?;
+        self.replication_origins()?;
+        self.aux_files(is_wanted)?;
+        self.entries.file("global/pg_control", &control)?;
+        Ok(self.entries.finish()?)
+    }
+
+    fn description(&mut self, asked: TimelineId, state: &RunningState) -> io::Result<()> {
         let timeline = self.timeline;
         let description = serde_json::json!({
             "version": 1,
             "tenant": timeline.tenant,
-            "timeline": timeline.id,
+            "timeline": asked,
             "lsn": self.lsn,
             "prev_record_lsn": state.prev_record_lsn,
             "clean_shutdown": state.clean_shutdown,
@@ -159,12 +175,12 @@ impl<W: Write> Backup<'_, W> {
 
     /// Slots stay with the branch that they were made on, as a base backup of stock PostgreSQL leaves them out: their consumers follow that
     /// branch, and WAL from before the branch point is not this timeline's.
-    fn aux_files(&mut self) -> anyhow::Result<()> {
+    fn aux_files(&mut self, is_wanted: fn(&str) -> bool) -> anyhow::Result<()> {
         let branched_at = self.timeline.ancestor.as_ref().map(|ancestor| ancestor.lsn);
         for value in self.timeline.scan(KeyRange::aux_files(), self.lsn, Io::MayBlock)?.values() {
             let file = AuxFile::decode(value)?;
             let inherited = branched_at.is_some_and(|lsn| file.lsn <= lsn);
-            if inherited && file.path.starts_with("pg_replslot/") {
+            if !is_wanted(&file.path) || inherited && file.path.starts_with("pg_replslot/") {
                 continue;
             }
             match file.content() {

@@ -1,6 +1,11 @@
 //! Simple queries of the page service.
 
+use std::ops::Range;
+
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
+use wal_decoder::key::{Fork, Rel, RelFork};
+
+use crate::branch::point::Point;
 
 /// Newest version of the page stream. All else is version 1 only.
 pub const PROTOCOL_VERSION: u32 = 3;
@@ -39,7 +44,53 @@ pub enum Command {
         /// The compute's.
         term: Term,
     },
+    /// `export… 1 TENANT TIMELINE …`
+    Export {
+        /// Owner.
+        tenant: TenantId,
+        /// Whose data.
+        timeline: TimelineId,
+        /// What is to be done.
+        step: ExportStep,
+    },
 }
+
+/// The commands of an export.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ExportStep {
+    /// `export 1 TENANT TIMELINE LEASE head|LSN|TIME`
+    Begin {
+        /// Id of the lease to be taken.
+        lease: String,
+        /// The moment.
+        point: Point,
+    },
+    /// `export_pages 1 TENANT TIMELINE LSN RUN…`
+    Pages {
+        /// Of the leased moment.
+        lsn: Lsn,
+        /// Sent in this order.
+        runs: Vec<Run>,
+    },
+    /// `export_lease 1 TENANT TIMELINE LEASE SECONDS`
+    Lease {
+        /// Its id.
+        lease: String,
+        /// From now on; 0 gives it back.
+        seconds: u64,
+    },
+}
+
+/// Blocks of one fork: `TABLESPACE/DATABASE/RELATION/FORK/FIRST/END`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Run {
+    /// Whose.
+    pub rel: RelFork,
+    /// Not empty.
+    pub blocks: Range<u32>,
+}
+
+const NAMES: [&str; 5] = ["pagestream", "basebackup", "export", "export_pages", "export_lease"];
 
 /// A query that is not understood.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -64,10 +115,9 @@ impl std::str::FromStr for Command {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let words: Vec<&str> = text.trim().trim_end_matches(';').split_whitespace().collect();
-        let Some((name @ ("pagestream" | "basebackup"), [version, fields @ ..])) =
-            words.split_first().map(|(name, rest)| (*name, rest))
-        else {
-            return Err(CommandError::Syntax);
+        let (name, version, fields) = match &words[..] {
+            [name, version, fields @ ..] if NAMES.contains(name) => (*name, version, fields),
+            _ => return Err(CommandError::Syntax),
         };
         let newest = if name == "pagestream" { PROTOCOL_VERSION } else { 1 };
         let Some(version) = version.parse().ok().filter(|version| (1..=newest).contains(version)) else {
@@ -86,9 +136,49 @@ impl std::str::FromStr for Command {
                 lsn: field(lsn)?,
                 term: self::term(term)?,
             }),
+            (_, [tenant, timeline, rest @ ..]) => {
+                let step = export_step(name, rest)?;
+                Ok(Self::Export { tenant: field(tenant)?, timeline: field(timeline)?, step })
+            }
             _ => Err(CommandError::Syntax),
         }
     }
+}
+
+fn export_step(name: &str, fields: &[&str]) -> Result<ExportStep, CommandError> {
+    match (name, fields) {
+        ("export", [id, moment]) => {
+            let point = match *moment {
+                "head" => Point::Head,
+                lsn if lsn.contains('/') => Point::Lsn(field(lsn)?),
+                time => Point::Time(field(time)?),
+            };
+            Ok(ExportStep::Begin { lease: lease(id)?, point })
+        }
+        ("export_pages", [lsn, runs @ ..]) => Ok(ExportStep::Pages {
+            lsn: field(lsn)?,
+            runs: runs.iter().map(|text| run(text)).collect::<Result<_, _>>()?,
+        }),
+        ("export_lease", [id, seconds]) => Ok(ExportStep::Lease { lease: lease(id)?, seconds: field(seconds)? }),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+/// With a prefix, so that an export cannot give back the lease of anything else.
+fn lease(text: &str) -> Result<String, CommandError> {
+    let is_good = text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let bad = || CommandError::Field("the name of a lease has up to 64 letters and digits".to_owned());
+    is_good.then(|| format!("export-{text}")).ok_or_else(bad)
+}
+
+fn run(text: &str) -> Result<Run, CommandError> {
+    let read = || {
+        let numbers: Vec<u32> = text.split('/').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let [spc, db, rel, fork, first, end] = numbers[..] else { return None };
+        let fork = Fork::from_number(fork.try_into().ok()?)?;
+        (rel != 0 && first < end).then_some(Run { rel: Rel { spc, db, rel }.fork(fork), blocks: first..end })
+    };
+    read().ok_or_else(|| CommandError::Field("a run is TABLESPACE/DATABASE/RELATION/FORK/FIRST/END".to_owned()))
 }
 
 fn field<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, CommandError> {
@@ -102,6 +192,28 @@ fn term(text: &str) -> Result<Term, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_steps_of_an_export_are_read() {
+        let id = "0123456789abcdef0123456789abcdef";
+        let step = |name: &str, rest: &str| match format!("{name} 1 {id} {id} {rest}").parse() {
+            Ok(Command::Export { step, .. }) => Some(step),
+            _ => None,
+        };
+        let begin = |point| Some(ExportStep::Begin { lease: "export-a1".into(), point });
+        assert_eq!(step("export", "a1 head"), begin(Point::Head));
+        assert_eq!(step("export", "a1 0/28"), begin(Point::Lsn(Lsn(0x28))));
+        let time = "2026-11-21T10:59:00Z";
+        assert_eq!(step("export", &format!("a1 {time}")), begin(Point::Time(time.parse().expect("a time"))));
+        let runs = vec![Run { rel: Rel { spc: 1663, db: 5, rel: 9 }.fork(Fork::VisibilityMap), blocks: 3..7 }];
+        assert_eq!(step("export_pages", "0/28 1663/5/9/2/3/7"), Some(ExportStep::Pages { lsn: Lsn(0x28), runs }));
+        for run in ["1663/5/9/2/7/7", "1663/5/9/4/3/7", "1663/5/0/0/3/7", "1663/5/9/2/3", "1663/5/9/2/3/4294967296"] {
+            assert_eq!(step("export_pages", &format!("0/28 {run}")), None, "{run}");
+        }
+        for (name, rest) in [("export", "a/b head"), ("export", "a1 soon"), ("export_lease", "a1 -1"), ("export", "")] {
+            assert_eq!(step(name, rest), None, "{name} {rest}");
+        }
+    }
 
     #[test]
     fn commands_are_read_and_mistakes_named() {

@@ -3,9 +3,11 @@
 //! - [`protocol`]: requests and answers as bytes. Pure.
 //! - [`command`]: the simple queries that start a stream.
 //! - `session`: one connection.
+//! - `export`: a leased moment, and all its pages.
 //! - `pagestream`: requests of a connection, answered in order; `read_pool`: threads for what is not in memory.
 
 pub mod command;
+mod export;
 mod pagestream;
 pub mod protocol;
 mod read_pool;

@@ -8,14 +8,14 @@ use std::{
 use anyhow::Context;
 use bytes::{Bytes, BytesMut};
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
-use ogel_pgwire::{Accepted, Connection, FrontendMessage, Limits, ServerMessage, WireError, sqlstate};
+use ogel_pgwire::{Accepted, Connection, FrontendMessage, Limits, MessageWriter, ServerMessage, WireError, sqlstate};
 use ogel_service::auth::{Access, Grant};
 use tokio::{net::TcpStream, sync::mpsc};
 
 use super::{
     ReadPool,
     command::{Command, CommandError},
-    pagestream,
+    export, pagestream,
 };
 use crate::{
     basebackup,
@@ -29,7 +29,7 @@ const SERVER_VERSION: &str = "17.11 (OgelBase pageserver)";
 const TAR_PIECE_BYTES: usize = 128 << 10;
 const TAR_PIECES_WAITING: usize = 8;
 /// A client that takes nothing of its basebackup for this long is left.
-const READER_PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const READER_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Serves a client until it leaves or the server stops.
 pub async fn run(stream: TcpStream, pageserver: &Pageserver, pool: &ReadPool) -> Result<(), WireError> {
@@ -72,7 +72,11 @@ async fn query(
     text: &str,
 ) -> Result<(), WireError> {
     let command = text.parse();
-    if let Ok(Command::PageStream { tenant, timeline, .. } | Command::Basebackup { tenant, timeline, .. }) = &command
+    if let Ok(
+        Command::PageStream { tenant, timeline, .. }
+        | Command::Basebackup { tenant, timeline, .. }
+        | Command::Export { tenant, timeline, .. },
+    ) = &command
         && let Err(denied) = grant.check(Access::Use(*tenant, *timeline))
     {
         let refusal = ServerMessage::error(sqlstate::INSUFFICIENT_PRIVILEGE, denied.to_string());
@@ -87,11 +91,15 @@ async fn query(
         }
         Ok(Command::Basebackup { tenant, timeline, lsn, term }) => {
             let asked = BasebackupRequest { tenant, timeline, lsn, term };
-            match send_basebackup(connection, pageserver, asked).await {
-                Ok(()) => Ok(()),
-                Err(BasebackupFailure::Refused(error)) => connection.refuse(&error).await,
-                Err(BasebackupFailure::Wire(error)) => Err(error),
-            }
+            let outcome = send_basebackup(connection, pageserver, asked).await;
+            tell_failure(connection, outcome).await
+        }
+        Ok(Command::Export { tenant, timeline, step }) => {
+            let outcome = match pageserver.attached(tenant, timeline).await {
+                Ok(timeline) => export::serve(connection, pageserver, pool, timeline, step).await,
+                Err(error) => Err(unavailable(&error).into()),
+            };
+            tell_failure(connection, outcome).await
         }
         Err(error) => {
             let code = match error {
@@ -100,6 +108,14 @@ async fn query(
             };
             connection.refuse(&ServerMessage::error(code, error.to_string())).await
         }
+    }
+}
+
+async fn tell_failure(connection: &mut Connection, outcome: Result<(), Failure>) -> Result<(), WireError> {
+    match outcome {
+        Ok(()) => Ok(()),
+        Err(Failure::Refused(error)) => connection.refuse(&error).await,
+        Err(Failure::Wire(error)) => Err(error),
     }
 }
 
@@ -123,14 +139,21 @@ struct BasebackupRequest {
     term: Term,
 }
 
-enum BasebackupFailure {
+/// Why a command was not carried out; after a refusal the connection goes on.
+pub(super) enum Failure {
     Refused(ServerMessage),
     Wire(WireError),
 }
 
-impl From<WireError> for BasebackupFailure {
+impl From<WireError> for Failure {
     fn from(error: WireError) -> Self {
         Self::Wire(error)
+    }
+}
+
+impl From<ServerMessage> for Failure {
+    fn from(error: ServerMessage) -> Self {
+        Self::Refused(error)
     }
 }
 
@@ -138,8 +161,8 @@ async fn send_basebackup(
     connection: &mut Connection,
     pageserver: &Pageserver,
     asked: BasebackupRequest,
-) -> Result<(), BasebackupFailure> {
-    use BasebackupFailure::Refused;
+) -> Result<(), Failure> {
+    use Failure::Refused;
     let attached = pageserver.attached(asked.tenant, asked.timeline).await;
     let timeline = attached.map_err(|error| Refused(unavailable(&error)))?;
     let lsn = asked.lsn.record_end(u64::from(timeline.wal_segment_size));
@@ -155,11 +178,18 @@ async fn send_basebackup(
         )
     };
     tokio::task::block_in_place(|| timeline.state_at(lsn)).map_err(refused)?;
+    send_tar(connection, move |out| basebackup::write(&timeline, lsn, out)).await
+}
 
+/// Sends as a copy what `make` writes on a thread that may block.
+pub(super) async fn send_tar(
+    connection: &mut Connection,
+    make: impl FnOnce(&mut dyn Write) -> anyhow::Result<()> + Send + 'static,
+) -> Result<(), Failure> {
     let (sender, mut pieces) = mpsc::channel(TAR_PIECES_WAITING);
     let maker = tokio::task::spawn_blocking(move || {
         let mut out = PieceWriter { sender, piece: BytesMut::with_capacity(TAR_PIECE_BYTES) };
-        basebackup::write(&timeline, lsn, &mut out)?;
+        make(&mut out)?;
         out.flush().context("the client has gone")
     });
     let writer = connection.writer();
@@ -170,14 +200,18 @@ async fn send_basebackup(
         sent.map_err(|_elapsed| WireError::TimedOut("the client takes nothing of its basebackup"))??;
     }
     let made = maker.await.unwrap_or_else(|error| Err(anyhow::anyhow!("making the basebackup failed: {error}")));
-    made.map_err(|error| Refused(ServerMessage::error(sqlstate::DATA_CORRUPTED, format!("{error:#}"))))?;
+    made.map_err(|error| ServerMessage::error(sqlstate::DATA_CORRUPTED, format!("{error:#}")))?;
+    Ok(end_copy(writer).await?)
+}
+
+pub(super) async fn end_copy(writer: &mut MessageWriter) -> Result<(), WireError> {
     writer.copy_done();
     writer.command_complete("COPY");
     writer.ready_for_query();
-    Ok(writer.flush().await?)
+    writer.flush().await
 }
 
-fn wait_failed(error: &WaitError) -> ServerMessage {
+pub(super) fn wait_failed(error: &WaitError) -> ServerMessage {
     match error {
         WaitError::Fenced { .. } => ServerMessage::error(sqlstate::CONNECTION_REJECTED, format!("fenced: {error}"))
             .with_hint("A newer compute runs: stop this one."),
