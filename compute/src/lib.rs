@@ -11,7 +11,7 @@
 //! 6. [`propose`] again: take Postgres' WAL from its walsender to the quorum, and report what the quorum has as flushed. That
 //!    report is what a commit waits for.
 //!
-//! [`host`] runs many of these supervisors, for branches that it is told.
+//! [`host`] runs many of these supervisors, for branches that it is told. [`export`] writes a folder for stock PostgreSQL instead.
 //!
 //! [`supervisor`] repeats this when Postgres dies, and ends for good when it is stopped or fenced.
 //!
@@ -26,6 +26,7 @@ pub mod conf_file;
 pub mod config;
 pub mod data_dir;
 pub mod exit_code;
+pub mod export;
 pub mod first_connection;
 pub mod gate;
 pub mod headway;

@@ -1,6 +1,6 @@
 //! `compute`: see the library for what it does, `compute run --help` for how.
 
-use std::{ffi::OsString, path::Path, process::ExitCode, sync::Arc};
+use std::{ffi::OsString, io::Write, path::Path, process::ExitCode, sync::Arc};
 
 use anyhow::Context;
 use compute::{
@@ -9,7 +9,7 @@ use compute::{
     conf_file::ConfFile,
     config::{Args, Config},
     data_dir::DataDir,
-    exit_code,
+    exit_code, export,
     gate::{ClientSocket, Gate},
     host::{self, control_group},
     http,
@@ -27,10 +27,12 @@ Runs a stateless PostgreSQL 17 on the quorum of a branch's safekeepers.
 
 Usage: compute run [OPTIONS]
        compute host [OPTIONS]
+       compute export [OPTIONS] DIR
 
 Commands:
-  run   Win the election, start Postgres, stream its WAL to the quorum
-  host  Run the computes of many branches, as told over HTTP
+  run     Win the election, start Postgres, stream its WAL to the quorum
+  host    Run the computes of many branches, as told over HTTP
+  export  Write a data folder of a branch for stock PostgreSQL
 
 Options:
   -h, --help     Print this; `compute run --help` prints all settings and exit codes
@@ -43,6 +45,7 @@ fn main() -> ExitCode {
     let code = match arguments.first().and_then(|first| first.to_str()) {
         Some("run") => run(&arguments[1..]),
         Some("host") => run_host(&arguments[1..]),
+        Some("export") => run_export(&arguments[1..]),
         None | Some("-h" | "--help" | "help") => {
             print!("{HELP}");
             exit_code::STOPPED
@@ -120,6 +123,26 @@ fn run_host(arguments: &[OsString]) -> i32 {
     match runtime.and_then(|runtime| runtime.block_on(host::run(config))) {
         Ok(()) => exit_code::STOPPED,
         Err(error) => report("the host has failed", &error, exit_code::FAILED),
+    }
+}
+
+fn run_export(arguments: &[OsString]) -> i32 {
+    let arguments = std::iter::once(OsString::from("compute export")).chain(arguments.iter().cloned());
+    let args = <export::Args as clap::Parser>::try_parse_from(arguments)
+        .unwrap_or_else(|error| config::exit_with::<export::Args>(error.into()));
+    let json = args.json;
+    let config = match export::Config::try_from(args) {
+        Ok(config) => config,
+        Err(error) => return report("nothing is exported", &error, exit_code::BAD_CONFIGURATION),
+    };
+    let answer = export::run(&config)
+        .and_then(|done| Ok(if json { serde_json::to_string_pretty(&done)? } else { done.to_string() }));
+    match answer {
+        Ok(answer) => {
+            let _nobody_may_listen = writeln!(std::io::stdout(), "{answer}");
+            exit_code::STOPPED
+        }
+        Err(error) => report("the export has failed", &error, exit_code::FAILED),
     }
 }
 

@@ -6,6 +6,8 @@ import random
 import shutil
 import subprocess
 import time
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,7 @@ import pytest
 from bank import Bank
 from chaos import Chaos, seed_from_environment
 from cluster import RELEASE, Cluster, lsn, wait_until
+from exported import assert_same_dump, export
 from namespaces import SpreadCluster
 from recorder import PendingCommit, Recorder
 from second_compute import SecondCompute
@@ -51,11 +54,12 @@ def bank_at_rest():
         cluster.remove()
 
 
-def run_chaos(cluster: Cluster, rounds: int) -> None:
+def run_chaos(cluster: Cluster, rounds: int, under_load: Callable[[], object] = lambda: None) -> Bank:
     seed = seed_from_environment()
     bank = Bank(cluster, seed).create().start()
     recorder = Recorder(cluster, writers=2).create().start()
     bank.wait_for_commits()
+    under_load()
     chaos = Chaos(cluster, bank, seed)
     for number in range(1, rounds + 1):
         try:
@@ -68,6 +72,7 @@ def run_chaos(cluster: Cluster, rounds: int) -> None:
     recorder.stop().check()
     bank.stop().check(everything=True)
     assert bank.acknowledged() > rounds * 20 and recorder.count() > rounds * 10
+    return bank
 
 
 def test_a_few_rounds(cluster: Cluster):
@@ -78,6 +83,26 @@ def test_a_few_rounds(cluster: Cluster):
 @pytest.mark.timeout(3600)
 def test_fifty_rounds(cluster: Cluster):
     run_chaos(cluster, int(os.environ.get("CHAOS_ROUNDS") or 50))
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(3600)
+def test_a_stock_follower_lives_through_it(cluster: Cluster):
+    """It is exported under load, is never restarted, and is promoted with every acknowledged commit."""
+    followers = []
+    with ExitStack() as stack:
+        bank = run_chaos(cluster, int(os.environ.get("CHAOS_ROUNDS") or 30),
+                         lambda: followers.append(stack.enter_context(export(cluster, "follower", "--follow").running())))
+        (follower,) = followers
+        follower.catch_up(cluster)
+        follower.promote()
+        with follower.connect() as connection:
+            # The checker asks under which term it reads.
+            connection.execute(f"SET ogel.term = {int(cluster.sql('SHOW ogel.term')[0][0]) + 1}")
+            bank.check(connection, everything=True)
+        assert_same_dump(cluster.url(), follower.conninfo)
+        follower.check()
+        assert "incorrect resource manager data checksum" not in follower.log() and "PANIC" not in follower.log()
 
 
 @pytest.fixture

@@ -4,8 +4,6 @@ use anyhow::ensure;
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use serde::Deserialize;
 
-use super::BasebackupRequest;
-
 /// See `docs/protocols.md` §5.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Manifest {
@@ -51,16 +49,13 @@ impl Manifest {
     }
 
     /// Whether this is what was asked for.
-    pub(super) fn check(&self, request: &BasebackupRequest) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, (tenant, timeline, lsn): (TenantId, TimelineId, Lsn)) -> anyhow::Result<()> {
         ensure!(
-            (self.tenant, self.timeline, self.lsn) == (request.tenant, request.timeline, request.lsn),
-            "the pageserver sent timeline {} of tenant {} at {}, asked for was {} of {} at {}: it is not used",
+            (self.tenant, self.timeline, self.lsn) == (tenant, timeline, lsn),
+            "the pageserver sent timeline {} of tenant {} at {}, asked for was {timeline} of {tenant} at {lsn}: it is not used",
             self.timeline,
             self.tenant,
-            self.lsn,
-            request.timeline,
-            request.tenant,
-            request.lsn
+            self.lsn
         );
         ensure!(
             self.pg_version_num / 10_000 == 17,

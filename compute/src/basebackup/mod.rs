@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::Context;
 use bytes::Bytes;
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
-use ogel_pgwire::{Client, ConnectOptions, Endpoint};
+use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint};
 use tokio::sync::mpsc;
 
 use crate::postgres::run_user::RunUser;
@@ -32,7 +32,14 @@ pub struct BasebackupRequest {
 pub async fn fetch(request: &BasebackupRequest, pgdata: &Path, owner: RunUser) -> anyhow::Result<Manifest> {
     let BasebackupRequest { pageserver, tenant, timeline, lsn, term } = request;
     let client = Client::connect(&ConnectOptions::new(pageserver.clone())).await?;
-    let mut copy = client.copy_out(&format!("basebackup 1 {tenant} {timeline} {lsn} {term}")).await?;
+    let copy = client.copy_out(&format!("basebackup 1 {tenant} {timeline} {lsn} {term}")).await?;
+    let manifest = receive(copy, pgdata, owner).await?;
+    manifest.check((*tenant, *timeline, *lsn))?;
+    Ok(manifest)
+}
+
+/// Unpacks the basebackup that `copy` brings into `pgdata`. Its manifest is for the caller to check.
+pub async fn receive(mut copy: CopyOut, pgdata: &Path, owner: RunUser) -> anyhow::Result<Manifest> {
     let (pieces, received) = mpsc::channel(16);
     let folder = pgdata.to_owned();
     let unpacking = tokio::task::spawn_blocking(move || unpack::unpack(PieceReader::new(received), &folder, owner));
@@ -58,9 +65,7 @@ pub async fn fetch(request: &BasebackupRequest, pgdata: &Path, owner: RunUser) -
     if let Some(error) = failure {
         return Err(error.into());
     }
-    let manifest = unpacked?;
-    manifest.check(request)?;
-    Ok(manifest)
+    Ok(unpacked?)
 }
 
 /// Pieces from the network as a file to read.

@@ -1,0 +1,187 @@
+//! `ogel export`: a data folder for stock PostgreSQL. This finds the branch; `compute export` writes the folder.
+
+use std::{
+    collections::BTreeMap,
+    os::unix::process::CommandExt,
+    path::PathBuf,
+    process::{Command, ExitCode},
+};
+
+use anyhow::{Context, bail};
+use ogel_api::branches::{BranchState, BranchStates};
+use ogel_ids::{TenantId, TimelineId};
+use ogel_service::auth::{Claims, Scope, SigningKey, sign};
+use serde_json::Value;
+
+use super::say;
+use crate::{
+    client::Client,
+    cluster::Cluster,
+    install::Install,
+    layout::Layout,
+    lineage,
+    moment::Moment,
+    target::{Named, Project, Target, local_branch},
+    tokens::in_days,
+};
+
+/// Where `compute export` looks for the token that stays in a follower's folder.
+const FOLLOWER_TOKEN: &str = "OGEL_FOLLOWER_TOKEN";
+const FOLLOWER_DAYS: u64 = 365;
+
+/// Options of `ogel export`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    named: Named,
+    /// Branch to export, with all its databases and roles; its compute is not woken
+    branch: String,
+    /// Where to: a folder that is empty, or not there
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// A moment of the past: "5 minutes ago", a time (2026-11-21T10:59Z) or an LSN (0/16B3740) [default: now]
+    #[arg(long, value_name = "TIME|LSN", allow_hyphen_values = true, conflicts_with = "follow")]
+    at: Option<String>,
+    /// Make a standby, which follows the branch until SELECT pg_promote()
+    #[arg(long)]
+    follow: bool,
+    /// User, by name or number, who gets the folder when root exports [default: postgres, else ogel]
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+    /// Connections that fetch pages at the same time [default: 4]
+    #[arg(long, short, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=32))]
+    jobs: Option<u8>,
+}
+
+/// A branch as the storage knows it.
+struct Stored {
+    tenant: TenantId,
+    timeline: TimelineId,
+    /// `NAME=VALUE`; of two the later counts.
+    settings: Vec<String>,
+}
+
+/// Becomes `compute export`, which then gets the signals, and prints the answer.
+pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    let at = args.at.as_deref().map(Moment::parse_now).transpose()?;
+    let stored = match Target::find(layout, args.named.project.as_deref()).await? {
+        Target::Local => of_local(layout, args, at).await?,
+        Target::Project(project) => {
+            let stored = of_project(&project, &args.branch, at).await?;
+            if !project.api.is_local {
+                bail!("{}", elsewhere(&stored, args, at));
+            }
+            stored
+        }
+    };
+    drop(Client::connect_running(layout).await?);
+    let cluster = Cluster::load_existing(layout)?;
+    let safekeepers = cluster.safekeepers.iter().map(|node| format!("{}=127.0.0.1:{}", node.id, node.pg_port));
+    let program = Install::find()?.program("compute")?;
+    let mut command = Command::new(&program);
+    command.arg("export").args(options(&stored, args, at)).args(json.then_some("--json"));
+    command.args(["--pageserver", &format!("127.0.0.1:{}", cluster.pageserver.pg_port)]);
+    command.args(["--safekeepers", &safekeepers.collect::<Vec<_>>().join(",")]);
+    command.args(args.owner.iter().map(|owner| format!("--owner={owner}")));
+    command.args(stored.settings.iter().map(|setting| format!("--pg-setting={setting}")));
+    // What this shell has for another cluster.
+    command.env_remove("OGEL_AUTH_TOKEN").env_remove("OGEL_AUTH_TOKEN_FILE");
+    if let Some(token) = layout.token("admin") {
+        command.arg("--auth-token-file").arg(token);
+        command.envs(follower_token(layout, &stored, args.follow)?.map(|token| (FOLLOWER_TOKEN, token)));
+    }
+    Err(command.arg("--").arg(&args.folder).exec()).with_context(|| format!("cannot run {}", program.display()))
+}
+
+/// Those of `compute export` that are the same wherever it runs.
+fn options(stored: &Stored, args: &Args, at: Option<Moment>) -> Vec<String> {
+    let mut options = vec![format!("--tenant={}", stored.tenant), format!("--timeline={}", stored.timeline)];
+    options.extend(at.map(|at| format!("--at={at}")));
+    options.extend(args.follow.then(|| "--follow".to_owned()));
+    options.extend(args.jobs.map(|jobs| format!("--jobs={jobs}")));
+    options
+}
+
+/// It opens this branch only. None where the key was taken to a safer place: then the owner brings one.
+fn follower_token(layout: &Layout, stored: &Stored, follows: bool) -> anyhow::Result<Option<String>> {
+    let key = layout.auth().join("key");
+    if !follows || !key.exists() {
+        return Ok(None);
+    }
+    let (tenant, timeline) = (Some(stored.tenant), Some(stored.timeline));
+    let claims = Claims { scope: Scope::Tenant, tenant, timeline, exp: in_days(FOLLOWER_DAYS)? };
+    Ok(Some(sign(&SigningKey::load(&key)?, &claims)))
+}
+
+async fn of_local(layout: &Layout, args: &Args, at: Option<Moment>) -> anyhow::Result<Stored> {
+    let branch = local_branch(layout, &args.branch, "ogel export -p PROJECT main DIR").await?;
+    let cluster = Cluster::load_existing(layout)?;
+    let mut state = &branch;
+    if let Some(Moment::Time(time)) = at {
+        state = lineage::state_at(&cluster.branches, &branch, time);
+        tell_state(&branch.name, time, &state.name);
+        if lineage::is_gone(state, time) {
+            let name = &branch.name;
+            say(&format!(
+                "the state that {name} had at {time} is deleted: this is what its present state goes back to"
+            ));
+        }
+    }
+    let settings = cluster.settings.as_arguments().chain(state.settings.as_arguments()).collect();
+    Ok(Stored { tenant: cluster.tenant, timeline: state.timeline, settings })
+}
+
+async fn of_project(project: &Project, name: &str, at: Option<Moment>) -> anyhow::Result<Stored> {
+    let id = project.branch(Some(name)).await?;
+    let states = project.api.get(&format!("/ogel/v1/projects/{}/states", project.id)).await?;
+    let BranchStates { branches, tenant } = serde_json::from_value(states).context("the list of branches")?;
+    let tenant = tenant.context("the control plane is too old to tell where a project is stored: update it")?;
+    let branch = branches.iter().find(|one| one.id == id).context("the branch was deleted meanwhile")?;
+    let mut state = branch;
+    if let Some(Moment::Time(time)) = at {
+        let had_it = |one: &&BranchState| one.kept_from.as_ref() == Some(&branch.name) && one.kept_at > Some(time);
+        state = branches.iter().filter(had_it).min_by_key(|one| one.kept_at).unwrap_or(branch);
+        tell_state(&branch.name, time, &state.name);
+        project.warn_if_gone(Some(name), &time.to_string()).await?;
+    }
+    Ok(Stored { tenant, timeline: state.timeline, settings: project_settings(project, &id).await? })
+}
+
+/// A reset gives a branch another timeline: its past by the clock runs through the states that it had.
+fn tell_state(branch: &str, time: jiff::Timestamp, state: &str) {
+    if state != branch {
+        say(&format!("what was {branch} at {time} is {state} now"));
+    }
+}
+
+/// The project's, then those of the branch's compute that takes writes.
+async fn project_settings(project: &Project, branch: &str) -> anyhow::Result<Vec<String>> {
+    let whole = project.api.get(&format!("/projects/{}", project.id)).await?;
+    let endpoints = project.api.get(&format!("/projects/{}/branches/{branch}/endpoints", project.id)).await?;
+    let writer = endpoints["endpoints"].as_array().into_iter().flatten().find(|one| one["type"] == "read_write");
+    let places = [Some(&whole["project"]["default_endpoint_settings"]), writer.map(|writer| &writer["settings"])];
+    let all: BTreeMap<&String, &Value> =
+        places.into_iter().filter_map(|place| place?["pg_settings"].as_object()).flatten().collect();
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Ok(all.into_iter().map(|(name, value)| format!("{name}={}", text(value))).collect())
+}
+
+/// The storage of a cluster elsewhere is open to its own network only.
+fn elsewhere(stored: &Stored, args: &Args, at: Option<Moment>) -> String {
+    let Stored { tenant, timeline, .. } = stored;
+    let token = format!("docker-compose exec -T control-plane ogel token --key /keys/key --tenant {tenant}");
+    let (follower, passed) = match args.follow {
+        true => {
+            (format!("\n  export {FOLLOWER_TOKEN}=$({token} --timeline {timeline})"), format!(" -e {FOLLOWER_TOKEN}"))
+        }
+        false => Default::default(),
+    };
+    format!(
+        "an export reads the storage, which cannot be reached from here. Run `compute export` beside it (docs/export.md); with docker-compose, \
+         this writes ./export there:\n  export OGEL_AUTH_TOKEN=$({token} --days 7){follower}\n  \
+         docker-compose run --rm --no-deps -e OGEL_AUTH_TOKEN{passed} -v \"$PWD:/out\" --entrypoint compute computes \
+         export /out/export --owner={} {}",
+        args.owner.as_deref().unwrap_or("999"),
+        options(stored, args, at).join(" ")
+    )
+}
