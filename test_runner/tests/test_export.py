@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
@@ -91,6 +92,27 @@ def test_stock_boots_random_moments_of_the_regression_suite(make_cluster: Callab
         compare_moments(cluster, [end, *random.Random(seed).sample(moments, count)])
     finally:
         bank.stop()
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(3600)
+def test_stock_follows_the_regression_suite_from_within(make_cluster: Callable[..., Cluster]):
+    """Every kind of record is replayed: first over pages that have it already, then as it is written."""
+    cluster = make_cluster(max_prepared_transactions="10").up()
+    begin = random.Random(seed_from_environment()).randrange(60 << 20, 200 << 20)
+    with ThreadPoolExecutor() as pool, cluster.connect() as watcher:
+        suite = pool.submit(regression, cluster)
+        query = "SELECT pg_current_wal_insert_lsn() - '0/0' > %s"
+        wait_until(lambda: watcher.execute(query, [begin]).fetchone() == (True,), "the suite is under way", 1800)
+        with export(cluster, "follower", "--follow").running() as follower:
+            suite.result()
+            # Only a branch has its unlogged tables empty and its sequences ahead, as a promoted server has.
+            cluster.ogel("branch", "create", "end")
+            follower.catch_up(cluster)
+            follower.promote()
+            lines = assert_same_dump(cluster.url("end"), follower.conninfo)
+            follower.check()
+    print(f"followed from {follower.report['lsn']}: {lines} lines of the dump are the same")
 
 
 def test_the_copy_is_a_cluster_of_its_own_and_says_what_it_needs(shop: Cluster):
@@ -201,6 +223,30 @@ def test_a_branch_that_never_ran_is_followed_from_the_checkpoint_of_its_parent(s
         shop.sql("INSERT INTO before VALUES (3)", branch="child")
         follower.catch_up(shop, "child")
         assert follower.sql("SELECT a FROM before ORDER BY a") == [(1,), (2,), (3,)]
+
+
+@pytest.mark.heavy
+def test_a_follower_goes_on_after_the_deepest_sleep(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+):
+    """The safekeepers have dropped their WAL: once before the export, once under the follower."""
+    monkeypatch.setenv("OGEL_IDLE_AFTER_S", "1")
+    monkeypatch.setenv("OGEL_IDLE_TIMEOUT_S", "1")
+    cluster = make_cluster().up()
+
+    def write_and_sleep(statement: str) -> None:
+        cluster.ogel("compute", "start", "main")
+        cluster.sql(statement)
+        cluster.ogel("compute", "stop", "main")
+        wait_until(lambda: not list(cluster.dir.glob("safekeeper-*/**/00000001????????????????")), "no WAL is local")
+
+    write_and_sleep("CREATE TABLE t AS SELECT 1 AS a")
+    with export(cluster, "follower", "--follow").running() as follower:
+        write_and_sleep("INSERT INTO t VALUES (2)")
+        cluster.ogel("compute", "start", "main")
+        cluster.sql("INSERT INTO t VALUES (3)")
+        follower.catch_up(cluster)
+        assert follower.sql("SELECT a FROM t ORDER BY a") == [(1,), (2,), (3,)]
 
 
 def test_what_cannot_be_exported_is_refused_and_leaves_nothing(shop: Cluster, tmp_path: Path):

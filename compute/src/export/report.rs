@@ -96,7 +96,10 @@ impl fmt::Display for Report {
         let user = self.owner.as_ref().map_or(String::new(), |owner| format!(", as the user {owner}"));
         write!(f, "Start it{user}:\n  pg_ctl -D '{}' start", folder.replace('\'', r"'\''"))?;
         if self.follows {
-            write!(f, "\nIt follows the branch until SELECT pg_promote()")?;
+            write!(
+                f,
+                "\nIt follows the branch until SELECT pg_promote(). After a power cut before that, export again"
+            )?;
         }
         Ok(())
     }
