@@ -44,7 +44,8 @@ def shop() -> Iterator[Cluster]:
     """A cluster that asks for tokens, with some of everything in it."""
     cluster = Cluster({"shared_buffers": "2MB", "max_prepared_transactions": "3", "wal_level": "logical"})
     try:
-        cluster.up("--auth", "--pg-setting", "work_mem=7MB", "--pg-setting", "session_preload_libraries=auto_explain")
+        settings = ["work_mem=7MB", "session_preload_libraries=auto_explain", "recovery_end_command=true"]
+        cluster.up("--auth", *(f"--pg-setting={setting}" for setting in settings))
         cluster.sql(VARIETY)
         cluster.sql("VACUUM things")
         yield cluster
@@ -147,6 +148,7 @@ def test_the_copy_is_a_cluster_of_its_own_and_says_what_it_needs(shop: Cluster):
         assert copy.sql("SELECT system_identifier FROM pg_control_system()") != [(identifier,)]
         names = ["max_logical_replication_workers", "session_preload_libraries", "listen_addresses", "work_mem"]
         assert [copy.sql(f"SHOW {name}")[0][0] for name in names] == ["0", "", "", "7MB"]
+        assert copy.sql("SHOW recovery_end_command") == [("",)]
         assert copy.sql("SELECT slot_name FROM pg_replication_slots") == []
         copy.sql("COMMIT PREPARED 'later'")
         copy.sql("DROP EXTENSION ogel; INSERT INTO scratch VALUES (1); INSERT INTO empty VALUES (4)")

@@ -61,12 +61,14 @@ pub fn files(config: &Config, control: &ControlFile) -> Vec<(&'static str, Strin
     files
 }
 
-/// Libraries are left to the owner: stock may lack them, and those that run jobs would run them a second time (H49).
+/// What names code or files is left to the owner. Stock may lack a library, and one that runs jobs would run them a second time (H49). Whoever
+/// chose a project's settings must not get a command run on the machine of whoever exports it.
 fn of_the_branch(settings: &BTreeMap<String, String>) -> String {
     let lines = settings.iter().filter(|(name, _)| !name.starts_with("ogel.")).map(|(name, value)| {
+        let names_code = ["_libraries", "_library", "_command", "_provider"].iter().any(|end| name.ends_with(end));
         let reason =
-            "# Load these when they are installed, and when their jobs do not run on the original any more.\n#";
-        format!("{}{}", if name.ends_with("_preload_libraries") { reason } else { "" }, line(name, value))
+            "# Use this when you trust it, when it is installed, and when its jobs run on the original no more.\n#";
+        format!("{}{}", if names_code || name.starts_with("include") { reason } else { "" }, line(name, value))
     });
     let lines: String = lines.collect();
     if lines.is_empty() { lines } else { format!("\n# The branch's own settings.\n{lines}") }
