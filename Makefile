@@ -15,8 +15,8 @@ SEED ?=
 N ?= 2000
 FUZZ_SECONDS ?= 60
 
-.PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
-	twin twin-proxy restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
+.PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions test-export build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
+	twin twin-proxy restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -39,6 +39,9 @@ test-older-program: postgres ext build-rust ## The last release on a folder that
 
 test-extensions: postgres ext build-rust ## The own suites of pgvector and PostGIS on a compute, their indexes after kills, on branches, after updates
 	$(PYTHON) -m pytest test_runner/tests/test_extension_suites.py -m heavy $(PYTEST_ARGS)
+
+test-export: postgres-all ext build-rust ## Stock PostgreSQL boots exports of random moments of the regression suite: amcheck, the same dump (MOMENTS=10)
+	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
 up: reachable say-what-comes build ## Set up and start a local cluster, print the connection string
 	@$(OGEL) $(OGEL_ARGS) up
@@ -203,6 +206,9 @@ bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase b
 
 bench-branch: postgres ext build-rust ## Branch creation, on a small and on a larger database
 	$(PYTHON) test_runner/bench_branch.py
+
+bench-export: postgres-all ext build-rust ## ogel export beside stock's pg_basebackup of the same data
+	$(PYTHON) test_runner/bench_export.py
 
 bench-commit: postgres-all ext build-rust ## Commits on our quorum beside stock synchronous replication
 	$(PYTHON) test_runner/bench_commit.py $(BENCH_ARGS)

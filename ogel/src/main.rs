@@ -63,6 +63,8 @@ enum Command {
     Psql(commands::psql::Args),
     /// Run pg_dump, pgbench or another program on a branch
     Exec(commands::exec::Args),
+    /// Write a data folder that stock PostgreSQL starts from, or follows a branch with
+    Export(commands::export::Args),
     /// Open the console in a browser, or print where it is
     Console(commands::console::Args),
     /// Print the connection string of a branch
@@ -233,6 +235,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             }
             Command::Console(args) => commands::console::run(&layout, &args, json).await,
             Command::Exec(args) => commands::exec::run(&layout, &args).await,
+            Command::Export(args) => commands::export::run(&layout, &args, json).await,
             Command::Project(args) => commands::project::run(&layout, &args, json).await,
             Command::Use(args) => commands::use_project::run(&layout, &args, json).await,
             Command::Login(args) => commands::login::login(&layout, &args, json).await,

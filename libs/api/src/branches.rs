@@ -1,7 +1,7 @@
 //! The control plane's `/ogel/v1` for branches, as `ogel` works with them. A moment is a time (RFC 3339) or an LSN.
 
 use jiff::Timestamp;
-use ogel_ids::{Lsn, TimelineId};
+use ogel_ids::{Lsn, TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -20,6 +20,9 @@ pub struct AskedStates {
 pub struct BranchStates {
     /// In the order in which they were made.
     pub branches: Vec<BranchState>,
+    /// What the storage knows the project by.
+    #[serde(default)]
+    pub tenant: Option<TenantId>,
 }
 
 /// A branch, or a state that a reset has kept. The fields are those of `ogel branch list --json`.

@@ -13,6 +13,7 @@ pub mod destroy;
 pub mod down;
 mod drill;
 pub mod exec;
+pub mod export;
 pub mod extension;
 pub mod generate;
 pub mod install;

@@ -55,7 +55,9 @@ async fn states(
         state.connection_string = place.map(|(endpoint, database)| view::address(&plane, &endpoint, &database));
         state
     });
-    Ok(Json(BranchStates { branches: branches.collect() }))
+    let branches = branches.collect();
+    let tenant = plane.store.with(move |tx| Ok(crate::plane::project(tx, &project)?.tenant)).await?;
+    Ok(Json(BranchStates { branches, tenant: Some(tenant) }))
 }
 
 async fn delete_branch(State(plane): Server, Path((project, id)): Ids) -> Result<Json<DeletedBranch>, Problem> {

@@ -6,10 +6,12 @@
 //! | `page_cache.rs` | pages already made |
 //! | `lineage.rs` | the layers of a timeline and of those it branched from |
 //! | `pages.rs` | pages: located, fetched, made |
+//! | `bulk.rs` | pages of an export, past the page cache |
 //! | `values.rs` | sizes, segments and lists |
 //! | `image_requests.rs` | pages that were dear to read, for merges |
 //! | `damaged.rs` | pages that cannot be made |
 
+mod bulk;
 mod damaged;
 mod image_requests;
 mod lineage;
