@@ -41,7 +41,7 @@ refuse_backup(ObjectAccessType access, Oid classId, Oid objectId, int subId, voi
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("base backups are not supported"),
 				 errdetail("The data folder holds no relations: they are stored by the page server."),
-				 errhint("Make a branch, or use pg_dump.")));
+				 errhint("Make a branch, or use \"ogel export\" or pg_dump.")));
 }
 
 void

@@ -119,7 +119,7 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     assert done.returncode == 1 and beginning.name in done.stdout, done.stdout
     (cluster.dir / "aside").rename(beginning)
     for name in ("older", "old"):
-        cluster.ogel("branch", "delete", name)
+        cluster.ogel("branch", "delete", name, "--for-good", "--yes")
     trim_to(cluster, head(cluster), "history")
     assert archived(cluster) == []
 
