@@ -17,6 +17,8 @@ pub enum Fault {
     SlowDown,
     /// 500: not done.
     ServerError,
+    /// 403: not done.
+    Denied,
     /// Done, but the reply is lost.
     LostReply,
     /// The body of a read is cut; a write is not done.
@@ -68,6 +70,7 @@ impl Faults {
             None => run().await,
             Some(Fault::SlowDown) => Err(Failure::Transient { cause: "injected 429".into(), slow_down: true }),
             Some(Fault::ServerError) => Err(Failure::transient("injected 500")),
+            Some(Fault::Denied) => Err(Failure::Permanent { cause: "injected 403".into(), remedy: "use another key" }),
             Some(Fault::CutBody) => Err(Failure::transient("injected cut")),
             Some(Fault::LostReply) => {
                 let _ = run().await;

@@ -24,6 +24,7 @@ mod metrics;
 mod open;
 mod probe;
 mod retry;
+mod second;
 mod store;
 mod transfer;
 
@@ -32,4 +33,5 @@ pub use error::StoreError;
 pub use list::ObjectInfo;
 pub use metrics::StoreMetrics;
 pub use probe::START_LIMIT;
+pub use second::SecondArgs;
 pub use store::ObjectStore;

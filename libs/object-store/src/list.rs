@@ -23,8 +23,21 @@ impl ObjectStore {
     /// Everything below a folder, in pages. Objects written or deleted while it runs may or may not be in it, and a store may show
     /// changes late: never decide from a listing that something does not exist.
     pub fn list(&self, folder: &str) -> impl Stream<Item = Result<Vec<ObjectInfo>, StoreError>> + Send + use<> {
+        self.pages(folder, None)
+    }
+
+    /// What lies below a folder and has a name behind `key`: the requests do not grow with what lies in front of it.
+    pub async fn list_after(&self, folder: &str, key: &str) -> Result<Vec<ObjectInfo>, StoreError> {
+        self.pages(folder, Some(self.path(key)?)).try_concat().await
+    }
+
+    fn pages(
+        &self,
+        folder: &str,
+        after: Option<object_store::path::Path>,
+    ) -> impl Stream<Item = Result<Vec<ObjectInfo>, StoreError>> + Send + use<> {
         let (this, folder) = (self.clone(), folder.trim_end_matches('/').to_owned());
-        stream::try_unfold(Some(None::<object_store::path::Path>), move |state| {
+        stream::try_unfold(Some(after), move |state| {
             let (this, folder) = (this.clone(), folder.clone());
             async move {
                 let Some(after) = state else { return Ok(None) };

@@ -14,6 +14,7 @@ use ogel_service::privacy::{self, Others};
 use crate::{
     ObjectStore, RemoteArgs, StoreError, StoreMetrics,
     folder::Folder,
+    second::Settings,
     store::{Backend, MEMORY_URL},
 };
 
@@ -23,6 +24,15 @@ impl ObjectStore {
     /// Opens the store that the settings name, or the local directory `default_dir`. Nothing is asked of a remote store yet, so that a
     /// process starts during its outage; see [`ObjectStore::probe`].
     pub fn open(args: &RemoteArgs, default_dir: &Path, metrics: StoreMetrics) -> Result<ObjectStore, StoreError> {
+        Self::open_with(args, Settings::First, default_dir, metrics)
+    }
+
+    pub(crate) fn open_with(
+        args: &RemoteArgs,
+        settings: Settings,
+        default_dir: &Path,
+        metrics: StoreMetrics,
+    ) -> Result<ObjectStore, StoreError> {
         let timeout = Duration::from_secs(args.remote_timeout_s.max(1));
         let Some(url) = args.remote.as_deref() else {
             return Self::local(default_dir, metrics, timeout);
@@ -47,7 +57,7 @@ impl ObjectStore {
                 if bucket.is_empty() {
                     return Err(refused("it names no bucket"));
                 }
-                Self::s3(args, url, bucket, prefix, metrics, timeout)
+                Self::s3((args, settings), url, bucket, prefix, metrics, timeout)
             }
             _ => Err(refused("this kind of store is not known")),
         }
@@ -56,7 +66,13 @@ impl ObjectStore {
     /// A store in memory that is gone with the process. For tests.
     pub fn memory(metrics: StoreMetrics) -> ObjectStore {
         let memory = Arc::new(InMemory::new());
-        let backend = Backend { store: memory.clone(), multipart: Some(memory), folder: None, sorted_lists: true };
+        let backend = Backend {
+            store: memory.clone(),
+            multipart: Some(memory),
+            folder: None,
+            sorted_lists: true,
+            settings: Settings::First,
+        };
         Self::over(backend, MEMORY_URL.into(), "", metrics, Duration::from_secs(20))
     }
 
@@ -75,12 +91,13 @@ impl ObjectStore {
             multipart: None,
             folder: Some(Folder::new(folder)),
             sorted_lists: false,
+            settings: Settings::First,
         };
         Ok(Self::over(backend, url, "", metrics, timeout))
     }
 
     fn s3(
-        args: &RemoteArgs,
+        (args, settings): (&RemoteArgs, Settings),
         url: &str,
         bucket: &str,
         prefix: &str,
@@ -116,10 +133,10 @@ impl ObjectStore {
             builder =
                 builder.with_endpoint(endpoint.trim_end_matches('/')).with_allow_http(endpoint.starts_with("http://"));
         }
-        match (&args.s3_access_key_id, secret_key(args).map_err(|cause| refused(cause, "check the file"))?) {
+        match (&args.s3_access_key_id, secret_key(args, settings).map_err(|cause| refused(cause, "check the file"))?) {
             (Some(id), Some(secret)) => {
                 builder = builder.with_access_key_id(id).with_secret_access_key(secret);
-                if let Ok(token) = std::env::var("OGEL_S3_SESSION_TOKEN") {
+                if let Some(token) = settings.variable("OGEL_S3_SESSION_TOKEN") {
                     builder = builder.with_token(token);
                 }
             }
@@ -134,7 +151,8 @@ impl ObjectStore {
         }
         let store = builder.build().map_err(|error| refused(error.to_string(), "check the S3 settings"))?;
         let store = Arc::new(store);
-        let backend = Backend { store: store.clone(), multipart: Some(store), folder: None, sorted_lists: true };
+        let backend =
+            Backend { store: store.clone(), multipart: Some(store), folder: None, sorted_lists: true, settings };
         Ok(Self::over(backend, url.to_owned(), prefix, metrics, timeout))
     }
 }
@@ -159,12 +177,12 @@ fn with_role(builder: AmazonS3Builder, variable: impl Fn(&str) -> Option<String>
     })
 }
 
-fn secret_key(args: &RemoteArgs) -> Result<Option<String>, String> {
+fn secret_key(args: &RemoteArgs, settings: Settings) -> Result<Option<String>, String> {
     match &args.s3_secret_access_key_file {
         Some(path) => std::fs::read_to_string(path)
             .map(|text| Some(text.trim().to_owned()))
             .map_err(|error| format!("the secret access key file {} cannot be read: {error}", path.display())),
-        None => Ok(std::env::var("OGEL_S3_SECRET_ACCESS_KEY").ok().filter(|secret| !secret.is_empty())),
+        None => Ok(settings.variable("OGEL_S3_SECRET_ACCESS_KEY")),
     }
 }
 

@@ -9,6 +9,8 @@ use crate::{ObjectStore, StoreError, error::Failure, item};
 
 /// A start does not wait longer for a store that does not answer.
 pub const START_LIMIT: Duration = Duration::from_secs(8);
+/// How a deletion is denied without a status that says so: for one object of a batch, by a rule of the bucket, by a file system.
+const DENIALS: [&str; 4] = ["AccessDenied", "ObjectLocked", "Permission denied", "Operation not permitted"];
 
 impl ObjectStore {
     /// For the start of a process: the store can be used with these settings, or somebody must change them first. A store that does not
@@ -36,20 +38,48 @@ impl ObjectStore {
     }
 
     async fn probe_now(&self) -> Result<(), StoreError> {
+        let key = self.create_twice().await?;
+        if let Err(error) = self.delete(&key).await {
+            tracing::warn!(%error, "the object written to probe the object store stays there");
+        }
+        Ok(())
+    }
+
+    /// Tries to delete an object that is made for that, and tells whether the store has refused (H55). A store that merely fails is an error: it
+    /// has shown no lock. This is [`ObjectStore::probe`], too.
+    pub async fn try_lock(&self) -> Result<bool, StoreError> {
+        let key = self.create_twice().await?;
+        let _probed_before = self.inner.probed.set(());
+        match self.delete(&key).await {
+            Ok(()) | Err(StoreError::Refused { .. }) => {}
+            Err(StoreError::Unavailable { cause, .. }) if DENIALS.iter().any(|denial| cause.contains(denial)) => {}
+            Err(error) => return Err(error),
+        }
+        // Whatever the answer was: what counts is whether it is there.
+        match self.head(&key).await {
+            Ok(_) => Ok(true),
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the name of the object, which is garbage from then on.
+    async fn create_twice(&self) -> Result<String, StoreError> {
         let key = item::probe(&hex::encode(crate::store::random_id()?));
         // No racing writers here, so that "taken" on the first is a lost reply of our own.
-        let first = self.create_unprobed(&key, b"first").await;
-        if !matches!(first, Ok(()) | Err(StoreError::AlreadyExists { .. })) {
-            return first;
+        match self.create_unprobed(&key, b"first").await {
+            Ok(()) | Err(StoreError::AlreadyExists { .. }) => {}
+            Err(error) => return Err(error),
         }
         let second = self.create_unprobed(&key, b"second").await;
         let content = self.get(&key, 64).await?;
-        // It is garbage from here on, whatever became of it.
+        if matches!(second, Err(StoreError::AlreadyExists { .. })) && &content[..] == b"first" {
+            return Ok(key);
+        }
         if let Err(error) = self.delete(&key).await {
             tracing::warn!(%error, "the object written to probe the object store stays there");
         }
         match second {
-            Err(StoreError::AlreadyExists { .. }) if &content[..] == b"first" => Ok(()),
             Ok(()) | Err(StoreError::AlreadyExists { .. }) => Err(StoreError::Refused {
                 store: self.url().to_owned(),
                 cause: "it let two creations of one object both succeed (it ignores `If-None-Match: *`), so two servers could own the same data"

@@ -12,7 +12,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::{GetOptions, PutMode, PutPayload, multipart::MultipartStore, path::Path};
 use tokio::sync::{OnceCell, Semaphore};
 
-use crate::{ObjectInfo, StoreError, StoreMetrics, error::Failure, folder::Folder, retry};
+use crate::{ObjectInfo, StoreError, StoreMetrics, error::Failure, folder::Folder, retry, second::Settings};
 
 /// Requests under way at once, of one process.
 const MAX_REQUESTS: usize = 64;
@@ -68,6 +68,8 @@ pub(crate) struct Backend {
     pub(crate) folder: Option<Folder>,
     /// Lists come in the order of names, and can be resumed after one.
     pub(crate) sorted_lists: bool,
+    /// Which variables its errors name.
+    pub(crate) settings: Settings,
 }
 
 impl fmt::Debug for ObjectStore {
@@ -334,7 +336,8 @@ impl ObjectStore {
             Failure::Conflict => StoreError::AlreadyExists { key },
             Failure::Transient { cause, .. } => StoreError::Unavailable { operation, key, cause, retryable: true },
             Failure::Permanent { cause, remedy } => {
-                StoreError::Refused { store: self.inner.url.clone(), cause, remedy: remedy.to_owned() }
+                let remedy = self.inner.backend.settings.named_in(remedy);
+                StoreError::Refused { store: self.inner.url.clone(), cause, remedy }
             }
         }
     }

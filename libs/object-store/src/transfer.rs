@@ -1,4 +1,4 @@
-//! Large objects, from and to files, with bounded memory.
+//! Large objects, from and to files and other stores, with bounded memory.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path as FilePath, sync::Arc};
 
@@ -13,6 +13,24 @@ const PART_BYTES: u64 = 8 << 20;
 /// Objects up to this size go in one request, whose create-if-absent is exact.
 const SINGLE_PUT_BYTES: u64 = 2 * PART_BYTES;
 
+/// What an upload reads.
+enum Source<'a> {
+    File(Arc<File>),
+    Object(&'a ObjectStore, &'a str),
+}
+
+impl Source<'_> {
+    async fn read(&self, start: u64, length: u64) -> Result<Bytes, Failure> {
+        match self {
+            Source::File(file) => read(file, start, length).await.map_err(Failure::transient),
+            Source::Object(store, key) => match store.get_range(key, start..start + length).await {
+                Err(StoreError::NotFound { .. }) => Err(Failure::NotFound),
+                read => read.map_err(Failure::transient),
+            },
+        }
+    }
+}
+
 impl ObjectStore {
     /// Uploads a file as a new object under a name that is used only once. Above 16 MiB in equal parts: there the store does not check
     /// that the name is free, so an object that is there is taken for an earlier upload of the same file when its length is the same.
@@ -23,6 +41,26 @@ impl ObjectStore {
             let content = read(&file_handle, 0, size).await.map_err(|error| self.local_error(key, file, &error))?;
             return self.put_new(key, content).await;
         }
+        self.upload_large(key, &Source::File(file_handle), size).await
+    }
+
+    /// Creates an object with what another store has under that name, as [`ObjectStore::upload`] does. `NotFound`: the other has it no more.
+    pub async fn copy_from(&self, other: &ObjectStore, key: &str, size_bytes: u64) -> Result<(), StoreError> {
+        if size_bytes > SINGLE_PUT_BYTES {
+            return self.upload_large(key, &Source::Object(other, key), size_bytes).await;
+        }
+        let content = other.get(key, size_bytes).await?;
+        if content.len() as u64 != size_bytes {
+            return Err(StoreError::Refused {
+                store: other.url().to_owned(),
+                cause: format!("its object {key} has {} bytes, and not {size_bytes}", content.len()),
+                remedy: "restore that object from a copy".into(),
+            });
+        }
+        self.put_new(key, content).await
+    }
+
+    async fn upload_large(&self, key: &str, source: &Source<'_>, size: u64) -> Result<(), StoreError> {
         match self.head(key).await {
             Ok(info) if info.size_bytes == size => {
                 let path = self.path(key)?;
@@ -34,8 +72,8 @@ impl ObjectStore {
         }
         let path = self.path(key)?;
         match self.inner.backend.multipart.clone() {
-            Some(store) => self.upload_parts(key, &path, store, &file_handle, size).await,
-            None => self.upload_local(key, &path, &file_handle, size).await,
+            Some(store) => self.upload_parts(key, &path, store, source, size).await,
+            None => self.upload_local(key, &path, source, size).await,
         }
     }
 
@@ -44,7 +82,7 @@ impl ObjectStore {
         key: &str,
         path: &Path,
         store: Arc<dyn MultipartStore>,
-        file: &Arc<File>,
+        source: &Source<'_>,
         size: u64,
     ) -> Result<(), StoreError> {
         let id = self.attempts("part", key, 0, || async { Ok(store.create_multipart(path).await?) }).await?;
@@ -53,7 +91,7 @@ impl ObjectStore {
             for (number, start) in (0..size).step_by(PART_BYTES as usize).enumerate() {
                 let length = PART_BYTES.min(size - start);
                 let part = self.attempts("part", key, length, || async {
-                    let content = read(file, start, length).await.map_err(Failure::transient)?;
+                    let content = source.read(start, length).await?;
                     Ok(store.put_part(path, &id, number, PutPayload::from_bytes(content)).await?)
                 });
                 parts.push(part.await?);
@@ -78,14 +116,17 @@ impl ObjectStore {
         result
     }
 
-    async fn upload_local(&self, key: &str, path: &Path, file: &Arc<File>, size: u64) -> Result<(), StoreError> {
+    async fn upload_local(&self, key: &str, path: &Path, source: &Source<'_>, size: u64) -> Result<(), StoreError> {
         self.attempts("put", key, size, || async {
             let mut upload = self.inner.backend.store.put_multipart_opts(path, Default::default()).await?;
             for start in (0..size).step_by(PART_BYTES as usize) {
-                let content = read(file, start, PART_BYTES.min(size - start)).await.map_err(Failure::transient)?;
-                if let Err(error) = upload.put_part(PutPayload::from_bytes(content)).await {
+                let put = match source.read(start, PART_BYTES.min(size - start)).await {
+                    Ok(content) => upload.put_part(PutPayload::from_bytes(content)).await.map_err(Failure::from),
+                    Err(failure) => Err(failure),
+                };
+                if let Err(failure) = put {
                     let _ = upload.abort().await;
-                    return Err(error.into());
+                    return Err(failure);
                 }
             }
             upload.complete().await?;
