@@ -7,6 +7,7 @@
 //! wire/          PostgreSQL-wire port: proposers, readers, peers
 //! http/          HTTP port
 //! rejoin/        a node that lost its store takes its place again
+//! restore/       new nodes from an object store alone
 //! repair.rs      damaged WAL is repaired from a peer
 //! registry.rs    all timelines; opening and creating them
 //! node.rs        what a timeline needs of its node
@@ -37,6 +38,7 @@ mod peers;
 mod registry;
 mod rejoin;
 mod repair;
+mod restore;
 mod timeline;
 mod timeline_key;
 mod wire;
@@ -64,6 +66,7 @@ use ogel_object_store::{ObjectStore, StoreMetrics};
 use peers::{Peers, Told};
 use registry::Registry;
 use rejoin::Rejoin;
+pub use restore::RestoreCommand;
 use timeline::{
     Shared,
     wal_memory::{Supply, WalMemory},
@@ -205,6 +208,7 @@ impl Safekeeper {
             me,
             rejoin,
         ));
+        let router = router.merge(restore::tails::routes(registry.clone()));
         let router = auth::protect(router.into_router("OgelBase safekeeper"), verifier.clone());
         let http_shutdown = shutdown.clone();
         let http_server = async move {

@@ -4,15 +4,18 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ogel_service::{Shutdown, config, listen, logging, open_files, privacy};
-use safekeeper::{Config, Safekeeper, archive::check::ArchiveCommand};
+use safekeeper::{Config, RestoreCommand, Safekeeper, archive::check::ArchiveCommand};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     privacy::keep_private();
-    if std::env::args_os().nth(1).is_some_and(|argument| argument == "archive") {
-        return archive();
+    let words = || std::env::args_os().skip(1);
+    match words().next().as_ref().and_then(|word| word.to_str()) {
+        Some("archive") => return tool(ArchiveCommand::parse_from(words()).run()),
+        Some("restore") => return tool(async { RestoreCommand::parse_from(words()).run().await.map(|()| true) }),
+        _ => {}
     }
     let config: Config = config::parse_or_exit();
     match run(&config) {
@@ -24,11 +27,10 @@ fn main() -> ExitCode {
     }
 }
 
-/// `safekeeper archive …`
-fn archive() -> ExitCode {
-    let command = ArchiveCommand::parse_from(std::env::args_os().skip(1));
+/// Runs a verb, which tells whether all is good.
+fn tool(verb: impl Future<Output = anyhow::Result<bool>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(command.run())) {
+    match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(verb)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -164,7 +164,8 @@ impl Copies {
         Ok(())
     }
 
-    async fn put(&mut self, piece: &Piece) -> Result<(), Superseded> {
+    /// Puts one change there, and waits for a store that is away.
+    pub async fn put(&mut self, piece: &Piece) -> Result<(), Superseded> {
         let (is_base, bytes) = match piece {
             Piece::Base(bytes) => (true, bytes),
             Piece::Wal(bytes) => (false, bytes),

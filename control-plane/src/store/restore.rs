@@ -1,0 +1,103 @@
+//! `control-plane restore`, a step of `ogel restore`: the catalog in a new store becomes that of a new cluster.
+
+use std::{fs, path::PathBuf, process::ExitCode};
+
+use anyhow::{Context, ensure};
+use clap::Parser;
+use ogel_ids::ObjectStoreId;
+use ogel_object_store::{ObjectStore, RemoteArgs, StoreMetrics, item};
+use rusqlite::Connection;
+use serde_json::{Value, json};
+
+use super::copy::{Copies, Piece};
+use crate::secrets::Vault;
+
+/// Hosts of the original may still run, and must not be told anything (H56). Databases wake for whoever connects, so that no job or subscription runs
+/// before its owner has looked.
+const FORGET_THE_MACHINES: &str = "
+    DELETE FROM host;
+    UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND NOT is_read_only;";
+const BRANCHES: &str = "
+    SELECT project.name, tenant, branch.name, timeline, is_default, project.id FROM project JOIN branch ON branch.project = project.id
+    ORDER BY project.created_at, branch.created_at";
+
+/// A step of `ogel restore`: has a catalog forget the machines that it knew, and prints its branches
+#[derive(Debug, Parser)]
+#[command(name = "control-plane restore", version)]
+struct RestoreCommand {
+    /// The new store.
+    #[command(flatten)]
+    remote: RemoteArgs,
+    /// Identity of the new store
+    #[arg(long, value_name = "ID")]
+    into: ObjectStoreId,
+    /// Name of the catalog in it
+    #[arg(long, value_name = "NAME")]
+    catalog: String,
+    /// The name that it has afterwards
+    #[arg(long, value_name = "NAME")]
+    rename: Option<String>,
+    /// An empty folder for the work
+    #[arg(long, value_name = "DIR")]
+    work_dir: PathBuf,
+    /// The key that is to decrypt the roles' passwords
+    #[arg(long, value_name = "FILE")]
+    passwords_key: Option<PathBuf>,
+}
+
+/// Does what the command line says.
+pub fn main() -> ExitCode {
+    let command = RestoreCommand::parse_from(std::env::args_os().skip(1));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(command.run())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+impl RestoreCommand {
+    /// Safe to repeat unless it renames.
+    async fn run(self) -> anyhow::Result<()> {
+        let store = ObjectStore::open(&self.remote, &self.work_dir, StoreMetrics::default())?;
+        ensure!(store.identity().await? == Some(self.into), "{} is not the store {}", store.url(), self.into);
+        let path = self.work_dir.join("catalog.sqlite");
+        let mut copies = Copies::open(store.clone(), &self.catalog, &path).await?;
+        ensure!(path.exists(), "{} has no catalog {}", store.url(), self.catalog);
+        let mut connection = Connection::open(&path)?;
+        super::migrate(&mut connection).context("the catalog cannot be used")?;
+        connection.execute_batch(FORGET_THE_MACHINES)?;
+        let told = self.describe(&connection)?;
+        connection.close().map_err(|(_, error)| error)?;
+        let renamed = self.rename.as_ref().filter(|name| **name != self.catalog);
+        if let Some(name) = renamed {
+            copies = Copies::open(store.clone(), name, &self.work_dir.join("renamed.sqlite")).await?;
+        }
+        copies.put(&Piece::Base(fs::read(&path)?)).await?;
+        if renamed.is_some() {
+            let old = store.list_all(&item::catalog(&self.catalog)).await?;
+            store.delete_all(old.into_iter().map(|object| object.key)).await?;
+        }
+        println!("{told}");
+        Ok(())
+    }
+
+    fn describe(&self, connection: &Connection) -> anyhow::Result<Value> {
+        let mut query = connection.prepare(BRANCHES)?;
+        let branches = query.query_map([], |row| {
+            let text = |column| row.get::<_, String>(column);
+            Ok(json!({
+                "project_id": text(5)?, "project": text(0)?, "tenant": text(1)?, "name": text(2)?, "timeline": text(3)?, "is_default": row.get::<_, bool>(4)?,
+            }))
+        })?;
+        let branches: Vec<Value> = branches.collect::<Result<_, _>>()?;
+        let mut query = connection.prepare("SELECT password FROM role WHERE password IS NOT NULL")?;
+        let sealed: Vec<Vec<u8>> = query.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
+        let vault = self.passwords_key.as_deref().map(Vault::open).transpose()?;
+        let known =
+            sealed.iter().filter(|sealed| vault.as_ref().is_some_and(|vault| vault.reveal(sealed).is_some())).count();
+        Ok(json!({ "branches": branches, "passwords": sealed.len(), "passwords_known": known }))
+    }
+}

@@ -1,0 +1,101 @@
+//! `POST /v1/tails`: the beginning of each timeline's last segment goes into the object store now, although the timeline is not idle. The copier of a
+//! second store asks for that, so that a copy lacks no commit from before it.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use anyhow::{Context, anyhow, ensure};
+use axum::{Json, extract::State};
+use futures::{StreamExt, stream};
+use ogel_ids::Lsn;
+use ogel_service::http::{
+    ApiError,
+    described::{Routes, post},
+};
+use ogel_storage_api::restore::{Tail, Tails};
+use tokio::{sync::Mutex, time::timeout};
+
+use crate::{disk::control_file, registry::Registry, timeline::Timeline, timeline_key::TimelineKey};
+
+/// A commit that a client has been told of is known here to be one a moment later.
+const NEWS_PATIENCE: Duration = Duration::from_secs(1);
+/// For the segments in front of a tail, which another member may be uploading.
+const SEGMENTS_PATIENCE: Duration = Duration::from_secs(20);
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const PARALLEL: usize = 8;
+
+struct Node {
+    registry: Arc<Registry>,
+    /// The last answer: those who have not moved since cost no request. Held while one is made.
+    stored: Mutex<HashMap<TimelineKey, Lsn>>,
+}
+
+/// The route.
+pub fn routes(registry: Arc<Registry>) -> Routes {
+    let says = "Puts the end of each timeline's committed WAL into the object store, and tells where that is.";
+    Routes::default()
+        .at("/v1/tails", post(says, store_all))
+        .with_state(Arc::new(Node { registry, stored: Mutex::default() }))
+}
+
+async fn store_all(State(node): State<Arc<Node>>) -> Result<Json<Tails>, ApiError> {
+    let mut stored = node.stored.lock().await;
+    let keys = node.registry.keys().await;
+    let keys = keys.map_err(|error| ApiError::internal(error, "check the disk and the permissions"))?;
+    let asks: Vec<_> =
+        keys.into_iter().map(|key| tell(node.registry.clone(), key, stored.get(&key).copied())).collect();
+    let mut timelines: Vec<Tail> = stream::iter(asks).buffer_unordered(PARALLEL).collect().await;
+    let key = |tail: &Tail| TimelineKey { tenant: tail.tenant, timeline: tail.timeline };
+    timelines.retain(|tail| !node.registry.is_deleted(key(tail)));
+    *stored = timelines.iter().filter_map(|tail| Some((key(tail), tail.stored_lsn?))).collect();
+    Ok(Json(Tails { timelines }))
+}
+
+async fn tell(registry: Arc<Registry>, key: TimelineKey, before: Option<Lsn>) -> Tail {
+    let mut stored = store(&registry, key, before).await;
+    if stored.is_err() {
+        // The segment may have been finished and removed meanwhile.
+        stored = store(&registry, key, before).await;
+    }
+    let error = stored.as_ref().err().map(|error| format!("{error:#}"));
+    Tail { tenant: key.tenant, timeline: key.timeline, stored_lsn: stored.ok(), error }
+}
+
+async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> anyhow::Result<Lsn> {
+    let archive = registry.shared().archive.as_ref().context("this safekeeper has no object store (--remote)")?;
+    // One at rest is not opened for this.
+    let path = registry.path(key);
+    if let Ok(state) = tokio::task::spawn_blocking(move || control_file::read(&path)).await?
+        && let Some(tail) = state.archived_tail
+    {
+        return Ok(tail.end);
+    }
+    let timeline = registry.get(key).await.map_err(|refused| anyhow!(refused.text))?;
+    let flushed = timeline.watch().borrow().flush_lsn;
+    let _never_committed = wait(&timeline, NEWS_PATIENCE, |timeline| timeline.progress().0 >= flushed).await;
+    let (local, end) = (timeline.local_wal(), timeline.progress().0);
+    if before == Some(end) || end == local.identity.start_lsn {
+        return Ok(end);
+    }
+    let term = timeline.watch().borrow().history.last_log_term(end);
+    archive.upload_tail(&local, term, end).await?;
+    timeline.has_old_tails().store(true, Ordering::Relaxed);
+    let segment = end.segment_start(local.folder.segment_size_bytes());
+    let is_archived = wait(&timeline, SEGMENTS_PATIENCE, |timeline| timeline.state().backup_lsn >= segment).await;
+    ensure!(is_archived, "the segments before {end} are not archived");
+    archive.delete_tails(&local, Lsn(end.0 - 1)).await;
+    Ok(end)
+}
+
+/// Tells whether it came to that in time.
+async fn wait(timeline: &Timeline, patience: Duration, is_done: impl Fn(&Timeline) -> bool) -> bool {
+    let done = async {
+        while !is_done(timeline) {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    };
+    timeout(patience, done).await.is_ok()
+}
