@@ -14,3 +14,4 @@ services:
   safekeeper-3: {environment: {<<: *s3}}
   pageserver: {environment: {<<: *s3}}
   control-plane: {environment: {<<: *s3}}
+  copier: {environment: {<<: *s3}}

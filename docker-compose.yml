@@ -143,6 +143,29 @@ services:
     volumes: ["proxy:/data", "keys-proxy:/keys:ro"]
     healthcheck: {<<: *health, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:7879/readyz"]}
 
+  # Copies the object store into a second one, which only grows: docker-compose --profile second-store up -d
+  copier:
+    build: {context: ., target: pageserver, args: {EXTENSIONS: "${OGEL_EXTENSIONS:-}"}}
+    image: ${OGEL_IMAGES:-ogelbase}/pageserver
+    profiles: [second-store]
+    entrypoint: ["pageserver", "store", "copier", "--listen-http", "[::]:9899"]
+    environment:
+      OGEL_REMOTE: file:///objects
+      OGEL_SAFEKEEPERS_HTTP: safekeeper-1:7676,safekeeper-2:7676,safekeeper-3:7676
+      OGEL_AUTH_TOKEN_FILE: /keys/pageserver.token
+      OGEL_SECOND_REMOTE: ${OGEL_SECOND_REMOTE:-}
+      OGEL_SECOND_S3_ENDPOINT: ${OGEL_SECOND_S3_ENDPOINT:-}
+      OGEL_SECOND_S3_REGION: ${OGEL_SECOND_S3_REGION:-}
+      OGEL_SECOND_S3_ACCESS_KEY_ID: ${OGEL_SECOND_S3_ACCESS_KEY_ID:-}
+      OGEL_SECOND_S3_SECRET_ACCESS_KEY: ${OGEL_SECOND_S3_SECRET_ACCESS_KEY:-}
+      OGEL_SECOND_EVERY_S: ${OGEL_SECOND_EVERY_S:-900}
+      OGEL_LOG_FORMAT: ${OGEL_LOG_FORMAT:-text}
+    depends_on:
+      control-plane: {condition: service_healthy}
+    restart: unless-stopped
+    volumes: ["objects:/objects", "keys-storage:/keys:ro"]
+    healthcheck: {<<: *health, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9899/readyz"]}
+
   # Metrics, alert rules and boards; read-only, without a login, on loopback: docker-compose --profile monitoring up -d, then http://127.0.0.1:3000
   prometheus:
     image: prom/prometheus:v3.5.0

@@ -17,6 +17,7 @@
 //!   extension/           a copy of ogel.so, if PostgreSQL's own user cannot reach the original
 //!   ogel-extensions/NAME/  extensions that were added, with their sources
 //!   ogel-postgresql/     a copy of PostgreSQL that has them
+//!   ogel-restore/        while `ogel restore` is not finished
 //!   logs/NODE.log        what each process printed; ogel.log is the daemon's
 //! ```
 
@@ -38,6 +39,8 @@ pub const HOST: &str = "host";
 pub const CONTROL_PLANE: &str = "control-plane";
 /// The node that leads clients to projects, and wakes those.
 pub const PROXY: &str = "proxy";
+/// The node that copies the object store into the second one.
+pub const COPIER: &str = "copier";
 /// Name of a cluster's folder that nobody has named.
 const DEFAULT: &str = ".ogel";
 
@@ -61,6 +64,11 @@ impl Layout {
             let _the_first_one_counts = NAMED.set(layout.root.clone());
         }
         Ok(layout)
+    }
+
+    /// Of another cluster than the one that the command is about, and that its advice names.
+    pub fn beside(dir: &Path) -> anyhow::Result<Layout> {
+        Ok(Layout { root: std::path::absolute(dir)?, above: false })
     }
 
     /// From now on, commands that are advised name this folder: without it they would work elsewhere.
@@ -91,6 +99,11 @@ impl Layout {
     /// The cluster's configuration.
     pub fn config(&self) -> PathBuf {
         self.root.join("ogel.json")
+    }
+
+    /// What a restore has done so far.
+    pub fn restoring(&self) -> PathBuf {
+        self.root.join("ogel-restore")
     }
 
     /// Locked by the daemon.

@@ -16,12 +16,25 @@ struct Variable {
 }
 
 const REMOTE: &str = "OGEL_REMOTE";
+const SECOND_REMOTE: &str = "OGEL_SECOND_REMOTE";
+/// As its value: there is no second store any more.
+const NONE: &str = "none";
+const SECOND: &str = "OGEL_SECOND_";
+const EVERY: &str = "OGEL_SECOND_EVERY_S";
+const KEEP_DAYS: &str = "OGEL_SECOND_KEEP_DAYS";
+/// Only the copier sees them.
+const SECOND_KEYS: [&str; 4] = [
+    "OGEL_SECOND_S3_ACCESS_KEY_ID",
+    "OGEL_SECOND_S3_SECRET_ACCESS_KEY",
+    "OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE",
+    "OGEL_SECOND_S3_SESSION_TOKEN",
+];
 const AUTH: &str = "OGEL_AUTH";
 const SCRAM: &str = "scram-sha-256";
 const ELSEWHERE: &str = "in another store its data is missing, and WAL that goes there is lost with that store";
 const LESS_HISTORY: &str = "with a shorter history, what is older is deleted for good";
 
-const KEPT: [Variable; 8] = [
+const KEPT: [Variable; 13] = [
     Variable { name: REMOTE, default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_REGION", default: "", consequence: None },
@@ -35,6 +48,12 @@ const KEPT: [Variable; 8] = [
     Variable { name: "OGEL_DOMAIN", default: "", consequence: None },
     // A start from another shell must not open ports that have asked for passwords.
     Variable { name: AUTH, default: "trust", consequence: None },
+    // Nor must it end the copies.
+    Variable { name: SECOND_REMOTE, default: NONE, consequence: None },
+    Variable { name: "OGEL_SECOND_S3_ENDPOINT", default: "", consequence: None },
+    Variable { name: "OGEL_SECOND_S3_REGION", default: "", consequence: None },
+    Variable { name: EVERY, default: "900", consequence: None },
+    Variable { name: KEEP_DAYS, default: "35", consequence: None },
 ];
 
 /// The kept variables that are set, by name.
@@ -55,7 +74,15 @@ impl Environment {
             if name == AUTH && !["trust", SCRAM].contains(&value.as_str()) {
                 bail!("{AUTH} is {value}: it can be trust or {SCRAM}");
             }
-            let value = if name == REMOTE { in_full(&value)? } else { value };
+            if [EVERY, KEEP_DAYS].contains(&name)
+                && !value.parse::<u32>().is_ok_and(|number| number > 0 || name == KEEP_DAYS)
+            {
+                bail!("{name} is {value}: it must be a whole number above 0");
+            }
+            if name == SECOND_REMOTE && value != NONE && !value.starts_with("s3://") && !value.starts_with("file:") {
+                bail!("{name} is {value}: it can be s3://bucket/prefix, file:///folder or {NONE}");
+            }
+            let value = if [REMOTE, SECOND_REMOTE].contains(&name) { in_full(name, &value)? } else { value };
             values.insert(name.to_owned(), value);
         }
         Ok(Environment(values))
@@ -102,8 +129,35 @@ impl Environment {
         self
     }
 
+    /// What holds for a cluster that is restored elsewhere.
+    pub fn without_stores(mut self) -> Environment {
+        self.0.retain(|name, _| !name.starts_with(SECOND));
+        self.without_remote()
+    }
+
+    /// These, with what `now` says of the second store.
+    pub fn with_second_store_of(&self, now: &Environment) -> Environment {
+        let second = now.0.iter().filter(|(name, _)| name.starts_with(SECOND));
+        self.replaced_by(&Environment(second.map(|(name, value)| (name.clone(), value.clone())).collect()))
+    }
+
+    /// The second store, if there is one.
+    pub fn second_remote(&self) -> Option<&str> {
+        self.value(SECOND_REMOTE).filter(|url| *url != NONE)
+    }
+
+    /// Of a kept variable.
+    pub fn value(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
     /// For the nodes: each variable with its value, or none where they must not see the one of the shell.
     pub fn for_nodes(&self) -> Vec<(&'static str, Option<String>)> {
+        self.for_copier().into_iter().chain(SECOND_KEYS.map(|name| (name, None))).collect()
+    }
+
+    /// The same for the one that has the keys of the second store.
+    pub fn for_copier(&self) -> Vec<(&'static str, Option<String>)> {
         KEPT.iter().map(|variable| (variable.name, self.0.get(variable.name).cloned())).collect()
     }
 
@@ -127,19 +181,19 @@ impl Environment {
 }
 
 /// The store as it is written down: a folder with its whole path, since the next `ogel up` may come from another one.
-fn in_full(remote: &str) -> anyhow::Result<String> {
+pub fn in_full(name: &str, remote: &str) -> anyhow::Result<String> {
     let Some(path) = remote.strip_prefix("file:") else { return Ok(remote.trim_end_matches('/').to_owned()) };
     let path = match path.strip_prefix("//") {
         // A folder that is there was used so by somebody, who finds it again.
         Some(folder) if !folder.starts_with('/') && !Path::new(folder).is_dir() => bail!(
-            "{REMOTE} is {remote}, which names a machine {:?} and no folder: write file:///{folder} with three slashes",
+            "{name} is {remote}, which names a machine {:?} and no folder: write file:///{folder} with three slashes",
             folder.split('/').next().unwrap_or_default()
         ),
         Some(folder) => folder,
         None => path,
     };
-    let path = std::path::absolute(path).with_context(|| format!("{REMOTE} is {remote}, which names no folder"))?;
-    let path = path.to_str().with_context(|| format!("{REMOTE} is {remote}, whose whole path is not UTF-8"))?;
+    let path = std::path::absolute(path).with_context(|| format!("{name} is {remote}, which names no folder"))?;
+    let path = path.to_str().with_context(|| format!("{name} is {remote}, whose whole path is not UTF-8"))?;
     Ok(format!("file://{}", if path == "/" { path } else { path.trim_end_matches('/') }))
 }
 

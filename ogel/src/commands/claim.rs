@@ -74,13 +74,18 @@ fn make(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Refuses a folder that holds somebody's files but no cluster, as initdb does: they would lie among the cluster's.
 pub fn refuse_strangers(layout: &Layout) -> anyhow::Result<()> {
+    refuse_strangers_but(layout, &[])
+}
+
+/// The same, where these may be there.
+pub fn refuse_strangers_but(layout: &Layout, expected: &[PathBuf]) -> anyhow::Result<()> {
     let root = layout.root();
     let mut strangers = Vec::new();
     for entry in fs::read_dir(root).with_context(|| format!("cannot read {}", root.display()))? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let is_empty = || fs::read_dir(root.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
         let is_harmless = HARMLESS.contains(&name.as_str()) || name == "logs" && is_empty();
-        if !is_harmless {
+        if !is_harmless && !expected.contains(&root.join(&name)) {
             strangers.push(name);
         }
     }

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::{confirm, down, print};
 use crate::{
-    cluster::Cluster,
-    layout::{CONTROL_PLANE, HOST, Layout, PROXY},
+    cluster::{Cluster, stored},
+    layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
 };
 
 /// Options of `ogel destroy`.
@@ -63,7 +63,8 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
         match name.to_str().unwrap_or_default() {
             "auth" => delete_files(&path, |name| name == "key" || name == "key.pub" || name.ends_with(".token"))?,
             "extension" => delete_files(&path, |name| name.starts_with("ogel.so"))?,
-            "ogel-extensions" | "ogel-postgresql" => remove(&path)?,
+            "ogel-extensions" | "ogel-postgresql" | "ogel-restore" => remove(&path)?,
+            COPIER => remove_if_empty(&path)?,
             "logs" => delete_files(&path, is_log)?,
             "remote" => delete_objects(&path, &tenants)?,
             "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" => remove(&path)?,
@@ -96,7 +97,7 @@ fn is_data_folder(path: &Path, name: &str, cluster: Option<&Cluster>) -> bool {
 
 fn is_log(name: &str) -> bool {
     let node = name.strip_suffix(".log").unwrap_or_default();
-    ["ogel", "pageserver", HOST, CONTROL_PLANE, PROXY].contains(&node)
+    ["ogel", "pageserver", COPIER, HOST, CONTROL_PLANE, PROXY].contains(&node)
         || node.starts_with("safekeeper-")
         || node.starts_with("compute-")
         || node.starts_with("extension-")
@@ -118,6 +119,7 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
     }
     for tenant in tenants {
         remove(&store.join("control").join(tenant))?; // the catalog has the name of the cluster's own tenant
+        remove(&store.join("control").join(format!("{}{}", stored::PREFIX, tenant.display())))?;
     }
     for folder in [store.join("probe"), store.join("control"), store.join("tenants")] {
         remove_if_empty(&folder)?;

@@ -62,9 +62,31 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         let newer = serde_json::from_value::<Newer>(value["postgres"].clone());
         let newer =
             newer.map_or_else(|_| String::new(), |newer| format!("\n{newer}: update OgelBase when its release has it"));
-        format!("{shown}\n\n{}{}{newer}", up::console_line(value), text(&value["health"]))
+        format!(
+            "{shown}\n\n{}{}{}{newer}",
+            up::console_line(value),
+            copy_line(&value["second_store"]),
+            text(&value["health"])
+        )
     });
     Ok(if value["healthy"] == true { ExitCode::SUCCESS } else { ExitCode::from(3) })
+}
+
+/// How old the newest whole copy is, where there is one.
+fn copy_line(second: &Value) -> String {
+    let Some(age_s) = second["age_s"].as_i64() else { return String::new() };
+    let lock = if second["is_locked"] == true { ", locked" } else { "" };
+    format!("second store: {}{lock}; the newest whole copy is of {}\n", text(&second["store"]), ago(age_s))
+}
+
+/// An age as people say it.
+pub fn ago(seconds: i64) -> String {
+    match seconds.max(0) {
+        seconds @ ..120 => format!("{seconds} s ago"),
+        seconds @ ..7_200 => format!("{} minutes ago", seconds / 60),
+        seconds @ ..172_800 => format!("{} hours ago", seconds / 3_600),
+        seconds => format!("{} days ago", seconds / 86_400),
+    }
 }
 
 /// A line for each branch, then those processes that complain.

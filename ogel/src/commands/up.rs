@@ -23,7 +23,7 @@ use tokio::{
 
 use super::{
     claim::{self, Claim},
-    down, print, say,
+    down, print, restore, say,
 };
 use crate::{
     client::{Client, Ended},
@@ -38,7 +38,7 @@ use crate::{
 /// Less free space than this is too little to begin with.
 const MIN_FREE_BYTES: u64 = 1 << 30;
 /// Where SQL is served unless somebody says otherwise.
-const DEFAULT_PORT: u16 = 55432;
+pub const DEFAULT_PORT: u16 = 55432;
 /// Where the console is served beside that.
 const DEFAULT_CONSOLE_PORT: u16 = 55433;
 /// How long the nodes of a killed daemon may take to end by themselves: a compute first gives its last WAL to the safekeepers. Whatever they wait
@@ -78,6 +78,9 @@ pub struct Args {
     /// Take OGEL_REMOTE, OGEL_RETENTION_S and what else the data depends on from this shell, although the cluster was made with other values
     #[arg(long)]
     accept_environment: bool,
+    /// A step of `ogel restore`
+    #[arg(long, hide = true, requires = "no_compute")]
+    restoring: bool,
 }
 
 /// Ctrl-C ends this command as long as this lives. Once it was listened for anywhere, the system does that no more.
@@ -103,6 +106,9 @@ impl Drop for EndsWhenInterrupted {
 
 /// Starts the daemon when none runs, and asks it to bring everything up.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    if !args.restoring {
+        restore::refuse_unfinished(layout)?;
+    }
     if layout.is_above() {
         say(&format!(
             "this is the cluster in {}; for one of this folder's own, name it: `ogel --dir ./.ogel up`",
@@ -239,6 +245,11 @@ fn check_running(layout: &Layout, args: &Args) -> anyhow::Result<()> {
     if shell.asks_for_passwords() && !cluster.environment().asks_for_passwords() {
         say(
             "the cluster runs, and takes OGEL_AUTH at its start only: its ports may ask for no password until `ogel restart` in this shell",
+        );
+    }
+    if cluster.environment().with_second_store_of(&shell) != cluster.environment() {
+        say(
+            "the cluster runs, and takes OGEL_SECOND_… at its start only: it copies as before until `ogel restart` in this shell",
         );
     }
     cluster.check_environment(layout, &shell)

@@ -15,7 +15,11 @@ use ogel_process::node::{Node, Phase};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::{cluster::Cluster, layout::HOST};
+use crate::{
+    cluster::{Cluster, SAVED},
+    commands::restore,
+    layout::HOST,
+};
 
 use super::{Daemon, health::Health, join_all, platform::Needs};
 
@@ -99,12 +103,17 @@ impl Daemon {
                 bail!("main cannot be started. {}", health.text());
             }
         }
+        // Its ports stay closed: whoever connects would wake a branch that has still to be made.
+        if restore::is_unfinished(&self.layout) {
+            return Ok(json!({ "data": self.layout.root(), "logs": self.layout.logs() }));
+        }
         self.tell_host().await?;
         if compute {
             self.order(&main, DoorAction::Start, "it is started with the cluster").await?;
             self.start_as_before(&say).await;
         }
         self.host.is_up.store(true, Ordering::Relaxed);
+        SAVED.notify_one();
         self.open_console(&say).await;
         // Nothing else needs them: `main` serves when they cannot.
         if self.cluster.lock().await.platform.is_some()
@@ -112,6 +121,7 @@ impl Daemon {
         {
             say(&format!("projects are not served: {error:#}"));
         }
+        self.start_copier(&say).await;
         if has_run {
             say("it runs already");
         }

@@ -3,7 +3,7 @@
 use ogel_api::storage::safekeeper::NOT_BROUGHT_BACK;
 use serde_json::Value;
 
-use crate::layout::{CONTROL_PLANE, HOST, PROXY};
+use crate::layout::{CONTROL_PLANE, COPIER, HOST, PROXY};
 
 /// With less free space than this, the databases of a cluster may end at any moment.
 const LOW_DISK_BYTES: u64 = 256 << 20;
@@ -36,6 +36,8 @@ impl Health {
         let is_lost = lost.len() * 2 > safekeepers;
         let low_disk = low_disk(status);
         let unstarted: Vec<String> = status["troubles"].as_array().into_iter().flatten().map(does_not_start).collect();
+        let uncopied = status["second_store"]["troubles"].as_array().into_iter().flatten();
+        let uncopied: Vec<String> = uncopied.filter_map(|trouble| trouble.as_str().map(str::to_owned)).collect();
         let consequence = if is_lost {
             Some(format!(
                 "{} of {safekeepers} safekeepers have lost their data, so nothing can be committed",
@@ -57,11 +59,13 @@ impl Health {
             Some("not all projects can be used".to_owned())
         } else if low_disk.is_some() {
             Some("a database ends when its disk is full".to_owned())
+        } else if !uncopied.is_empty() || is_troubled(COPIER) {
+            Some("the second store may not have the data when it is needed".to_owned())
         } else {
             None
         };
         let mut problems: Vec<String> =
-            problems.into_iter().map(|(_, problem)| problem).chain(unstarted).chain(low_disk).collect();
+            problems.into_iter().map(|(_, problem)| problem).chain(unstarted).chain(low_disk).chain(uncopied).collect();
         if is_lost {
             // No majority knows the log any more: what the pageserver has of it is all that there is.
             problems.retain(|problem| !problem.contains("safekeeper replace"));

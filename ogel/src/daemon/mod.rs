@@ -4,6 +4,7 @@ mod branches;
 mod bring_up;
 mod connect;
 mod console_door;
+mod copies;
 mod health;
 mod host;
 mod platform;
@@ -43,10 +44,11 @@ use crate::{
     cluster::{Branch, Cluster},
     extensions,
     install::Install,
-    layout::{CONTROL_PLANE, HOST, Layout, PROXY},
+    layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
     protocol::{NodeAction, Reply, Request, UNKNOWN_REQUEST},
 };
 use platform::Needs;
+pub use specs::copier_settings;
 
 /// Longest request line; ours are far shorter.
 const MAX_REQUEST_BYTES: u64 = 64 * 1024;
@@ -70,6 +72,8 @@ pub struct Daemon {
     began: Timestamp,
     /// The release that is newer than the PostgreSQL that runs.
     newer: OnceCell<Option<Newer>>,
+    /// `ogel.json` as the object store has it.
+    stored_file: copies::StoredFile,
     /// For what it does by itself.
     me: Weak<Daemon>,
 }
@@ -111,11 +115,13 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
         console_is_open: AtomicBool::new(false),
         began: Timestamp::now(),
         newer: OnceCell::new(),
+        stored_file: copies::StoredFile::default(),
         me: me.clone(),
     });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(Arc::clone(&daemon).follow_host());
+    tokio::spawn(Arc::clone(&daemon).keep_file_stored());
     loop {
         tokio::select! {
             connection = listener.accept() => {
@@ -287,8 +293,11 @@ impl Daemon {
     /// Stops computes first, so that their last WAL finds a quorum, then the pageserver, then the safekeepers. Before all, the control plane: it
     /// would start them again. Tells which computes took too long.
     async fn stop_all(&self, immediate: bool) -> Vec<String> {
+        if !immediate {
+            self.store_file_soon().await;
+        }
         self.host.is_up.store(false, Ordering::Relaxed);
-        self.stop_kinds([CONTROL_PLANE, PROXY], immediate).await;
+        self.stop_kinds([COPIER, CONTROL_PLANE, PROXY], immediate).await;
         let cut_short = self.end_computes(immediate).await;
         self.stop_kinds([HOST], immediate).await;
         self.end_strays(immediate).await;

@@ -3,12 +3,12 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use ogel_api::doors::WantedDoor;
-use ogel_process::node::Spec;
+use ogel_process::{node::Spec, ports::FreePorts};
 
 use crate::{
     cluster::{Branch, Cluster, Platform, StorageNode, environment::Environment},
     install::Install,
-    layout::{CONTROL_PLANE, HOST, Layout, PROXY},
+    layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
     tokens,
 };
 
@@ -68,7 +68,33 @@ pub fn all(layout: &Layout, cluster: &Cluster, install: &Install, host_port: u16
             .flat_map(|platform| platform_nodes(layout, cluster, install, platform))
             .collect::<anyhow::Result<Vec<_>>>()?,
     );
+    if environment.second_remote().is_some() {
+        let port = FreePorts::besides([cluster.ports(), vec![host_port]].concat()).take()?;
+        specs.push(copier(layout, cluster, install, port)?);
+    }
     Ok(specs)
+}
+
+/// Only the daemon asks it anything, so its port is another one each time.
+fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16) -> anyhow::Result<Spec> {
+    let mut args = vec!["store".into(), "copier".into(), format!("--listen-http=127.0.0.1:{http_port}").into()];
+    args.extend(copier_settings(layout, cluster));
+    Ok(Spec {
+        name: COPIER.into(),
+        program: install.program("pageserver")?,
+        args,
+        environment: cluster.environment().for_copier(),
+        data: layout.data(COPIER),
+        log: layout.log(COPIER),
+        stop_timeout: STOP_TIMEOUT,
+        http_port,
+    })
+}
+
+/// Where whoever copies finds the cluster's store and safekeepers. The pageserver's token lets nothing be changed.
+pub fn copier_settings(layout: &Layout, cluster: &Cluster) -> Vec<OsString> {
+    let safekeepers = words([("--safekeepers-http", safekeepers(cluster, true))]);
+    [safekeepers, remote(layout, &cluster.environment()), token_file(layout.token("pageserver"))].concat()
 }
 
 /// What the proxy shows to the control plane, which has made it.

@@ -13,7 +13,7 @@ use tokio::process::Command;
 
 use crate::{
     cluster::{Cluster, Platform},
-    layout::{CONTROL_PLANE, HOST, PROXY},
+    layout::{CONTROL_PLANE, COPIER, HOST, PROXY},
 };
 
 use super::{Daemon, bring_up::local, health::Health, join_all, specs};
@@ -46,6 +46,7 @@ impl Daemon {
             asks.push((CONTROL_PLANE.into(), platform.control_plane_port, "/v1/status".into()));
             asks.push((PROXY.into(), platform.proxy_http_port, "/v1/status".into()));
         }
+        asks.extend(self.node(COPIER).ok().map(|node| (COPIER.into(), node.spec.http_port, "/v1/status".into())));
         let (cluster, doors) = (&cluster, &doors);
         let answers = join_all(asks.iter().map(|(name, port, path)| async move {
             let branch = cluster.branches.iter().find(|branch| branch.node() == *name).map(|branch| &branch.name);
@@ -74,7 +75,9 @@ impl Daemon {
             )
         }));
         let nodes = answers.await.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        let second_store = nodes.iter().find(|node| node["name"] == COPIER).map(|node| node["detail"].clone());
         let mut status = json!({
+            "second_store": second_store,
             "dir": self.layout.root(), "tenant": cluster.tenant, "created": cluster.created, "nodes": nodes,
             "branches": self.branch_list(cluster, doors).await, "free_bytes": disk_space::free_bytes(self.layout.root()).ok(),
         });

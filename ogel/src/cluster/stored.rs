@@ -1,0 +1,122 @@
+//! The copy of `ogel.json` in the object store, from which `ogel restore` makes the file again.
+//!
+//! ```text
+//! control/cluster-TENANT/NNNNNNNN.json    numbered from 1; the highest counts, and those before it are removed
+//! ```
+
+use std::path::Path;
+
+use anyhow::Context;
+use clap::Parser;
+use ogel_ids::{TenantId, TimelineId};
+use ogel_object_store::{ObjectStore, RemoteArgs, StoreError, StoreMetrics, item};
+
+use super::{Cluster, environment::Environment};
+use crate::{layout::Layout, lineage::Life};
+
+/// How the names of these catalogs begin.
+pub const PREFIX: &str = "cluster-";
+const MAX_BYTES: u64 = 256 << 20;
+
+/// The keys of a bucket, which are not kept.
+#[derive(Parser)]
+struct Shell {
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+/// The first store of the cluster in this folder. A folder is made if it is missing.
+pub fn open_store(layout: &Layout, environment: &Environment) -> anyhow::Result<ObjectStore> {
+    let kept = |name| environment.value(name).map(str::to_owned);
+    let remote = RemoteArgs {
+        remote: kept("OGEL_REMOTE").or_else(|| Some(layout.remote_url())),
+        s3_endpoint: kept("OGEL_S3_ENDPOINT"),
+        s3_region: kept("OGEL_S3_REGION"),
+        ..Shell::try_parse_from(["ogel"])?.remote
+    };
+    Ok(ObjectStore::open(&remote, Path::new("."), StoreMetrics::default())?)
+}
+
+/// One object of the copy.
+pub struct Stored {
+    number: u32,
+    pub text: Vec<u8>,
+}
+
+fn folder(tenant: TenantId) -> String {
+    item::catalog(&format!("{PREFIX}{tenant}"))
+}
+
+fn key(tenant: TenantId, number: u32) -> String {
+    format!("{}/{number:08}.json", folder(tenant))
+}
+
+async fn numbers(store: &ObjectStore, tenant: TenantId) -> Result<Vec<u32>, StoreError> {
+    let listed = store.list_all(&folder(tenant)).await?;
+    Ok(listed.iter().filter_map(|object| object.key.rsplit('/').next()?.strip_suffix(".json")?.parse().ok()).collect())
+}
+
+/// The newest one; none if the cluster has never stored its file.
+pub async fn read(store: &ObjectStore, tenant: TenantId) -> Result<Option<Stored>, StoreError> {
+    let Some(number) = numbers(store, tenant).await?.into_iter().max() else { return Ok(None) };
+    Ok(Some(Stored { number, text: store.get(&key(tenant, number), MAX_BYTES).await?.into() }))
+}
+
+/// Stores `text` unless the newest object has it.
+pub async fn write(store: &ObjectStore, tenant: TenantId, text: &[u8]) -> anyhow::Result<()> {
+    let newest = read(store, tenant).await?;
+    if newest.as_ref().is_some_and(|newest| newest.text == text) {
+        return Ok(());
+    }
+    // Below the mount point of a volume that is gone lies another store (H31).
+    let claim = format!("{}/00000001", item::claims(tenant));
+    store.head(&claim).await.context("the store does not have this cluster's data")?;
+    let number = newest.map_or(1, |newest| newest.number + 1);
+    store.put_new(&key(tenant, number), text.to_vec()).await?;
+    let older = numbers(store, tenant).await?.into_iter().filter(|older| *older < number);
+    Ok(store.delete_all(older.map(|older| key(tenant, older))).await?)
+}
+
+impl Cluster {
+    /// What is stored of it: all but which computes run, which changes with each that wakes.
+    pub fn stored_text(&self) -> Vec<u8> {
+        let stored = Cluster { running: Vec::new(), started_with: None, ..self.clone() };
+        serde_json::to_vec(&stored).expect("numbers and texts are always JSON")
+    }
+
+    /// From what [`Cluster::stored_text`] has made.
+    pub fn from_stored(text: &[u8]) -> anyhow::Result<Cluster> {
+        let unread = "the store's copy of ogel.json is damaged, or of a newer ogel: restore with that one, or take an older copy";
+        let cluster: Cluster = serde_json::from_slice(text).context(unread)?;
+        anyhow::ensure!(cluster.version == super::VERSION, unread);
+        Ok(cluster)
+    }
+
+    /// For a store without a copy of the file: `main` alone. The control plane enters the other branches that its catalog has.
+    pub fn around(tenant: TenantId, main: TimelineId, sql_port: u16) -> anyhow::Result<Cluster> {
+        let mut cluster = Cluster { tenant, created: true, ..Cluster::generate(sql_port)? };
+        (cluster.branches[0].timeline, cluster.branches[0].life) = (main, Life::default());
+        Ok(cluster)
+    }
+
+    /// It keeps its settings, but for where its stores are: those are the shell's (H56).
+    pub fn move_to(&mut self, shell: &Environment) {
+        self.environment = Some(self.environment().without_stores().replaced_by(shell));
+        self.started_with = None;
+    }
+
+    /// All its ports become free ones, so that no client of the original comes here.
+    pub fn choose_ports_anew(&mut self) -> anyhow::Result<()> {
+        let before = self.ports();
+        let mut free = ogel_process::ports::FreePorts::besides(before);
+        (self.platform, self.console_port) = (None, None);
+        for node in self.safekeepers.iter_mut().chain([&mut self.pageserver]) {
+            (node.pg_port, node.http_port) = (free.take()?, free.take()?);
+        }
+        for branch in &mut self.branches {
+            (branch.sql_port, branch.http_port) = (free.take()?, free.take()?);
+            branch.compute_port = branch.compute_port.map(|_| free.take()).transpose()?;
+        }
+        Ok(())
+    }
+}

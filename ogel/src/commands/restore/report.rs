@@ -1,0 +1,151 @@
+//! What has come back, how old it is, and what has not.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use ogel_api::{client::http::Http, storage::pageserver::Moment};
+use ogel_ids::{TenantId, TimelineId};
+use serde::Serialize;
+
+use super::{
+    stage::{Named, Staged},
+    when_ingested,
+};
+use crate::{cluster::Cluster, commands::status::ago, layout::Layout, platform::Api, protocol::Request, target::MAIN};
+
+/// Longer than a pageserver waits for WAL before it says "later".
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// The answer of `ogel restore`.
+#[derive(Serialize)]
+pub struct Report {
+    from: String,
+    /// When the copy was begun; null for a cluster's own store.
+    copied_at: Option<String>,
+    objects: u64,
+    bytes: u64,
+    connection_string: String,
+    projects: Vec<Project>,
+    /// Branches whose own changes are lost.
+    remade: Vec<String>,
+    /// Branches that have all their pages, but not the WAL of the last ones.
+    without_last_wal: Vec<String>,
+    /// Passwords that work but cannot be shown.
+    passwords_unknown: usize,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Project {
+    name: String,
+    #[serde(skip)]
+    id: Option<String>,
+    /// The last one of its default branch; null if there has been none.
+    last_commit: Option<Timestamp>,
+    /// Why it cannot be read.
+    problem: Option<String>,
+}
+
+/// The time of a timeline's last commit. It returns when the pageserver has all of it.
+pub async fn last_commit(
+    http: &Http,
+    cluster: &Cluster,
+    (tenant, timeline): (TenantId, TimelineId),
+) -> anyhow::Result<Option<Timestamp>> {
+    let address = format!("127.0.0.1:{}", cluster.pageserver.http_port);
+    let path = format!("/v1/tenant/{tenant}/timeline/{timeline}/lsn_by_time");
+    let at = [("at", "9000-01-01T00:00:00Z")];
+    let head: Moment = when_ingested(async || http.ask_within(&address, &path, &at, ANSWER_TIMEOUT).await).await?;
+    Ok(head.newest_commit.map(|time| time.parse()).transpose()?)
+}
+
+impl Report {
+    /// While no compute has run.
+    pub async fn gather(http: &Http, cluster: &Cluster, from: &str, staged: &Staged) -> Report {
+        let local = cluster.branches.iter().map(|branch| Named {
+            project_id: None,
+            project: MAIN.into(),
+            tenant: cluster.tenant,
+            name: branch.name.clone(),
+            timeline: branch.timeline,
+            is_default: branch.name == MAIN,
+        });
+        let others = staged.catalog.branches.iter().filter(|named| named.tenant != cluster.tenant);
+        let all: Vec<Named> = local.chain(others.cloned()).collect();
+        let mut projects = Vec::new();
+        for named in all.iter().filter(|named| named.is_default) {
+            let found = last_commit(http, cluster, (named.tenant, named.timeline)).await;
+            let problem = found.as_ref().err().map(|error| format!("{error:#}"));
+            let (name, id) = (named.project.clone(), named.project_id.clone());
+            projects.push(Project { name, id, last_commit: found.ok().flatten(), problem });
+        }
+        let name = |timeline: TimelineId| match all
+            .iter()
+            .chain(&staged.catalog.branches)
+            .find(|named| named.timeline == timeline)
+        {
+            Some(named) => format!("{}/{}", named.project, named.name),
+            None => format!("timeline {timeline}"),
+        };
+        Report {
+            from: from.to_owned(),
+            copied_at: staged.copied_at.clone(),
+            objects: staged.objects,
+            bytes: staged.bytes,
+            connection_string: cluster.branch(MAIN).map(|main| main.url()).unwrap_or_default(),
+            projects,
+            remade: staged.orphans.iter().map(|orphan| name(orphan.timeline)).collect(),
+            without_last_wal: staged.filled.iter().map(|filled| name(filled.timeline)).collect(),
+            passwords_unknown: staged.catalog.passwords - staged.catalog.passwords_known,
+            problems: staged.problems.clone(),
+        }
+    }
+
+    /// Starts control plane and proxy. Projects that their catalog has but does not list are not told of.
+    pub async fn keep_served(&mut self, layout: &Layout) -> anyhow::Result<()> {
+        let listed = Api::of_folder(layout, &Request::Platform).await?.projects().await?;
+        self.projects.retain(|project| project.id.as_ref().is_none_or(|id| listed.iter().any(|one| one["id"] == **id)));
+        Ok(())
+    }
+
+    pub fn text(&self, now: Timestamp) -> String {
+        let when = |time: Timestamp| format!("{time:.0}, {}", ago(now.duration_since(time).as_secs()));
+        let copy = self.copied_at.as_ref().and_then(|time| time.parse().ok());
+        let copy = copy.map_or(String::new(), |time| format!(", the copy of {}", when(time)));
+        let mut lines = vec![format!("restored from {}{copy}: {:.1} MB\n", self.from, self.bytes as f64 / 1e6)];
+        let width = self.projects.iter().map(|project| project.name.chars().count()).fold("project".len(), usize::max);
+        lines.push(format!("{:<width$}  last commit", "project"));
+        lines.extend(self.projects.iter().map(|Project { name, last_commit, problem, .. }| {
+            let age = problem.as_ref().map(|problem| format!("CANNOT BE READ: {problem}"));
+            format!("{name:<width$}  {}", age.or(last_commit.map(when)).unwrap_or("none".into()))
+        }));
+        lines.push(String::new());
+        lines.extend(self.problems.iter().map(|problem| format!("Not whole: {problem}.")));
+        if !self.remade.is_empty() {
+            lines.push(format!(
+                "These began later than the store reaches. They begin at its end now, without their own changes: {}.",
+                self.remade.join(", ")
+            ));
+        }
+        if !self.without_last_wal.is_empty() {
+            lines.push(format!(
+                "These have their last commits as pages only, so replication slots cannot tell of them: {}.",
+                self.without_last_wal.join(", ")
+            ));
+        }
+        if self.passwords_unknown > 0 {
+            lines.push(format!(
+                "{} passwords work but cannot be shown, which `ogel url` and `ogel psql` need: put the old passwords.key into the cluster's folder \
+                 and `ogel restart`, or set new ones.",
+                self.passwords_unknown
+            ));
+        }
+        lines.push(format!("The cluster has no second store yet.\n\n{}", self.connection_string));
+        lines.join("\n")
+    }
+
+    /// Whether all that it tells of can be read.
+    pub fn is_readable(&self) -> bool {
+        self.projects.iter().all(|project| project.problem.is_none())
+    }
+}

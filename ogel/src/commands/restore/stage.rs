@@ -1,0 +1,226 @@
+//! From a store to a folder in which a cluster can start. Each attempt does all steps again.
+
+use std::{collections::BTreeSet, ffi::OsStr, fs, path::Path};
+
+use anyhow::{Context, bail, ensure};
+use jiff::Timestamp;
+use ogel_api::storage::restore::{Orphan, Plan};
+use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
+use ogel_object_store::ObjectStore;
+use ogel_service::durable_file;
+use serde::{Deserialize, Serialize};
+
+use super::{Args, programs::Programs};
+use crate::{
+    cluster::{Cluster, stored},
+    commands::{say, up::DEFAULT_PORT},
+    layout::Layout,
+    target::MAIN,
+};
+
+/// What the steps have found.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Staged {
+    pub copied_at: Option<String>,
+    pub objects: u64,
+    pub bytes: u64,
+    pub problems: Vec<String>,
+    pub has_catalog: bool,
+    pub catalog: Catalog,
+    /// Each with the nearest ancestor that is no orphan.
+    pub orphans: Vec<Orphan>,
+    pub filled: Vec<Filled>,
+}
+
+/// What `control-plane restore` prints.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Catalog {
+    pub branches: Vec<Named>,
+    pub passwords: usize,
+    pub passwords_known: usize,
+}
+
+/// A branch by its names.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Named {
+    pub project_id: Option<String>,
+    pub project: String,
+    pub tenant: TenantId,
+    pub name: String,
+    pub timeline: TimelineId,
+    pub is_default: bool,
+}
+
+/// One line of what `safekeeper restore` prints: WAL that was lost while its pages were not.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Filled {
+    pub timeline: TimelineId,
+    pub from: Lsn,
+    pub to: Lsn,
+}
+
+pub struct Wanted<'a> {
+    pub layout: &'a Layout,
+    pub args: &'a Args,
+    pub programs: &'a Programs,
+    /// The new one, and its identity.
+    pub store: &'a ObjectStore,
+    pub into: ObjectStoreId,
+    pub at: Option<Timestamp>,
+    pub passwords_key: Option<Vec<u8>>,
+}
+
+fn remove_folder(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot delete {}", path.display())),
+    }
+}
+
+impl Wanted<'_> {
+    /// Returns the content of `ogel.json`, which is not written yet.
+    pub async fn stage(&self) -> anyhow::Result<(Cluster, Staged)> {
+        say(&format!("copying from {} into {}", self.programs.from, self.store.url()));
+        let mut words = ["store", "restore", "--owner=1"].map(str::to_owned).to_vec();
+        words.extend(self.at.map(|at| format!("--at={at:.6}")));
+        let plan: Plan = self.step("pageserver", &words, &[]).await?;
+        self.place_passwords_key()?;
+        let (mut cluster, catalog) = self.find_cluster(&plan).await?;
+        let (has_catalog, catalog) = (catalog.is_some(), catalog.unwrap_or_default());
+        ensure!(
+            self.passwords_key.is_none() || catalog.passwords == 0 || catalog.passwords_known > 0,
+            "--passwords-key opens none of the passwords, so it is another cluster's: give the right one, or none"
+        );
+        let timelines = plan.timelines.iter().map(|planned| planned.timeline);
+        let there: BTreeSet<TimelineId> = timelines.chain(plan.orphans.iter().map(|orphan| orphan.timeline)).collect();
+        ensure!(there.contains(&cluster.branch(MAIN)?.timeline), "main is not in it: take an older copy with --at");
+        let mut problems = plan.problems.clone();
+        let local = cluster.branches.iter().map(|branch| (MAIN, &branch.name, branch.timeline));
+        let others = catalog.branches.iter().filter(|named| named.tenant != cluster.tenant);
+        let named = local.chain(others.map(|named| (named.project.as_str(), &named.name, named.timeline)));
+        problems.extend(named.filter(|(.., timeline)| !there.contains(timeline)).map(|(project, name, _)| {
+            format!("branch {name} of {project} has no data: it was being deleted, or the store has lost it")
+        }));
+        cluster.branches.retain(|branch| there.contains(&branch.timeline));
+        cluster.move_to(&self.programs.environment);
+        if self.args.port == Some(0) {
+            cluster.choose_ports_anew()?;
+        }
+        let filled = self.make_safekeepers(&cluster, &plan).await?;
+        self.place_extensions().await?;
+        let Plan { copied_at, objects, bytes, .. } = plan.clone();
+        let orphans = orphans_to_remake(&plan.orphans, &cluster.unfinished);
+        Ok((cluster, Staged { copied_at, objects, bytes, problems, has_catalog, catalog, orphans, filled }))
+    }
+
+    async fn step<T: serde::de::DeserializeOwned>(
+        &self,
+        program: &str,
+        words: &[String],
+        paths: &[&Path],
+    ) -> anyhow::Result<T> {
+        let into = format!("--into={}", self.into);
+        let words = words.iter().map(OsStr::new).chain(paths.iter().map(|path| path.as_os_str()));
+        self.programs.step(program, &words.chain([into.as_ref()]).collect::<Vec<_>>()).await
+    }
+
+    /// Of an earlier attempt none stays.
+    fn place_passwords_key(&self) -> anyhow::Result<()> {
+        let path = self.layout.passwords_key();
+        let _there_may_be_none = fs::remove_file(&path);
+        self.passwords_key.as_ref().map_or(Ok(()), |key| Ok(durable_file::replace_secret(&path, key)?))
+    }
+
+    async fn place_extensions(&self) -> anyhow::Result<()> {
+        remove_folder(&self.layout.extensions())?;
+        let Some(folder) = &self.args.extensions else { return Ok(()) };
+        let copied = tokio::process::Command::new("cp")
+            .arg("-RpH")
+            .arg("--")
+            .arg(folder)
+            .arg(self.layout.extensions())
+            .status()
+            .await;
+        ensure!(copied.is_ok_and(|status| status.success()), "cannot copy {}", folder.display());
+        Ok(())
+    }
+
+    /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else its only timeline.
+    async fn find_cluster(&self, plan: &Plan) -> anyhow::Result<(Cluster, Option<Catalog>)> {
+        let folders = self.store.folders("control").await?;
+        let mut names: BTreeSet<String> =
+            folders.iter().map(|name| name.trim_start_matches(stored::PREFIX).to_owned()).collect();
+        if names.is_empty() {
+            names = plan.timelines.iter().map(|planned| planned.tenant.to_string()).collect();
+        }
+        let name = the_one(names, self.args.cluster.clone(), "clusters", "--cluster")?;
+        let mut catalog = if folders.contains(&name) { Some(self.take_catalog(&name, &name).await?) } else { None };
+        let branches = catalog.iter().flat_map(|catalog| &catalog.branches).filter(|named| named.is_default);
+        let own = match name.parse::<TenantId>() {
+            Ok(tenant) => branches.clone().find(|named| named.tenant == tenant),
+            Err(_) => branches.clone().find(|named| named.project == MAIN).or(branches.clone().next()),
+        };
+        let tenant = name.parse().ok().or(own.map(|named| named.tenant));
+        let tenant = tenant.with_context(|| format!("the catalog {name} has no project"))?;
+        let cluster = match stored::read(self.store, tenant).await? {
+            Some(stored) => Cluster::from_stored(&stored.text)?,
+            None => {
+                let timelines = plan.timelines.iter().filter(|planned| planned.tenant == tenant);
+                let timelines =
+                    timelines.map(|planned| planned.timeline).chain(plan.orphans.iter().map(|orphan| orphan.timeline));
+                let named = self.args.main.or(own.map(|named| named.timeline));
+                let main = the_one(timelines.collect(), named, "timelines that may be main", "--main")?;
+                Cluster::around(tenant, main, self.args.port.unwrap_or(DEFAULT_PORT))?
+            }
+        };
+        // The control plane of a local cluster looks for it under the tenant's name.
+        if catalog.is_some() && name != tenant.to_string() {
+            catalog = Some(self.take_catalog(&name, &tenant.to_string()).await?);
+        }
+        Ok((cluster, catalog))
+    }
+
+    async fn take_catalog(&self, name: &str, new_name: &str) -> anyhow::Result<Catalog> {
+        let (work, key) = (self.layout.restoring().join("catalog"), self.layout.passwords_key());
+        remove_folder(&work)?;
+        fs::create_dir(&work)?;
+        let words = ["restore".to_owned(), format!("--catalog={name}"), format!("--rename={new_name}")];
+        let mut paths = vec![Path::new("--work-dir"), &work];
+        paths.extend([Path::new("--passwords-key"), &key].into_iter().filter(|_| self.passwords_key.is_some()));
+        self.step("control-plane", &words, &paths).await
+    }
+
+    async fn make_safekeepers(&self, cluster: &Cluster, plan: &Plan) -> anyhow::Result<Vec<Filled>> {
+        say(&format!("giving the safekeepers {} timelines", plan.timelines.len()));
+        let file = self.layout.restoring().join("plan.json");
+        fs::write(&file, serde_json::to_vec(plan)?).with_context(|| format!("cannot write {}", file.display()))?;
+        let folders: Vec<_> =
+            cluster.safekeepers.iter().map(|node| self.layout.data(&format!("safekeeper-{}", node.id))).collect();
+        folders.iter().try_for_each(|folder| remove_folder(folder))?;
+        let paths: Vec<&Path> =
+            [Path::new("--plan"), &file].into_iter().chain(folders.iter().map(|folder| folder.as_path())).collect();
+        self.step("safekeeper", &["restore".to_owned()], &paths).await
+    }
+}
+
+/// The one that is named, or the only one.
+fn the_one<T: Ord + ToString>(mut all: BTreeSet<T>, named: Option<T>, what: &str, flag: &str) -> anyhow::Result<T> {
+    let listed = all.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
+    match named {
+        Some(named) if all.contains(&named) => Ok(named),
+        Some(named) => bail!("{} is none of the store's {what}: {flag} takes one of {listed}", named.to_string()),
+        None if all.len() > 1 => bail!("the store has several {what}: say which with {flag}: {listed}"),
+        None => all.pop_first().with_context(|| format!("the store has no {what}")),
+    }
+}
+
+/// Those that were being deleted are not made again, so each is made from an ancestor that is certainly there.
+fn orphans_to_remake(orphans: &[Orphan], deleted: &[TimelineId]) -> Vec<Orphan> {
+    let mut all: Vec<Orphan> = Vec::new();
+    for orphan in orphans {
+        let above = all.iter().find(|other| other.timeline == orphan.ancestor);
+        all.push(Orphan { ancestor: above.map_or(orphan.ancestor, |above| above.ancestor), ..*orphan });
+    }
+    all.retain(|orphan| !deleted.contains(&orphan.timeline));
+    all
+}

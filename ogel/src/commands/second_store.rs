@@ -1,0 +1,173 @@
+//! `ogel store copy`, `copies`, `prune` and `drill`: the second store, by hand.
+
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::{ExitCode, Stdio},
+};
+
+use anyhow::{Context, bail, ensure};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use super::{down, print, say, status::ago};
+use crate::{
+    cluster::{Cluster, environment::Environment},
+    daemon::copier_settings,
+    install::Install,
+    layout::Layout,
+    platform::Api,
+    protocol::Request,
+};
+
+/// What a drill's cluster sees of the shell's `OGEL_…`: how to read the second store, and where the programs are. All else could lead it to the
+/// cluster that is in use.
+const OF_A_DRILL: [&str; 5] =
+    ["OGEL_SECOND_S3_", "OGEL_PORT_RANGE", "OGEL_PG_MANIFEST", "OGEL_EXT_DIR", "OGEL_CACHE_DIR"];
+
+/// What is done with the second store.
+#[derive(clap::Subcommand)]
+pub enum Verb {
+    /// Make a copy in the second store now
+    Copy,
+    /// List the finished copies in the second store
+    Copies,
+    /// Remove old copies from the second store; OGEL_SECOND_S3_… must have a key that may delete
+    Prune {
+        /// Every copy of so many days stays [default: OGEL_SECOND_KEEP_DAYS, or 35]
+        #[arg(long, value_name = "DAYS")]
+        keep_days: Option<u32>,
+        /// Only tell what would go
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Restore all projects from the second store alone, read them to the end, and throw them away
+    Drill {
+        /// A folder with room for all that is stored [default: that of temporary files]
+        #[arg(long = "in", value_name = "FOLDER")]
+        within: Option<PathBuf>,
+    },
+}
+
+/// Only a copy needs a cluster in the folder; without one the shell says where the second store is.
+pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
+    let cluster =
+        if matches!(verb, Verb::Copy) { Some(Cluster::load_existing(layout)?) } else { Cluster::load(layout)? };
+    let kept = cluster.as_ref().map(Cluster::environment).unwrap_or_default();
+    let environment = kept.with_second_store_of(&Environment::of_this_process()?);
+    let Some(url) = environment.second_remote() else {
+        bail!(
+            "there is no second store: set OGEL_SECOND_REMOTE, and `ogel restart` has the cluster copy there from then on"
+        )
+    };
+    let mut command = Command::new(Install::find()?.program("pageserver")?);
+    ogel_process::node::give(&mut command, &environment.for_copier());
+    match verb {
+        Verb::Drill { within } => return drill(layout, (url, &environment), within.as_deref(), json).await,
+        Verb::Copy => {
+            command.args(["store", "copy"]).args(cluster.iter().flat_map(|cluster| copier_settings(layout, cluster)))
+        }
+        Verb::Copies => command.args(["store", "copies"]),
+        Verb::Prune { keep_days, dry_run } => command
+            .args(["store", "prune"])
+            .args(keep_days.map(|days| format!("--keep-days={days}")))
+            .args(dry_run.then_some("--dry-run")),
+    };
+    let status =
+        command.args(json.then_some("--json")).stdin(Stdio::null()).status().await.context("cannot run pageserver")?;
+    Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2)))
+}
+
+/// A cluster that is thrown away.
+struct Trial<'a> {
+    layout: Layout,
+    environment: &'a Environment,
+}
+
+impl Trial<'_> {
+    /// Runs `ogel --json` there. Returns its answer, also the one that comes with exit code 1.
+    async fn ogel(&self, words: &[&std::ffi::OsStr]) -> anyhow::Result<Value> {
+        let mut command = Command::new(std::env::current_exe()?);
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        for name in
+            names.filter(|name| name.starts_with("OGEL_") && !OF_A_DRILL.iter().any(|kept| name.starts_with(kept)))
+        {
+            command.env_remove(name);
+        }
+        let second = self.environment.for_copier().into_iter().filter(|(name, _)| name.starts_with(OF_A_DRILL[0]));
+        ogel_process::node::give(&mut command, &second.collect::<Vec<_>>());
+        command.arg("--dir").arg(self.layout.root()).arg("--json").args(words);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).kill_on_drop(true);
+        let output = command.spawn()?.wait_with_output().await?;
+        serde_json::from_slice(&output.stdout).ok().context("it has failed, as is said above")
+    }
+
+    /// No compute that takes writes is started: jobs and subscriptions of the original do not run here.
+    async fn hold(&self, url: &str, extensions: &Path) -> anyhow::Result<Value> {
+        let mut words = ["restore", url, "--port=0", "--no-compute", "--auth"].map(AsRef::as_ref).to_vec();
+        words.extend(["--extensions".as_ref(), extensions.as_os_str()].into_iter().filter(|_| extensions.is_dir()));
+        let restored = self.ogel(&words).await.context("the second store cannot be restored")?;
+        let mut projects = Vec::new();
+        for project in Api::of_folder(&self.layout, &Request::ControlPlane).await?.projects().await? {
+            let id = project["id"].as_str().unwrap_or_default();
+            let read = self.ogel(&["project", "drill", id, "--at", "now"].map(AsRef::as_ref)).await;
+            let read = read.unwrap_or_else(|error| json!({ "problem": format!("{error:#}") }));
+            projects.push(
+                json!({ "name": project["name"], "dumped_bytes": read["dumped_bytes"], "problem": read["problem"] }),
+            );
+        }
+        let is_whole = restored["problems"].as_array().is_some_and(Vec::is_empty);
+        let good = is_whole && projects.iter().all(|project| project["problem"].is_null());
+        Ok(
+            json!({ "store": url, "copied_at": restored["copied_at"], "projects": projects, "problems": restored["problems"], "good": good }),
+        )
+    }
+}
+
+async fn drill(
+    layout: &Layout,
+    (url, environment): (&str, &Environment),
+    within: Option<&Path>,
+    json: bool,
+) -> anyhow::Result<ExitCode> {
+    let within = within.map_or_else(std::env::temp_dir, Path::to_owned);
+    ensure!(within.is_dir(), "there is no folder {}: check --in", within.display());
+    let folder = within.join(format!("ogel-drill-{}", Timestamp::now().as_microsecond()));
+    fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    // PostgreSQL's own user has to pass.
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o711))?;
+    let trial = Trial { layout: Layout::beside(&folder)?, environment };
+    let extensions = layout.extensions();
+    let held = tokio::select! {
+        held = trial.hold(url, &extensions) => held,
+        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
+    };
+    say(&format!("throwing {} away", folder.display()));
+    down::stop(&trial.layout, true).await?;
+    fs::remove_dir_all(&folder).with_context(|| format!("cannot delete {}", folder.display()))?;
+    let held = held?;
+    print(json, &held, told);
+    Ok(if held["good"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn told(held: &Value) -> String {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let all = |list: &Value| list.as_array().cloned().unwrap_or_default();
+    let copied_at = text(&held["copied_at"]).parse::<Timestamp>().ok();
+    let copy = copied_at.map_or(String::new(), |at| {
+        format!(", the copy of {at:.0}, {}", ago(Timestamp::now().duration_since(at).as_secs()))
+    });
+    let mut lines = vec![format!("from {}{copy}:", text(&held["store"]))];
+    lines.extend(all(&held["projects"]).iter().map(|project| match project["problem"].as_str() {
+        Some(problem) => format!("{} could not be had back: {problem}", text(&project["name"])),
+        None => format!(
+            "{} can be had back: {:.1} MB of SQL",
+            text(&project["name"]),
+            project["dumped_bytes"].as_f64().unwrap_or_default() / 1e6
+        ),
+    }));
+    lines.extend(all(&held["problems"]).iter().map(|problem| format!("not whole: {}", text(problem))));
+    lines.join("\n")
+}

@@ -1,0 +1,79 @@
+//! What a restore needs when this machine is gone: `ogel.json` in the object store, and the copier of the second store.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ogel_object_store::ObjectStore;
+use ogel_process::node::Phase;
+use tokio::{sync::Mutex, time::timeout};
+
+use super::Daemon;
+use crate::{
+    cluster::{SAVED, stored},
+    layout::COPIER,
+};
+
+/// Between two tries while the store is away.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// How long a start or a stop waits for the store.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The store, once it is opened, and what it was given last.
+#[derive(Default)]
+pub struct StoredFile(Mutex<Option<(ObjectStore, Vec<u8>)>>);
+
+impl Daemon {
+    /// Stores the file after each change. Nobody waits for that: the cluster runs without its store.
+    pub(super) async fn keep_file_stored(self: Arc<Self>) {
+        let mut said = String::new();
+        loop {
+            SAVED.notified().await;
+            while self.host.is_up.load(Ordering::Relaxed)
+                && let Err(error) = self.store_file().await
+            {
+                let error = format!("{error:#}");
+                if error != said {
+                    eprintln!("ogel: the object store has an older ogel.json; trying again: {error}");
+                }
+                said = error;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// For a cluster that has just come up, or is about to stop. What is not stored in time is stored later, or after the next start.
+    pub(super) async fn store_file_soon(&self) {
+        if self.host.is_up.load(Ordering::Relaxed) && !matches!(timeout(PATIENCE, self.store_file()).await, Ok(Ok(())))
+        {
+            SAVED.notify_one();
+        }
+    }
+
+    async fn store_file(&self) -> anyhow::Result<()> {
+        let mut last = self.stored_file.0.lock().await;
+        let cluster = self.cluster.lock().await.clone();
+        let (store, stored) = match &mut *last {
+            Some(last) => last,
+            none => none.insert((stored::open_store(&self.layout, &cluster.environment())?, Vec::new())),
+        };
+        let text = cluster.stored_text();
+        if *stored != text {
+            stored::write(store, cluster.tenant, &text).await?;
+            *stored = text;
+        }
+        Ok(())
+    }
+
+    /// If there is a second store. The cluster serves without it, and `ogel status` tells what is wrong.
+    pub(super) async fn start_copier(&self, say: &impl Fn(&str)) {
+        if self.node(COPIER).is_ok_and(|node| node.state().phase != Phase::Running) {
+            say("starting the copier");
+            self.store_file_soon().await;
+            if let Err(error) = async { self.start(COPIER).await.and(self.wait_until_ready(COPIER).await) }.await {
+                say(&format!("nothing is copied to the second store: {error:#}"));
+            }
+        }
+    }
+}
