@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import shutil
+import socket
 import subprocess
 import urllib.parse
 from collections.abc import Callable, Iterator
@@ -16,6 +17,7 @@ from typing import Any
 import psycopg
 import pytest
 import runbooks
+from api import Api
 from bucket_keys import BucketKeys
 from cluster import RELEASE, Cluster, lsn, wait_until
 from ministack import Ministack
@@ -193,7 +195,10 @@ def test_a_cluster_that_was_stopped_comes_back_without_its_key_although_restores
     shop = urllib.parse.urlsplit(old.ogel("project", "create", "shop")["connection_string"])
     rows(shop.geturl(), "CREATE TABLE orders AS SELECT 1 AS a")
     tenant = old.config()["tenant"]
-    old.ogel("down")
+    with socket.socket() as host:
+        host.bind(("127.0.0.1", 0))
+        Api(old).ask("POST", "/ogel/v1/hosts", {"address": f"127.0.0.1:{host.getsockname()[1]}"})
+        old.ogel("down")
     shutil.copy(old.dir / "passwords.key", tmp_path)
     shutil.rmtree(old.dir)
     if catalog != "of this version":
@@ -213,6 +218,7 @@ def test_a_cluster_that_was_stopped_comes_back_without_its_key_although_restores
     report = new.ogel(*restore)
     assert [project["name"] for project in report["projects"]] == ["main", "shop"]
     assert report["passwords_unknown"] == 1
+    assert len(Api(new).ask("GET", "/ogel/v1/hosts")["hosts"]) == 1, "the hosts of the original are forgotten"
     wait_until(lambda: len(new.config()["branches"]) == 2, "dev is there")
     assert (new.sql("SELECT count(*) FROM t"), new.sql("SELECT count(*) FROM t", branch="dev")) == ([(1000,)], [(10,)])
     moved = shop.geturl().replace(f":{shop.port}/", f":{new.config()['platform']['proxy_sql_port']}/")
@@ -262,6 +268,35 @@ def test_a_deleted_project_comes_back_from_an_older_copy_and_a_drill_reads_all(
 
 
 @pytest.mark.heavy
+def test_each_copy_that_is_made_under_load_has_what_was_acknowledged_before_it(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    second = f"file://{tmp_path / 'second'}"
+    for name, value in {"OGEL_SECOND_REMOTE": second, "OGEL_SECOND_EVERY_S": "1", "OGEL_FREEZE_WAL_MB": "1"}.items():
+        monkeypatch.setenv(name, value)
+    old = make_cluster().up()
+    recorder, copies = Recorder(old).create().start(), []
+    for number in range(4):
+        old.sql(f"CREATE TABLE t{number} AS SELECT i, repeat('x', 100) FROM generate_series(1, 60000) i")
+        old.ogel("branch", "create", f"b{number}")
+        old.chaos("kill", "pageserver" if number % 2 else "copier")
+        old.chaos("resume", "pageserver" if number % 2 else "copier")
+        acknowledged = set(recorder.acknowledged)
+        copies.append((old.ogel("store", "copy")["began_at"], acknowledged))
+    recorder.stop()
+    burn(old)
+    for number, (began_at, acknowledged) in enumerate(copies):
+        new = make_cluster()
+        report = new.ogel("restore", second, "--at", began_at, "--port", "0")
+        assert report["problems"] == report["remade"] == []
+        assert acknowledged <= {id for (id,) in new.sql("SELECT id FROM record")}
+        assert new.sql(f"SELECT count(*) FROM t{number}", branch=f"b{number}") == [(60000,)]
+        checked = new.run("exec", "main", "pg_amcheck", "--install-missing", "--heapallindexed")
+        assert checked.returncode == 0, checked.stdout + checked.stderr
+        new.remove()
+
+
+@pytest.mark.heavy
 def test_status_is_not_well_while_copies_fail(
     keys: BucketKeys, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -270,6 +305,9 @@ def test_status_is_not_well_while_copies_fail(
     monkeypatch.setenv("OGEL_SECOND_EVERY_S", "2")
     cluster = make_cluster().up()
     wait_until(lambda: cluster.ogel("status")["healthy"], "there is a copy")
+    cluster.chaos("stop", "safekeeper-2")
+    assert cluster.ogel("store", "copy", timeout_s=60)["problems"] == []
+    cluster.chaos("resume", "safekeeper-2")
     rights = keys.rights.pop("copier")
     wait_until(lambda: "OGEL_SECOND_S3_ACCESS_KEY_ID" in cluster.ogel("status")["health"], "the copy is stale")
     keys.rights["copier"] = rights

@@ -25,7 +25,11 @@ impl Source<'_> {
             Source::File(file) => read(file, start, length).await.map_err(Failure::transient),
             Source::Object(store, key) => match store.get_range(key, start..start + length).await {
                 Err(StoreError::NotFound { .. }) => Err(Failure::NotFound),
-                read => read.map_err(Failure::transient),
+                // That store has been asked often enough.
+                read => read.map_err(|error| Failure::Permanent {
+                    cause: format!("what is copied there cannot be read: {error}"),
+                    remedy: "see to the store that is read",
+                }),
             },
         }
     }

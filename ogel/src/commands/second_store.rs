@@ -112,7 +112,12 @@ impl Trial<'_> {
         let mut projects = Vec::new();
         for project in Api::of_folder(&self.layout, &Request::ControlPlane).await?.projects().await? {
             let id = project["id"].as_str().unwrap_or_default();
-            let read = self.ogel(&["project", "drill", id, "--at", "now"].map(AsRef::as_ref)).await;
+            let mut words = ["project", "drill", id].map(AsRef::as_ref).to_vec();
+            // One without a commit has no moment that a time could name, and is read as it is.
+            let mut ages = restored["projects"].as_array().into_iter().flatten();
+            let is_unwritten = ages.any(|one| one["name"] == project["name"] && one["last_commit"].is_null());
+            words.extend((!is_unwritten).then_some(std::ffi::OsStr::new("--at=now")));
+            let read = self.ogel(&words).await;
             let read = read.unwrap_or_else(|error| json!({ "problem": format!("{error:#}") }));
             projects.push(
                 json!({ "name": project["name"], "dumped_bytes": read["dumped_bytes"], "problem": read["problem"] }),

@@ -82,6 +82,11 @@ async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> an
     }
     let term = timeline.watch().borrow().history.last_log_term(end);
     archive.upload_tail(&local, term, end).await?;
+    if registry.is_deleted(key) {
+        // Its deletion may have listed the tails before this one came.
+        archive.delete_tails(&local, end).await;
+        return Ok(end);
+    }
     timeline.has_old_tails().store(true, Ordering::Relaxed);
     let segment = end.segment_start(local.folder.segment_size_bytes());
     let is_archived = wait(&timeline, SEGMENTS_PATIENCE, |timeline| timeline.state().backup_lsn >= segment).await;

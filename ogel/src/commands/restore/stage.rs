@@ -147,7 +147,10 @@ impl Wanted<'_> {
 
     /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else its only timeline.
     async fn find_cluster(&self, plan: &Plan) -> anyhow::Result<(Cluster, Option<Catalog>)> {
-        let folders = self.store.folders("control").await?;
+        // By the objects: a store in a folder keeps folders that are empty.
+        let objects = self.store.list_all("control").await?;
+        let folders: BTreeSet<String> =
+            objects.iter().filter_map(|object| Some(object.key.split('/').nth(1)?.to_owned())).collect();
         let mut names: BTreeSet<String> =
             folders.iter().map(|name| name.trim_start_matches(stored::PREFIX).to_owned()).collect();
         if names.is_empty() {

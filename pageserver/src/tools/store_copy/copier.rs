@@ -47,6 +47,12 @@ impl<S: Safekeepers> Copier<S> {
 
     /// Makes one. Whenever this is cut short, the copies before it stay whole, and the next one goes on with what is there.
     pub async fn copy(&mut self, shows_progress: bool) -> anyhow::Result<Made> {
+        self.prepare().await?;
+        self.finish(shows_progress).await
+    }
+
+    /// The part of a copy that takes a moment: afterwards the lock and the newest copy are known.
+    pub async fn prepare(&mut self) -> anyhow::Result<()> {
         let id = self.first.identity().await?.with_context(|| {
             format!(
                 "{} is no cluster's store, or its objects are gone: nothing is copied; check OGEL_REMOTE",
@@ -64,12 +70,18 @@ impl<S: Safekeepers> Copier<S> {
         if !is_bound {
             inventory::bind(&self.second, id).await?;
         }
-        let (carrier, listed_at) = match self.listed.take().filter(|_| depth == Depth::Changes) {
-            Some(listed) => listed,
-            None => {
-                self.newest = self.read_newest().await?;
-                (Carrier::new(&self.first, &self.second).await?, now)
-            }
+        if depth == Depth::Everything {
+            self.listed = None;
+            self.newest = self.read_newest().await?;
+        }
+        Ok(())
+    }
+
+    /// The rest of a copy, after [`Copier::prepare`].
+    pub async fn finish(&mut self, shows_progress: bool) -> anyhow::Result<Made> {
+        let (depth, (carrier, listed_at)) = match self.listed.take() {
+            Some(listed) => (Depth::Changes, listed),
+            None => (Depth::Everything, (Carrier::new(&self.first, &self.second).await?, Timestamp::now())),
         };
         let before = carrier.carried();
         let pass = Pass { carrier: &carrier, safekeepers: &self.safekeepers, before: self.newest.as_ref(), depth };

@@ -42,7 +42,7 @@ pub struct Pass<'a, S> {
 struct Outcome {
     tenant: Tenant,
     problems: Vec<String>,
-    /// Those of the copy before that the store has no more.
+    /// Those that the store does not have.
     vanished: Vec<TimelineId>,
 }
 
@@ -76,14 +76,22 @@ impl<S: Safekeepers> Pass<'_, S> {
             .map(|(id, all)| async move { self.tenant(id, all, told).await.map(|done| (id, done)) });
         let outcomes: BTreeMap<_, _> = tenants.buffer_unordered(PARALLEL_TENANTS).try_collect().await?;
         inventory.problems = ends.problems;
-        self.enter(outcomes, &mut inventory).await;
+        self.enter(outcomes, &ends.alive, &mut inventory).await;
         ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
         Ok(inventory)
     }
 
     /// A timeline that safekeepers still have was not deleted: the first store has lost it, and the second keeps what it has.
-    async fn enter(&self, outcomes: BTreeMap<TenantId, Outcome>, inventory: &mut Inventory) {
-        let has_vanished = outcomes.values().any(|outcome| !outcome.vanished.is_empty());
+    async fn enter(
+        &self,
+        outcomes: BTreeMap<TenantId, Outcome>,
+        alive: &BTreeSet<(TenantId, TimelineId)>,
+        inventory: &mut Inventory,
+    ) {
+        let has_vanished = outcomes
+            .iter()
+            .any(|(id, outcome)| outcome.vanished.iter().any(|timeline| alive.contains(&(*id, *timeline))));
+        // Asked again: it may have been deleted since.
         let alive = if has_vanished { self.safekeepers.store_tails().await.alive } else { BTreeSet::new() };
         for (id, Outcome { mut tenant, problems, vanished }) in outcomes {
             inventory.problems.extend(problems);
@@ -182,7 +190,7 @@ impl<S: Safekeepers> Pass<'_, S> {
             }
             Ok(None) => {
                 outcome.tenant.timelines.remove(&timeline);
-                outcome.vanished.extend(before.map(|_| timeline));
+                outcome.vanished.push(timeline);
             }
             Err(SurveyError::Store(error)) => return Err(error),
             Err(error) => {

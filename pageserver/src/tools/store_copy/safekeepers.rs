@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_service::auth::TokenSource;
 use ogel_storage_api::restore::Tails;
@@ -12,6 +13,8 @@ use ogel_storage_api::restore::Tails;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A safekeeper uploads up to a segment for each timeline that was written to.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+/// For the others when a majority has answered: one that hangs does not make copies late.
+const LAST_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What safekeepers have said together.
 #[derive(Debug, Default)]
@@ -95,10 +98,17 @@ impl OverHttp {
 
 impl Safekeepers for OverHttp {
     async fn store_tails(&self) -> Ends {
-        let asks = self
-            .addresses
-            .iter()
-            .map(async |address| self.ask(address).await.map_err(|error| format!("{address}: {}", error.root_cause())));
-        Ends::of(futures::future::join_all(asks).await)
+        let ask = async |address| self.ask(address).await.map_err(|error| format!("{address}: {}", error.root_cause()));
+        let mut asks: FuturesUnordered<_> = self.addresses.iter().map(String::as_str).map(ask).collect();
+        let (asked, mut answers) = (asks.len(), Vec::<Result<Tails, String>>::new());
+        loop {
+            let is_enough = answers.iter().flatten().count() > asked / 2;
+            match tokio::time::timeout(if is_enough { LAST_PATIENCE } else { ANSWER_TIMEOUT }, asks.next()).await {
+                Ok(Some(answer)) => answers.push(answer),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        answers.resize(asked, Err("no answer in time".into()));
+        Ends::of(answers)
     }
 }

@@ -22,7 +22,7 @@ use utoipa::ToSchema;
 use super::{CopyArgs, copier::Copier, safekeepers::OverHttp};
 use crate::keyspace::Timestamp;
 
-/// Longest pause after a copy that has failed.
+/// The first pause after a copy that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// A copy is stale when it is so many intervals old.
 const STALE_INTERVALS: u64 = 3;
@@ -78,11 +78,14 @@ impl Status {
         self
     }
 
-    fn note(&mut self, copier: &Copier<OverHttp>, failure: Option<String>) {
+    fn note(&mut self, copier: &Copier<OverHttp>) {
         self.newest_copy_at = copier.newest.as_ref().map(|copy| copy.began_at.clone());
         self.lacks = copier.newest.as_ref().map(|copy| copy.problems.clone()).unwrap_or_default();
-        self.is_locked = copier.lock.clone().and_then(Result::ok);
-        self.failure = failure.or_else(|| copier.lock.clone().and_then(Result::err));
+        let is_locked = copier.lock.clone().and_then(Result::ok);
+        if is_locked == Some(false) && self.is_locked != is_locked {
+            tracing::error!("{}", super::unlocked(&self.store));
+        }
+        self.is_locked = is_locked;
     }
 }
 
@@ -130,9 +133,15 @@ async fn copy_for_ever(args: &CopyArgs, every: Duration, status: &Mutex<Status>)
             }
         }
     };
+    let mut pause = RETRY_PAUSE;
     loop {
         let began = Instant::now();
-        let made = copier.copy(false).await;
+        let made = async {
+            copier.prepare().await?;
+            status.lock().note(&copier);
+            copier.finish(false).await
+        };
+        let made = made.await;
         match &made {
             Ok(made) => {
                 made.problems.iter().for_each(|problem| tracing::warn!(problem, "the copy lacks something"));
@@ -140,16 +149,13 @@ async fn copy_for_ever(args: &CopyArgs, every: Duration, status: &Mutex<Status>)
             }
             Err(error) => tracing::error!("a copy has failed: {error:#}"),
         }
+        // What is wrong may pass in a moment. If it does not, listings must not become a bill.
         let is_whole = made.as_ref().is_ok_and(|made| made.problems.is_empty());
-        let mut noted = status.lock().clone();
-        let was_unlocked = noted.is_locked == Some(false);
-        noted.note(&copier, made.err().map(|error| format!("{error:#}")));
-        if noted.is_locked == Some(false) && !was_unlocked {
-            tracing::error!("{}", super::unlocked(&noted.store));
-        }
-        let is_news = std::mem::replace(&mut *status.lock(), noted).lacks.is_empty();
-        // What a copy lacks may be mended in a moment. If it is not, copies come no oftener for that.
-        let pause = if is_whole || !is_news { every } else { every.min(RETRY_PAUSE) };
-        tokio::time::sleep_until(began + pause).await;
+        let next = began + if is_whole { every } else { every.min(pause) };
+        pause = if is_whole { RETRY_PAUSE } else { every.min(2 * pause) };
+        status.lock().note(&copier);
+        let unknown_lock = copier.lock.clone().and_then(Result::err);
+        status.lock().failure = made.err().map(|error| format!("{error:#}")).or(unknown_lock);
+        tokio::time::sleep_until(next).await;
     }
 }
