@@ -19,7 +19,7 @@ import pytest
 import runbooks
 from api import Api
 from bucket_keys import BucketKeys
-from cluster import RELEASE, Cluster, lsn, wait_until
+from cluster import RELEASE, ROOT, Cluster, lsn, wait_until
 from ministack import Ministack
 from recorder import Recorder
 
@@ -294,6 +294,18 @@ def test_each_copy_that_is_made_under_load_has_what_was_acknowledged_before_it(
         checked = new.run("exec", "main", "pg_amcheck", "--install-missing", "--heapallindexed")
         assert checked.returncode == 0, checked.stdout + checked.stderr
         new.remove()
+
+
+@pytest.mark.heavy
+def test_the_store_of_a_release_comes_back(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    sample = ROOT / "test_runner" / "released" / "cluster-8e4254d.tar.zst"
+    subprocess.run(["tar", "-I", "zstd --long=27", "-C", tmp_path, "-xf", sample], check=True)
+    new = make_cluster()
+    assert "found-1" in new.ogel("restore", f"file://{tmp_path}/cluster/remote", "--port", "0")["problems"][0]
+    content = "SELECT count(*), md5(string_agg(i||t, ',' ORDER BY i)) FROM kept"
+    assert new.sql(content) == [(1365, "a588f8c279692f5e4541e1b5f0a66380")]
+    assert new.sql(content, branch="found-1") == [(1464, "bf93d69a56fc395dbd8dcdd01aa93d74")]
+    goes_on(new)
 
 
 @pytest.mark.heavy

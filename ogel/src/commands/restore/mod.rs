@@ -25,7 +25,7 @@ use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
 use jiff::Timestamp;
 use ogel_api::client::{http::Http, timelines};
-use ogel_ids::{ObjectStoreId, TimelineId};
+use ogel_ids::ObjectStoreId;
 use ogel_object_store::{ObjectStore, item::Item};
 use ogel_service::{
     auth::TokenSource,
@@ -83,9 +83,6 @@ pub struct Args {
     /// Which cluster, where several have shared the store
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// The timeline of main, where the store does not say it
-    #[arg(long, value_name = "ID")]
-    main: Option<TimelineId>,
 }
 
 /// `ogel-restore/attempt.json`: what makes a store that is not empty this restore's own.
@@ -226,7 +223,7 @@ async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option
             let _only_if_it_is_the_store = fs::remove_dir_all(layout.remote());
             return Err(error);
         }
-        staged => staged.context("the restore is not finished; the same command goes on from here")?,
+        staged => staged.context("the restore is not finished, and goes on when it is run again")?,
     };
     attempt.staged = Some(staged.clone());
     attempt.save(layout)?;

@@ -129,7 +129,7 @@ impl Report {
         }
         if !self.without_last_wal.is_empty() {
             lines.push(format!(
-                "These have their last commits as pages only, so replication slots cannot tell of them: {}.",
+                "These have all their data, but not the WAL of their last commits. Drop their replication slots, which would skip changes: {}.",
                 self.without_last_wal.join(", ")
             ));
         }

@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Args, programs::Programs};
 use crate::{
-    cluster::{Cluster, stored},
+    cluster::{Branch, Cluster, stored},
     commands::{say, up::DEFAULT_PORT},
     layout::Layout,
+    lineage::Life,
     target::MAIN,
 };
 
@@ -83,9 +84,9 @@ impl Wanted<'_> {
         say(&format!("copying from {} into {}", self.programs.from, self.store.url()));
         let mut words = ["store", "restore", "--owner=1"].map(str::to_owned).to_vec();
         words.extend(self.at.map(|at| format!("--at={at:.6}")));
-        let plan: Plan = self.step("pageserver", &words, &[]).await?;
+        let mut plan: Plan = self.step("pageserver", &words, &[]).await?;
         self.place_passwords_key()?;
-        let (mut cluster, catalog) = self.find_cluster(&plan).await?;
+        let (mut cluster, catalog) = self.find_cluster(&mut plan).await?;
         let (has_catalog, catalog) = (catalog.is_some(), catalog.unwrap_or_default());
         ensure!(
             self.passwords_key.is_none() || catalog.passwords == 0 || catalog.passwords_known > 0,
@@ -145,8 +146,8 @@ impl Wanted<'_> {
         Ok(())
     }
 
-    /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else its only timeline.
-    async fn find_cluster(&self, plan: &Plan) -> anyhow::Result<(Cluster, Option<Catalog>)> {
+    /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else by its timelines.
+    async fn find_cluster(&self, plan: &mut Plan) -> anyhow::Result<(Cluster, Option<Catalog>)> {
         // By the objects: a store in a folder keeps folders that are empty.
         let objects = self.store.list_all("control").await?;
         let folders: BTreeSet<String> =
@@ -156,7 +157,7 @@ impl Wanted<'_> {
         if names.is_empty() {
             names = plan.timelines.iter().map(|planned| planned.tenant.to_string()).collect();
         }
-        let name = the_one(names, self.args.cluster.clone(), "clusters", "--cluster")?;
+        let name = choose_cluster(names, self.args.cluster.clone())?;
         let mut catalog = if folders.contains(&name) { Some(self.take_catalog(&name, &name).await?) } else { None };
         let branches = catalog.iter().flat_map(|catalog| &catalog.branches).filter(|named| named.is_default);
         let own = match name.parse::<TenantId>() {
@@ -167,20 +168,39 @@ impl Wanted<'_> {
         let tenant = tenant.with_context(|| format!("the catalog {name} has no project"))?;
         let cluster = match stored::read(self.store, tenant).await? {
             Some(stored) => Cluster::from_stored(&stored.text)?,
-            None => {
-                let timelines = plan.timelines.iter().filter(|planned| planned.tenant == tenant);
-                let timelines =
-                    timelines.map(|planned| planned.timeline).chain(plan.orphans.iter().map(|orphan| orphan.timeline));
-                let named = self.args.main.or(own.map(|named| named.timeline));
-                let main = the_one(timelines.collect(), named, "timelines that may be main", "--main")?;
-                Cluster::around(tenant, main, self.args.port.unwrap_or(DEFAULT_PORT))?
-            }
+            None => match own {
+                Some(own) => Cluster::around(tenant, own.timeline, self.port())?,
+                None => self.without_names(tenant, plan)?,
+            },
         };
         // The control plane of a local cluster looks for it under the tenant's name.
         if catalog.is_some() && name != tenant.to_string() {
             catalog = Some(self.take_catalog(&name, &tenant.to_string()).await?);
         }
         Ok((cluster, catalog))
+    }
+
+    fn port(&self) -> u16 {
+        self.args.port.unwrap_or(DEFAULT_PORT)
+    }
+
+    /// Earlier releases kept the names of main's branches in `ogel.json` alone.
+    fn without_names(&self, tenant: TenantId, plan: &mut Plan) -> anyhow::Result<Cluster> {
+        let mut own = plan.timelines.iter().filter(|planned| planned.tenant == tenant);
+        let first = own.next().with_context(|| format!("the store has no data of the cluster {tenant}"))?;
+        let mut cluster = Cluster::around(tenant, first.timeline, self.port())?;
+        for (number, planned) in (1..).zip(own) {
+            let branch = cluster.new_branch(&format!("found-{number}"), planned.ancestor)?;
+            cluster.branches.push(Branch { timeline: planned.timeline, life: Life::default(), ..branch });
+        }
+        if cluster.branches.len() > 1 {
+            plan.problems.push(
+                "the store has no names of main's branches, so its first timeline is main and the others are found-1 and so on; if main was ever \
+                 reset, it is one of those"
+                    .into(),
+            );
+        }
+        Ok(cluster)
     }
 
     async fn take_catalog(&self, name: &str, new_name: &str) -> anyhow::Result<Catalog> {
@@ -207,13 +227,13 @@ impl Wanted<'_> {
 }
 
 /// The one that is named, or the only one.
-fn the_one<T: Ord + ToString>(mut all: BTreeSet<T>, named: Option<T>, what: &str, flag: &str) -> anyhow::Result<T> {
-    let listed = all.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
+fn choose_cluster(mut all: BTreeSet<String>, named: Option<String>) -> anyhow::Result<String> {
+    let listed = all.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     match named {
         Some(named) if all.contains(&named) => Ok(named),
-        Some(named) => bail!("{} is none of the store's {what}: {flag} takes one of {listed}", named.to_string()),
-        None if all.len() > 1 => bail!("the store has several {what}: say which with {flag}: {listed}"),
-        None => all.pop_first().with_context(|| format!("the store has no {what}")),
+        Some(named) => bail!("the store has no cluster {named}: --cluster takes one of {listed}"),
+        None if all.len() > 1 => bail!("several clusters have shared the store: say which with --cluster: {listed}"),
+        None => all.pop_first().context("the store has no cluster"),
     }
 }
 
