@@ -37,6 +37,9 @@ test-upgrade: postgres ext build-rust ## From the released version to this one i
 test-older-program: postgres ext build-rust ## The last release on a folder that this version has used, and back; builds the old one once
 	$(PYTHON) -m pytest test_runner/tests/test_older_program.py -m heavy $(PYTEST_ARGS)
 
+test-restore: postgres ext build-rust ## Clusters from a bucket alone: killed restores, old stores, older copies, drills, pruning
+	$(PYTHON) -m pytest test_runner/tests/test_restore.py $(PYTEST_ARGS)
+
 test-extensions: postgres ext build-rust ## The own suites of pgvector and PostGIS on a compute, their indexes after kills, on branches, after updates
 	$(PYTHON) -m pytest test_runner/tests/test_extension_suites.py -m heavy $(PYTEST_ARGS)
 

@@ -54,6 +54,9 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
 fn main() -> ExitCode {
     privacy::keep_private();
     freed_memory::share_an_arena();
+    if std::env::args_os().nth(1).is_some_and(|word| word == "restore") {
+        return store::restore::main();
+    }
     let config: Config = parse_or_exit();
     if config.service.check_config {
         return match config.check() {

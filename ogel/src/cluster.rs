@@ -2,6 +2,7 @@
 
 pub mod environment;
 pub mod settings;
+pub mod stored;
 
 use std::{
     fs::{self, File},
@@ -14,6 +15,7 @@ use anyhow::{Context, bail};
 use ogel_ids::{NodeId, TenantId, TimelineId};
 use ogel_process::ports;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::{layout::Layout, names::instead};
 use environment::Environment;
@@ -23,6 +25,9 @@ use settings::Settings;
 const SLEEP_AFTER: Duration = Duration::from_secs(15 * 60);
 /// Version of the file and of the folder's layout.
 const VERSION: u32 = 1;
+
+/// Told when this process has written the file.
+pub static SAVED: Notify = Notify::const_new();
 
 /// Addresses of a storage node; both ports are on loopback.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -304,7 +309,9 @@ impl Cluster {
             fs::rename(&temporary, &path)?;
             File::open(layout.root())?.sync_all()
         };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        write().with_context(|| format!("cannot write {}", path.display()))?;
+        SAVED.notify_one();
+        Ok(())
     }
 
     /// All that belong to it, whether anything listens there or not.

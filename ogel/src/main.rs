@@ -111,6 +111,11 @@ enum Command {
     Api(commands::api::Args),
     /// Check that everything in the object store is there and whole
     Check(commands::check::Args),
+    /// Make a new cluster from a bucket alone, when all else is gone
+    Restore(commands::restore::Args),
+    /// Copy to the second store, prune it, try it
+    #[command(subcommand)]
+    Store(commands::second_store::Verb),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
     /// Replace a safekeeper that lost its data
@@ -162,6 +167,8 @@ impl Command {
                 | Self::Restart(_)
                 | Self::Down(_)
                 | Self::Check(_)
+                | Self::Restore(_)
+                | Self::Store(_)
                 | Self::Extension(_)
                 | Self::Safekeeper(_)
                 | Self::Service(_)
@@ -245,6 +252,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Env => commands::api::env(&layout, json).await,
             Command::Api(args) => commands::api::run(&layout, &args).await,
             Command::Check(args) => commands::check::run(&layout, &args, json).await,
+            Command::Restore(args) => commands::restore::run(&layout, &args, json).await,
+            Command::Store(verb) => commands::second_store::run(&layout, &verb, json).await,
             Command::Url(args) => commands::psql::url(&layout, &args, json).await,
             Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
             Command::Compute(args) => commands::compute::run(&layout, &args, json).await,
@@ -304,7 +313,7 @@ mod tests {
 
     #[test]
     fn nobody_is_led_to_destroy() {
-        for line in ["ogel restroy", "ogel destory", "ogel restore", "ogel destro"] {
+        for line in ["ogel restroy", "ogel destory", "ogel restory", "ogel destro"] {
             let error = parse(line).err().expect("no such command").to_string();
             assert!(!error.contains("destroy"), "{error}");
         }

@@ -20,7 +20,7 @@ def help_of(*call: str) -> str:
 
 
 def known() -> set[str]:
-    calls = [("safekeeper",), ("pageserver",), ("control-plane",), ("proxy",), ("compute", "run"), ("compute", "host"), ("ogel", "create-timeline"), ("ogel", "project")]
+    calls = [("safekeeper",), ("pageserver",), ("pageserver", "store", "copier"), ("control-plane",), ("proxy",), ("compute", "run"), ("compute", "host"), ("ogel", "create-timeline"), ("ogel", "project")]
     return set(re.findall(r"OGEL_\w+", "".join(help_of(*call) for call in calls)))
 
 

@@ -87,7 +87,7 @@ def test_panels_have_a_place_of_their_own():
 
 def test_compose_mounts_what_is_there():
     services = yaml.safe_load((ROOT / "docker-compose.yml").read_text())["services"]
-    monitoring = {name: service for name, service in services.items() if "profiles" in service}
+    monitoring = {name: service for name, service in services.items() if service.get("profiles") == ["monitoring"]}
     assert monitoring.keys() == {"prometheus", "grafana"}
     for name, service in monitoring.items():
         assert all(port.startswith("127.0.0.1:") for port in service["ports"]), (

@@ -4,6 +4,7 @@
 //! - `records`: the tables' rows.
 //! - `migrations/`: what makes the tables, in order.
 //! - [`copy`]: the copy in the object store.
+//! - [`restore`]: that copy becomes the catalog of a new cluster.
 //! - `tail`: what is new for it.
 //! - [`usage`], [`stored`], [`drills`], [`names`]: what outlives its project; [`shorten`] keeps that short.
 //! - [`troubles`]: computes that do not start.
@@ -12,6 +13,7 @@ pub mod copy;
 pub mod drills;
 pub mod names;
 mod records;
+pub mod restore;
 pub mod shorten;
 pub mod stored;
 mod tail;

@@ -3,4 +3,5 @@
 //! Answers may have more fields than their readers know, and lack those that an older service does not send yet.
 
 pub mod pageserver;
+pub mod restore;
 pub mod safekeeper;

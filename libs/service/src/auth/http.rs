@@ -51,6 +51,10 @@ fn allow(verifier: &Verifier, access: impl Fn(&Method, &str) -> Access, request:
 
 /// What a request is. One that is not understood needs the most.
 fn access(method: &Method, path: &str) -> Access {
+    // It stores early what is stored anyway. Who asks for it, the copier of a second store, must not be able to delete.
+    if method == Method::POST && path == "/v1/tails" {
+        return Access::Status;
+    }
     if ![Method::GET, Method::HEAD].contains(method) {
         return Access::Manage;
     }
