@@ -115,8 +115,10 @@ enum Command {
     Api(commands::api::Args),
     /// Check that everything in the object store is there and whole
     Check(commands::check::Args),
-    /// Show what is in the object store, for whom, and what it costs
+    /// Show what is in the object store, for whom, and what it costs; copy it to a second store
     Store(commands::store::Args),
+    /// Make a new cluster from a bucket alone, when all else is gone
+    Restore(commands::restore::Args),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
     /// Replace a safekeeper that lost its data
@@ -168,6 +170,7 @@ impl Command {
                 | Self::Restart(_)
                 | Self::Down(_)
                 | Self::Check(_)
+                | Self::Restore(_)
                 | Self::Store(_)
                 | Self::Extension(_)
                 | Self::Safekeeper(_)
@@ -255,6 +258,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Api(args) => commands::api::run(&layout, &args).await,
             Command::Check(args) => commands::check::run(&layout, &args, json).await,
             Command::Store(args) => commands::store::run(&layout, &args, json).await,
+            Command::Restore(args) => commands::restore::run(&layout, &args, json).await,
             Command::Url(args) => commands::psql::url(&layout, &args, json).await,
             Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
             Command::Compute(args) => commands::compute::run(&layout, &args, json).await,
@@ -314,7 +318,7 @@ mod tests {
 
     #[test]
     fn nobody_is_led_to_destroy() {
-        for line in ["ogel restroy", "ogel destory", "ogel restore", "ogel destro"] {
+        for line in ["ogel restroy", "ogel destory", "ogel restory", "ogel destro"] {
             let error = parse(line).err().expect("no such command").to_string();
             assert!(!error.contains("destroy"), "{error}");
         }

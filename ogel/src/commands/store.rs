@@ -32,6 +32,8 @@ enum Command {
         #[arg(long)]
         whole: bool,
     },
+    #[command(flatten)]
+    Second(super::second_store::Verb),
 }
 
 /// As much of `pageserver check --json` as is shown.
@@ -43,9 +45,10 @@ struct Found {
 
 /// Shows the store, or does what is asked with it.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
-    match args.command {
+    match &args.command {
         None => show(layout, args.price, json).await,
-        Some(Command::Check { whole }) => check::check(layout, check::Scope::AllProjects, whole, json).await,
+        Some(Command::Check { whole }) => check::check(layout, check::Scope::AllProjects, *whole, json).await,
+        Some(Command::Second(verb)) => super::second_store::run(layout, verb, json).await,
     }
 }
 

@@ -3,5 +3,6 @@
 //! Answers may have more fields than their readers know, and lack those that an older service does not send yet.
 
 pub mod pageserver;
+pub mod restore;
 pub mod safekeeper;
 pub mod store;
