@@ -1,13 +1,13 @@
 //! The folder that is written: taken only when it is empty, a database only when it is whole, else put back as it was.
 
 use std::{
-    fs::{self, File, Metadata, Permissions},
+    fs::{self, DirBuilder, File, Metadata, Permissions},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, PermissionsExt, chown},
-    path::{Path, PathBuf},
+    os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, chown},
+    path::{Component, Path, PathBuf},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use ogel_service::privacy::{self, Others};
 
 use crate::postgres::run_user::RunUser;
@@ -29,17 +29,17 @@ impl Folder {
     /// another user can put links.
     pub fn take(path: &Path, owner: RunUser) -> anyhow::Result<Self> {
         let shown = path.display();
-        let found = match fs::read_dir(path).map(|mut entries| entries.next()) {
-            Ok(None) => Some(fs::metadata(path)?),
-            Ok(Some(_)) if path.join(UNFINISHED).exists() => {
-                bail!("another export writes {shown}, or was killed there: remove the folder if none runs any more")
-            }
-            Ok(Some(_)) => bail!("{shown} is not empty, and nothing in it is overwritten: name a new folder"),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => bail!("{shown} cannot be the folder of an export ({error}): name another one"),
+        let unusable = |error| anyhow!("{shown} cannot be the folder of an export ({error}): name another one");
+        let found = if make(path).map_err(unusable)? {
+            None
+        } else if fs::read_dir(path).map_err(unusable)?.next().is_none() {
+            Some(fs::metadata(path)?)
+        } else if path.join(UNFINISHED).exists() {
+            bail!("another export writes {shown}, or was killed there: remove the folder if none runs any more")
+        } else {
+            bail!("{shown} is not empty, and nothing in it is overwritten: name a new folder")
         };
         let claim = || {
-            privacy::create_folder(path, Others::StayOut)?;
             fs::set_permissions(path, Permissions::from_mode(0o700))?;
             if owner != RunUser::Same {
                 chown(path, Some(0), None)?;
@@ -86,6 +86,22 @@ impl Folder {
             chown(&self.path, Some(found.uid()), Some(found.gid()))?;
         }
         fs::set_permissions(&self.path, found.permissions())
+    }
+}
+
+/// Whether this call has made the folder. Only the system's word counts, since a failure removes such a folder with all that is in it:
+/// `missing/../data` is not found by a look, and is somebody's `data` once `missing` is made.
+fn make(path: &Path) -> io::Result<bool> {
+    let mut missing = path.ancestors().take_while(|folder| !folder.exists());
+    if missing.any(|folder| folder.components().next_back() == Some(Component::ParentDir)) {
+        return Err(io::Error::other("it leads through .. out of a folder that is not there"));
+    }
+    if let Some(above) = path.parent().filter(|above| !above.exists()) {
+        privacy::create_folder(above, Others::MayPass)?;
+    }
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+        made => made.map(|()| true),
     }
 }
 
