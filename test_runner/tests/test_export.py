@@ -173,7 +173,27 @@ def test_a_project_is_exported_as_it_was_before_a_reset(shop: Cluster):
         assert copy.sql("SELECT a, current_setting('work_mem') FROM t", database=database) == [(1, "9MB")]
 
 
-def test_a_follower_hides_open_transactions_and_is_promoted_as_the_manual_says(shop: Cluster, tmp_path: Path):
+def cut_over(cluster: Cluster, branch: str, follower: Exported) -> subprocess.CompletedProcess[str]:
+    path = f"{RELEASE}:{pg_manifest()['stock']}/bin:{os.environ['PATH']}"
+    env = os.environ | {"PATH": path, "OGEL_DIR": str(cluster.dir), "BRANCH": branch, "FOLLOWER": follower.conninfo}
+    steps = runbooks.blocks(ROOT / "docs/export.md")["cut-over"]
+    return subprocess.run(["bash", "-euc", steps], env=env, cwd="/", capture_output=True, text=True, timeout=120)
+
+
+def test_the_follower_of_a_state_that_was_put_aside_is_not_promoted(shop: Cluster):
+    """Its position is beyond all that the branch writes after the reset, and it has none of that."""
+    shop.ogel("branch", "create", "undone")
+    shop.sql("CREATE TABLE mistake AS TABLE things", branch="undone")
+    with export(shop, "undone", "--follow", branch="undone").running() as follower:
+        shop.ogel("branch", "reset", "undone")
+        shop.sql("CREATE TABLE orders ()", branch="undone")
+        done = cut_over(shop, "undone", follower)
+        assert done.returncode != 0 and "is no standby of undone" in done.stderr, done.stderr
+        assert follower.sql("SELECT pg_is_in_recovery()") == [(True,)]
+    assert shop.sql("TABLE orders", branch="undone") == []
+
+
+def test_a_follower_hides_open_transactions_and_is_promoted_as_the_manual_says(shop: Cluster):
     shop.ogel("branch", "create", "leaving")
 
     def on_branch(query: str) -> None:
@@ -203,10 +223,8 @@ def test_a_follower_hides_open_transactions_and_is_promoted_as_the_manual_says(s
             follower.catch_up(shop, "leaving")
             assert "incorrect resource manager data checksum" not in follower.log()
             on_branch("DELETE FROM moves WHERE a > 6")
-            path = f"{RELEASE}:{pg_manifest()['stock']}/bin:{os.environ['PATH']}"
-            env = {"PATH": path, "OGEL_DIR": str(shop.dir), "BRANCH": "leaving", "FOLLOWER": follower.conninfo}
-            steps = runbooks.blocks(ROOT / "docs/export.md")["cut-over"]
-            subprocess.run(["bash", "-euc", steps], env=os.environ | env, cwd=tmp_path, check=True, timeout=120)
+            done = cut_over(shop, "leaving", follower)
+            assert done.returncode == 0, done.stderr
             follower.sql("INSERT INTO moves VALUES (7); INSERT INTO scratch VALUES (1)")
             assert follower.sql("SELECT array_agg(a ORDER BY a) FROM moves") == [([1, 2, 3, 4, 5, 6, 7],)]
             follower.check()

@@ -32,7 +32,7 @@ max_logical_replication_workers = 0
 
 const FOLLOWER: &str = "
 # The branch's WAL has no full-page images, so nothing mends a page that a power cut left half written. Export again after a power
-# cut or a crash of this machine, unless its file system writes 8 KB whole. A promoted server writes such images, and is safe.
+# cut or a crash of this machine, unless its file system writes 8 KB whole. A promoted server is safe from its first CHECKPOINT on.
 # After SELECT pg_promote(), remove these lines.
 wal_receiver_timeout = '15s'
 wal_retrieve_retry_interval = '1s'
