@@ -201,3 +201,37 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
         ({"scope": "hosts", "right": "read"}, "no right"),
     ]:
         assert words in api.refusal("POST", "/api_keys", {"key_name": "bad", **body})
+
+
+def test_a_key_of_one_project_leaves_the_host_and_the_names_of_others_alone(cluster: Cluster):
+    api, wrong = Api(cluster), []
+    mine, theirs = api.create("mine"), cluster.ogel("project", "create", "theirs")["connection_string"]
+    writer, v2 = make_key(cluster, api, "--right", "write", "-p", "mine"), f"/api/v2/projects/{mine['project']['id']}"
+    endpoint = f"{v2}/endpoints/{mine['endpoints'][0]['id']}"
+    for name in (
+        "SSL_passphrase_command",
+        " recovery_end_command ",
+        "archive_cleanup_command=x",
+        "session_preload_libraries",
+        "include_if_exists",
+        "jit_provider",
+        "plperl.on_init",
+    ):
+        settings = {"pg_settings": {name: "none"}}
+        for path, body in [
+            (endpoint, {"endpoint": {"settings": settings}}),
+            (v2, {"project": {"default_endpoint_settings": settings}}),
+        ]:
+            if writer.send("PATCH", path, body)[0] != 403:
+                wrong.append(f"it sets {name}")
+    writer.ask("PATCH", endpoint, {"endpoint": {"settings": {"pg_settings": {"work_mem": "5MB"}}}})
+    writer.ask("PATCH", v2, {"project": {"name": "mine", "default_endpoint_settings": {"pg_settings": {}}}})
+    if writer.send("PATCH", v2, {"project": {"name": "main"}})[0] != 403:
+        wrong.append("`-p main` means its project")
+
+    writer.ask("POST", f"{v2}/branches/main/databases", {"database": {"name": "theirs", "owner_name": "mine"}})
+    try:
+        psycopg.connect(theirs, user="theirs").close()
+    except psycopg.OperationalError as error:
+        wrong.append(f"who names only the database is shut out: {error}")
+    assert not wrong, "\n".join(wrong)

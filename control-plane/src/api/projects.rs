@@ -190,6 +190,11 @@ async fn update(
     }
     let updated = plane.store.with(move |tx| {
         let mut project = plane::project(tx, &id)?;
+        if access::seen_projects().is_some() && changes.name.as_ref().is_some_and(|name| *name != project.name) {
+            return Err(Problem::forbidden(
+                "this key opens some projects only, and another one may be meant by that name: take a key for all",
+            ));
+        }
         project.name = changes.name.unwrap_or(project.name);
         project.history_retention_s = changes.history_retention_seconds.unwrap_or(project.history_retention_s);
         project.defaults = changes.default_endpoint_settings.unwrap_or(project.defaults);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use ogel_api::v2::Right;
 use rusqlite::Transaction;
 
-use super::{Plane, branches::past::Kept};
+use super::{Plane, branches::past::Kept, local::POSTGRES, project};
 use crate::{
     problem::Problem,
-    store::{ApiKey, Branch, Project, Record},
+    store::{ApiKey, Branch, Record, Role},
 };
 
 tokio::task_local! {
@@ -75,12 +75,39 @@ pub fn check_branch(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem
     }
 }
 
+/// Refuses a key with limits a setting of PostgreSQL that leads out of its projects. `name` is in small letters.
+pub fn check_setting(name: &str) -> Result<(), Problem> {
+    match key().filter(|key| !key.opens_everything() && reaches_host(name)) {
+        None => Ok(()),
+        Some(key) => Err(Problem::forbidden(format!(
+            "key {:?} has limits, and may not set {name:?}, which can reach programs or files of the host: leave it out, or take a key without limits",
+            key.name
+        ))),
+    }
+}
+
+/// Whether a setting names a program, a library or a file, or lifts a guard of PostgreSQL. Nothing is known of those of extensions, which have a dot.
+fn reaches_host(name: &str) -> bool {
+    const BEGINNINGS: [&str; 4] = ["allow_", "include", "krb_", "ssl"];
+    const ENDS: [&str; 7] = ["_command", "dir", "_directory", "_file", "_libraries", "_library", "_provider"];
+    !name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
+        || BEGINNINGS.iter().any(|beginning| name.starts_with(beginning))
+        || ENDS.iter().any(|end| name.ends_with(end))
+}
+
 impl Plane {
     /// Refuses a key that may not write a compute of a project whose owner is a superuser. That role runs programs on the host, whichever copy it is
     /// given, and reaches the branch itself from there (H42).
-    pub(super) fn check_may_look(&self, project: &Project) -> Result<(), Problem> {
+    pub(super) async fn check_may_look(&self, id: String) -> Result<(), Problem> {
+        let found = self.store.with(move |tx| {
+            // One that the settings have named once has that role still. In others it has no password, and is not listed.
+            let query =
+                "SELECT role.* FROM role JOIN branch ON branch.id = role.branch WHERE project = ? AND role.name = ?";
+            Ok((project(tx, &id)?, Role::one(tx, query, [id.as_str(), POSTGRES])?))
+        });
+        let (project, superuser) = found.await?;
         let with_superuser = [self.local_tenant(), self.config.main.timeline.map(|main| main.0)];
-        match with_superuser.contains(&Some(project.tenant)) {
+        match superuser.is_some() || with_superuser.contains(&Some(project.tenant)) {
             true => check(Right::Write, &format!("run SQL in project {}, whose owner is a superuser", project.name)),
             false => Ok(()),
         }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use ogel_api::catalog::{Catalog, Change};
 use rusqlite::Transaction;
 
-use super::{Plane, branch, note, passwords};
+use super::{Plane, access, branch, note, passwords};
 use crate::{
     problem::Problem,
     secrets,
@@ -54,10 +54,14 @@ pub fn inherit(tx: &Transaction<'_>, parent: &str, child: &str) -> Result<(), Pr
     Ok(())
 }
 
-/// Notes that databases were given these names here, not by SQL.
+/// Notes that databases were given these names here, not by SQL. A key for some projects claims no name that another project has: programs
+/// that name only that database would be shut out.
 pub fn named_here(tx: &Transaction<'_>, branch: &str, names: &[String]) -> Result<(), Problem> {
-    let mut statement = tx.prepare_cached("UPDATE database SET by_api = 1 WHERE branch = ? AND name = ?")?;
-    names.iter().try_for_each(|name| Ok(statement.execute([branch, name]).map(drop)?))
+    let update = "UPDATE database SET by_api = 1 WHERE branch = ?1 AND name = ?2 AND (?3 IS NULL OR NOT EXISTS (
+                      SELECT 1 FROM database JOIN branch ON branch.id = database.branch
+                      WHERE database.name = ?2 AND project NOT IN (SELECT value FROM json_each(?3))))";
+    let (mut statement, seen) = (tx.prepare_cached(update)?, access::seen_projects());
+    names.iter().try_for_each(|name| Ok(statement.execute((branch, name, &seen)).map(drop)?))
 }
 
 impl Plane {

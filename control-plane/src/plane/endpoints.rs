@@ -12,7 +12,7 @@ use ogel_ids::TimelineId;
 use rusqlite::Transaction;
 use serde_json::Value;
 
-use super::{Plane, branch, catalog, endpoint, limits::check_awake, new_id, note, project};
+use super::{Plane, access, branch, catalog, endpoint, limits::check_awake, new_id, note, project};
 use crate::{
     problem::Problem,
     storage::Source,
@@ -68,9 +68,11 @@ fn settings(project: &Project, endpoint: &Endpoint) -> BTreeMap<String, String> 
 }
 
 impl Plane {
-    /// Refuses settings that would keep a compute from starting.
+    /// Refuses settings that would keep a compute from starting, or that whoever asks may not choose.
     pub async fn check_settings(&self, settings: &PgSettings) -> Result<(), Problem> {
-        self.hosts.check_settings(texts(settings)).await
+        let settings = texts(settings);
+        settings.keys().try_for_each(|name| access::check_setting(name))?;
+        self.hosts.check_settings(settings).await
     }
 
     /// Runs an endpoint's compute on a timeline; returns the endpoint as it is then. Nothing is entered in the catalog. The `reason` counts when it slept.

@@ -82,8 +82,7 @@ impl Plane {
 
     /// A look on which whoever asks will run SQL.
     pub async fn look_for_sql(&self, branch: &Branch, at: String) -> Result<Look, Problem> {
-        let id = branch.project.clone();
-        self.check_may_look(&self.store.with(move |tx| project(tx, &id)).await?)?;
+        self.check_may_look(branch.project.clone()).await?;
         self.look_at(branch, Some(at)).await
     }
 
