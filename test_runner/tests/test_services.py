@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import socket
 import ssl
 import urllib.request
 from typing import Any, Callable, Iterator
@@ -13,6 +14,7 @@ import pytest
 from cluster import Cluster, OgelError, wait_until
 from railway_mock import ENVIRONMENT, SERVICE, TOKEN, Railway
 from services import PASSWORD, Services
+from test_keys import Key
 
 
 @pytest.fixture
@@ -107,3 +109,34 @@ def test_hosts_are_stopped_and_started_by_the_platform(make_services: Callable[.
         assert "Too Many Requests" in log and "Problem processing request" in log and TOKEN not in log
     finally:
         railway.close()
+
+
+def test_a_deleted_project_that_the_settings_name_again_comes_back(make_services: Callable[..., Services]):
+    """As a new project it would share its timeline with the deleted one, and lose it when that one's time is over."""
+    services = make_services().start()
+    services.connect().close()
+    (before,) = services.ogel("project", "list")["projects"]
+    reader = services.ogel("key", "create", "reader", "--right", "read")["key"]
+
+    def restart() -> None:
+        services.replace("control-plane")
+        wait_until(lambda: not is_refused(services.api_port), "the control plane listens")
+
+    with pytest.MonkeyPatch.context() as patch:
+        command, variables = services.settings("control-plane")
+        del variables["OGEL_MAIN"]
+        patch.setattr(services, "settings", lambda _: (command, variables))
+        restart()
+    # Its owner is a superuser still.
+    opened = Key(f"http://127.0.0.1:{services.api_port}", reader).send("POST", f"/ogel/v1/projects/{before['id']}/sql", {})
+    services.ogel("project", "delete", before["id"], "--yes")
+    restart()
+    with services.connect() as postgres:
+        assert postgres.execute("SELECT a FROM old").fetchall() == [(1,)]
+    assert ([one["id"] for one in services.ogel("project", "list")["projects"]], opened[0]) == ([before["id"]], 403)
+    assert services.ogel("project", "list", "--deleted")["deleted"] == []
+
+
+def is_refused(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) != 0

@@ -22,7 +22,7 @@ use crate::{
     config::MainTimeline,
     problem::Problem,
     storage::Source,
-    store::{Branch, Endpoint, Project, Record, Role},
+    store::{Branch, Endpoint, Project, Record, Role, Unfinished, deleted::Deletion},
 };
 
 const NAME: &str = "main";
@@ -94,6 +94,11 @@ impl Plane {
         let wrong = |error: anyhow::Error| Problem::rule(format!("{error:#}"));
         let (settings, password) =
             (self.config.main.settings().map_err(wrong)?, self.config.password().map_err(wrong)?);
+        if let Some(hidden) = self.store.with(move |tx| find_deleted(tx, MainTimeline(tenant, timeline))).await? {
+            // As a new project it would lose its timeline when the time of the deleted one is over (H40).
+            self.undelete(&hidden.project, &hidden.id).await?;
+            tracing::warn!(project = hidden.id, "OGEL_MAIN names a project that was deleted: it is taken back");
+        }
         if self.store.with(move |tx| find(tx, tenant)).await?.is_none() {
             self.storage.make(tenant, timeline, &Source::Template).await?;
             let sleeps_after_s = self.config.main.sleeps_after_s;
@@ -156,6 +161,17 @@ impl Plane {
 /// The project of a tenant.
 pub(super) fn find(tx: &Transaction<'_>, tenant: TenantId) -> Result<Option<Project>, Problem> {
     Project::one(tx, "SELECT * FROM project WHERE tenant = ?", [tenant.to_string()])
+}
+
+/// The deletion that hides its project. One whose time is over has to end first.
+fn find_deleted(
+    tx: &Transaction<'_>,
+    MainTimeline(tenant, timeline): MainTimeline,
+) -> Result<Option<Deletion>, Problem> {
+    if find(tx, tenant)?.is_none() && Unfinished::is_there(tx, timeline)? {
+        return Err(Problem::not_now("OGEL_MAIN names a project that was deleted for good, and is being removed"));
+    }
+    Deletion::one(tx, "SELECT * FROM deletion WHERE id = project AND tenant = ?", [tenant.to_string()])
 }
 
 fn enter(
