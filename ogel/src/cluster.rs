@@ -321,7 +321,7 @@ impl Cluster {
         let platform = self.platform.iter().flat_map(|platform| {
             [platform.host_port, platform.control_plane_port, platform.proxy_sql_port, platform.proxy_http_port]
         });
-        let hidden = self.hidden.iter().map(|one| one.branch.sql_port);
+        let hidden = self.hidden.iter().rev().take(hidden::PORTS_KEPT).map(|one| one.branch.sql_port);
         storage.chain(computes).chain(platform).chain(self.console_port).chain(hidden).collect()
     }
 

@@ -19,6 +19,8 @@ use crate::{layout::Layout, lineage};
 /// Its name in the cluster's folder.
 const FILE: &str = "deleted.json";
 const VERSION: u32 = 1;
+/// The ports of so many that were deleted last are given to nobody. Those of a week's branches would use up a range.
+pub const PORTS_KEPT: usize = 32;
 
 /// A branch that is not served.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -148,6 +150,17 @@ mod tests {
         cluster.unhide(dev.timeline, "dev").expect("back");
         let back = cluster.branch("dev").expect("there");
         assert_eq!((back.parent, back.sql_port), (Some(new), dev.sql_port));
+    }
+
+    /// As when a script makes and deletes a branch for each test.
+    #[test]
+    fn hidden_branches_do_not_use_up_the_ports() {
+        let (mut cluster, dev) = with_hidden_branch();
+        let before = cluster.ports().len();
+        for sql_port in 1..=1000 {
+            cluster.hide(Branch { sql_port, ..dev.clone() }, Timestamp::UNIX_EPOCH, Timestamp::MAX);
+        }
+        assert!(cluster.ports().len() < before + 50 && cluster.ports().contains(&1000));
     }
 
     #[test]
