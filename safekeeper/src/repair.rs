@@ -8,7 +8,13 @@
 
 mod renewal;
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    io,
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
@@ -37,6 +43,8 @@ use crate::{
 
 /// How often a damaged timeline is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Between two tries that cost requests to the object store, or a copy of the log.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// Compared and written at once: WAL's own pages.
 const PAGE_BYTES: usize = 8192;
 /// Up to where a log counts as readable that nobody can continue.
@@ -66,6 +74,9 @@ enum RepairError {
     /// Still not sound.
     #[error("the repaired copy is not sound: {0}")]
     Unsound(#[from] RecoveryError),
+    /// The others are away.
+    #[error("no peer that has the timeline answers")]
+    NoPeer,
     /// The floor is not known.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -75,6 +86,19 @@ enum RepairError {
     /// It cannot be put in place.
     #[error(transparent)]
     Install(#[from] InstallError),
+}
+
+impl RepairError {
+    /// How long the next try waits, when this one came after a wait of `before`. What has asked the object store or has copied a log is
+    /// tried less and less often: a full disk, or one that cannot exchange folders, stays so for days.
+    fn pause(&self, before: Duration) -> Duration {
+        match self {
+            Self::Store(_) | Self::Pull(_) | Self::Install(_) | Self::Fetch(FetchError::Wire(WireError::Server(_))) => {
+                (before * 2).clamp(RETRY_INTERVAL, LONGEST_PAUSE)
+            }
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 /// Repairs what is damaged, now and later, until shutdown.
@@ -87,11 +111,22 @@ pub async fn run(registry: Arc<Registry>, shutdown: Shutdown) {
 }
 
 async fn repair_damaged(registry: &Registry) {
+    // When a timeline's last try failed, and how long it waits.
+    let mut pauses: HashMap<TimelineKey, (Instant, Duration)> = HashMap::new();
     loop {
+        let before = std::mem::take(&mut pauses);
         for (key, readable) in registry.damaged() {
+            let (since, pause) = before.get(&key).copied().unwrap_or((Instant::now(), Duration::ZERO));
+            if since.elapsed() < pause {
+                pauses.insert(key, (since, pause));
+                continue;
+            }
             match repair_or_renew(registry, key, readable).await {
                 Ok(bytes) => registry.repaired(key, bytes).await,
-                Err(error) => registry.not_repaired(key, &error.to_string()),
+                Err(error) => {
+                    registry.not_repaired(key, &error.to_string());
+                    pauses.insert(key, (Instant::now(), error.pause(pause)));
+                }
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -101,6 +136,10 @@ async fn repair_damaged(registry: &Registry) {
 /// Returns how many bytes were written.
 async fn repair_or_renew(registry: &Registry, key: TimelineKey, readable: Lsn) -> Result<u64, RepairError> {
     if readable == OUTDATED {
+        // Peers that are away are looked for each second; the object store charges for each question.
+        if reports(registry, key).await.is_empty() {
+            return Err(RepairError::NoPeer);
+        }
         return renewal::renew(registry, key, registry.shared().floor(key).await?).await;
     }
     match repair(registry, key, readable).await {
@@ -202,4 +241,19 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RepairError> + Send + 'static,
 ) -> Result<T, RepairError> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_keeps_failing_is_rare_and_peers_are_looked_for_at_once() {
+        let failed = RepairError::Install(InstallError::Io(io::ErrorKind::InvalidInput.into()));
+        let pauses = std::iter::successors(Some(Duration::ZERO), |before| Some(failed.pause(*before)));
+        assert_eq!(pauses.take(9).map(|pause| pause.as_secs()).collect::<Vec<_>>(), [0, 1, 2, 4, 8, 16, 32, 60, 60]);
+        for away in [RepairError::NoPeer, RepairError::NoSource(Lsn(8))] {
+            assert_eq!(away.pause(LONGEST_PAUSE), Duration::ZERO, "commits may wait for this node");
+        }
+    }
 }
