@@ -73,6 +73,14 @@ def test_a_drill_that_fails_says_why_and_proves_nothing(cluster: Cluster, shop: 
     wait_until(lambda: proven_at() > began_at, "one that passes does")
 
 
+def test_the_oldest_moment_is_not_the_empty_beginning(cluster: Cluster, shop: dict[str, Any]):
+    with psycopg.connect(shop["connection_string"], autocommit=True) as client:
+        client.execute("SELECT pg_sleep(1.5)")  # the moment is found to within a second
+        client.execute(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
+    code, drill = tried(cluster, "shop", "--oldest")
+    assert code == 0 and drill["dumped_bytes"] > ROWS * ROW, "a drill of an empty database has proven nothing"
+
+
 def test_the_oldest_moment_is_where_history_begins(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ):

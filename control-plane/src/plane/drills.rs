@@ -102,6 +102,10 @@ impl Plane {
     /// Where a branch's history begins: what was deleted too early is missing there first. None while it reaches back to the project's empty
     /// beginning, which would prove nothing.
     async fn oldest_moment(&self, project: &Project, branch: &Branch) -> Result<Option<(Timestamp, Lsn)>, Problem> {
+        // Times do not tell: the one before a project's first commit has no position either.
+        if !self.storage.state(project.tenant, branch.timeline).await?.has_lost_history {
+            return Ok(None);
+        }
         let position = |at| self.storage.moment(project.tenant, branch.timeline, at);
         let (mut gone, now) = (project.created_at, Timestamp::now());
         let (None, Some(lsn)) = (position(gone).await?, position(now).await?) else { return Ok(None) };

@@ -137,6 +137,7 @@ async fn show(
             disk_consistent_lsn: Some(timeline.disk_consistent_lsn()),
             remote_consistent_lsn: Some(timeline.remote_consistent_lsn()),
             logical_size_bytes: Some(timeline.logical_size_bytes()),
+            has_lost_history: timeline.has_lost_history(),
             error: ingest.error,
         },
         leases: timeline.leases(),

@@ -309,6 +309,12 @@ impl Timeline {
         }
     }
 
+    /// Whether that is later than where the first of its ancestors began.
+    pub fn has_lost_history(&self) -> bool {
+        let lineage = std::iter::successors(Some(self), |timeline| Some(&*timeline.ancestor.as_ref()?.timeline));
+        lineage.last().is_some_and(|root| self.history_start() > root.start_lsn)
+    }
+
     /// All known terms.
     pub fn term_history(&self) -> Arc<[TermStart]> {
         self.terms.borrow().clone()

@@ -82,6 +82,8 @@ pub struct Timeline {
     pub remote_consistent_lsn: Option<Lsn>,
     /// Size of all its relations.
     pub logical_size_bytes: Option<u64>,
+    /// Whether its history, with that of its ancestors, no longer reaches back to the empty database.
+    pub has_lost_history: bool,
     /// Why it is not active.
     pub error: Option<String>,
 }
