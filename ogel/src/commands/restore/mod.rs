@@ -199,8 +199,10 @@ async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option
     if let Some(folder) = &args.extensions {
         ensure!(folder.is_dir(), "there is no folder {}: check --extensions", folder.display());
     }
+    // Beside a new store elsewhere, this folder is an earlier cluster's store, and may be all that is left of it.
+    let own_store = programs.environment.remote().is_none_or(|url| url == layout.remote_url()).then(|| layout.remote());
     if before.is_none() {
-        claim::refuse_strangers_but(layout, &[layout.restoring(), layout.remote()])?;
+        claim::refuse_strangers_but(layout, &[&[layout.restoring()], own_store.as_slice()].concat())?;
     }
     let store = stored::open_store(layout, &programs.environment)?;
     if has_objects(&store).await? {
@@ -220,7 +222,7 @@ async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option
     let (cluster, staged) = match wanted.stage().await {
         Err(error) if !has_objects(&store).await.unwrap_or(true) => {
             fs::remove_dir_all(layout.restoring())?;
-            let _only_if_it_is_the_store = fs::remove_dir_all(layout.remote());
+            let _an_empty_one_does_no_harm = own_store.map(fs::remove_dir_all);
             return Err(error);
         }
         staged => staged.context("the restore is not finished, and goes on when it is run again")?,
