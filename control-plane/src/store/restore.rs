@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 use super::copy::{Copies, Piece};
 use crate::secrets::Vault;
 
-/// Hosts of the original may still run, and must not be told anything (H56). Databases wake for whoever connects, so that no job or subscription runs
+/// Hosts of the original may still run, and must not be told anything (H56). Databases wake for whoever connects, not at their usual hours, so that no job or subscription runs
 /// before its owner has looked.
 const FORGET_THE_MACHINES: &str = "
     DELETE FROM host;
+    UPDATE habit SET planned_at = NULL, look_at = NULL;
     UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND NOT is_read_only;";
 const BRANCHES: &str = "
     SELECT project.name, tenant, branch.name, timeline, is_default, project.id FROM project JOIN branch ON branch.project = project.id
