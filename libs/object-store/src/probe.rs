@@ -45,18 +45,30 @@ impl ObjectStore {
         Ok(())
     }
 
-    /// Tries to delete an object that is made for that, and tells whether the store has refused (H55). A store that merely fails is an error: it
-    /// has shown no lock. This is [`ObjectStore::probe`], too.
+    /// Tries to delete an object that is made for that, and the oldest one that was, and tells whether the store has refused (H55). A store that
+    /// merely fails is an error: it has shown no lock. This is [`ObjectStore::probe`], too.
     pub async fn try_lock(&self) -> Result<bool, StoreError> {
         let key = self.create_twice().await?;
         let _probed_before = self.inner.probed.set(());
-        match self.delete(&key).await {
+        if !self.survives_deletion(&key).await? {
+            return Ok(false);
+        }
+        // A lock may hold for young objects only, and the newest copy needs old ones.
+        let earlier = self.list_all(&item::probe("")).await?.into_iter().filter(|object| object.key != key);
+        match earlier.min_by_key(|object| object.modified_unix_s) {
+            Some(oldest) => self.survives_deletion(&oldest.key).await,
+            None => Ok(true),
+        }
+    }
+
+    async fn survives_deletion(&self, key: &str) -> Result<bool, StoreError> {
+        match self.delete(key).await {
             Ok(()) | Err(StoreError::Refused { .. }) => {}
             Err(StoreError::Unavailable { cause, .. }) if DENIALS.iter().any(|denial| cause.contains(denial)) => {}
             Err(error) => return Err(error),
         }
         // Whatever the answer was: what counts is whether it is there.
-        match self.head(&key).await {
+        match self.head(key).await {
             Ok(_) => Ok(true),
             Err(StoreError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),

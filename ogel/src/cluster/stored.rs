@@ -1,7 +1,7 @@
 //! The copy of `ogel.json` in the object store, from which `ogel restore` makes the file again.
 //!
 //! ```text
-//! control/cluster-TENANT/NNNNNNNN.json    numbered from 1; the highest counts, and those before it are removed
+//! control/cluster-TENANT/NNNNNNNN.json    the highest counts, and those before it are removed
 //! ```
 
 use std::path::Path;
@@ -71,7 +71,9 @@ pub async fn write(store: &ObjectStore, tenant: TenantId, text: &[u8]) -> anyhow
     // Below the mount point of a volume that is gone lies another store (H31).
     let claim = format!("{}/00000001", item::claims(tenant));
     store.head(&claim).await.context("the store does not have this cluster's data")?;
-    let number = newest.map_or(1, |newest| newest.number + 1);
+    // Not from 1: if the store has lost them, a second store still has other content under those names.
+    let first = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(1);
+    let number = newest.map_or(first, |newest| newest.number + 1);
     store.put_new(&key(tenant, number), text.to_vec()).await?;
     let older = numbers(store, tenant).await?.into_iter().filter(|older| *older < number);
     Ok(store.delete_all(older.map(|older| key(tenant, older))).await?)

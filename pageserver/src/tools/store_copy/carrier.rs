@@ -43,6 +43,11 @@ impl Carrier {
         objects.iter().all(|(key, size)| there.get(key) == Some(size))
     }
 
+    /// Forgets all objects but these: what no copy names may be pruned at any moment (H53).
+    pub fn rely_only_on(&self, objects: Objects) {
+        *self.there.lock() = objects;
+    }
+
     /// Copies those that are missing. Logs come last and in their order, so that a manifest is never ahead of its layers, nor a log has a gap (H54).
     pub async fn carry(&self, objects: &Objects) -> Result<(), StoreError> {
         let is_log = |key: &str| matches!(Item::of(key), Some(Item::Manifest | Item::Catalog | Item::Claim));

@@ -87,6 +87,9 @@ impl<S: Safekeepers> Copier<S> {
         let pass = Pass { carrier: &carrier, safekeepers: &self.safekeepers, before: self.newest.as_ref(), depth };
         let copied = with_progress(pass.run(), &carrier, shows_progress).await;
         let after = carrier.carried();
+        if let Ok(copy) = &copied {
+            carrier.rely_only_on(copy.objects().map(|(key, size)| (key.clone(), *size)).collect());
+        }
         // A pass that was to see everything is made again until it has.
         if copied.is_ok() || depth == Depth::Changes {
             self.listed = Some((carrier, listed_at));

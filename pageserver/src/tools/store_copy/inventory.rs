@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
 use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError};
+use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item};
 use serde::{Deserialize, Serialize};
 
 use crate::{keyspace::Timestamp, stored_version};
@@ -138,6 +138,12 @@ pub async fn is_bound(second: &ObjectStore, first: ObjectStoreId) -> anyhow::Res
     ensure!(
         original.is_some() || second.identity().await?.is_none(),
         "{url} is the first store of a cluster; nothing is copied: name an empty bucket or prefix in OGEL_SECOND_REMOTE"
+    );
+    // The stores of early releases have no identity.
+    ensure!(
+        original.is_some() || second.folders(item::TENANTS).await?.is_empty(),
+        "{url} is not empty, and `ogel store prune` would remove what is there; nothing is copied: name an empty bucket or prefix in \
+         OGEL_SECOND_REMOTE"
     );
     Ok(original.is_some())
 }

@@ -11,7 +11,7 @@ use ogel_object_store::StoreError;
 
 use super::{
     carrier::Carrier,
-    inventory::{Entry, Inventory, Tenant},
+    inventory::{Entry, Inventory, Objects, Tenant, time_of},
     safekeepers::{Ends, Safekeepers},
     survey::{self, Subject, SurveyError},
 };
@@ -78,7 +78,37 @@ impl<S: Safekeepers> Pass<'_, S> {
         inventory.problems = ends.problems;
         self.enter(outcomes, &ends.alive, &mut inventory).await;
         ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
+        self.keep_lost_catalogs(&mut inventory);
+        if let Some(ahead) = self.before.filter(|before| time_of(&before.key()) > time_of(&inventory.key())) {
+            inventory.problems.push(format!(
+                "the time is earlier than that of {}, which a restore without --at takes: set the clock, or delete that file",
+                ahead.key()
+            ));
+        }
         Ok(inventory)
+    }
+
+    /// No catalog is ever removed but with its cluster. Without it a restore brings back no project (H53).
+    fn keep_lost_catalogs(&self, inventory: &mut Inventory) {
+        let folder_of = |key: &String| key.rsplit_once('/').map(|(folder, _)| folder.to_owned()).unwrap_or_default();
+        let mut lost = BTreeMap::<String, Objects>::new();
+        for (key, size) in self.before.iter().flat_map(|before| &before.control) {
+            lost.entry(folder_of(key)).or_default().insert(key.clone(), *size);
+        }
+        for key in inventory.control.keys() {
+            lost.remove(&folder_of(key));
+        }
+        for (folder, objects) in lost {
+            // Those of a local cluster end with its tenant.
+            let owner = folder.rsplit(['/', '-']).next().and_then(|name| name.parse::<TenantId>().ok());
+            if owner.is_some_and(|tenant| !inventory.tenants.contains_key(&tenant)) {
+                continue;
+            }
+            let is_kept = self.carrier.has(&objects);
+            let what = if is_kept { "it is as in the copy before" } else { "it is left out" };
+            inventory.problems.push(format!("the first store has lost {folder}: {what}"));
+            inventory.control.extend(objects.into_iter().filter(|_| is_kept));
+        }
     }
 
     /// A timeline that safekeepers still have was not deleted: the first store has lost it, and the second keeps what it has.
@@ -173,7 +203,7 @@ impl<S: Safekeepers> Pass<'_, S> {
         let before = self.as_before(id, timeline);
         let claims = &mut outcome.tenant.claims;
         let copied = again_while_it_changes(async || {
-            let entry = subject.entry(claims, before.filter(|_| self.depth == Depth::Changes)).await?;
+            let entry = subject.entry(claims, before, self.depth).await?;
             if let Some(entry) = &entry {
                 self.carrier.carry(claims).await?;
                 self.carrier.carry(&entry.objects).await?;

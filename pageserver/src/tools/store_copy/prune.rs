@@ -1,6 +1,6 @@
 //! The only thing that deletes in a second store. It is run by hand, with another key than the copier's (H53).
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use ogel_object_store::{ObjectStore, item::Item};
@@ -39,12 +39,15 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
         let copy = Inventory::read(second, &file.key).await.context("nothing was removed")?;
         named.extend(copy.objects().map(|(key, _)| key.clone()));
     }
-    // What came later may belong to a copy that is not finished yet. Both times are by the store's clock.
+    // What came since that one was begun may belong to a copy that is not finished yet. The copier's clock may be ahead of the store's.
+    let began_unix_s = (oldest_kept.0 - Timestamp::from_unix(UNIX_EPOCH).0) / 1_000_000;
+    let settled_s = oldest_file.modified_unix_s.min(began_unix_s);
     let mut unnamed = second.list_all("").await?;
     unnamed.retain(|object| {
-        Item::of(&object.key).is_some()
+        // Old probes show whether the lock holds for old objects (H55).
+        Item::of(&object.key).is_some_and(|item| item != Item::Probe)
             && !named.contains(&object.key)
-            && object.modified_unix_s < oldest_file.modified_unix_s
+            && object.modified_unix_s < settled_s
     });
     let pruned = Pruned {
         copies: old.len(),
@@ -54,8 +57,8 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
         oldest_kept: Some(*oldest_kept),
     };
     if !is_dry {
-        let refused = "not all is removed; pruning needs a key that may delete, and a lock of the bucket that ends before \
-                       OGEL_SECOND_KEEP_DAYS do";
+        let refused =
+            "not all is removed; pruning needs a key that may delete, and a lock rule of the bucket lifted meanwhile";
         // In this order no copy is ever there without its objects.
         second.delete_all(old.iter().map(|(_, file)| file.key.clone())).await.context(refused)?;
         second.delete_all(unnamed.into_iter().map(|object| object.key)).await.context(refused)?;

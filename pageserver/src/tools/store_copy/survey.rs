@@ -1,12 +1,16 @@
 //! Which objects of a store that is in use belong together now.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item::Item};
+use ogel_object_store::{
+    ObjectInfo, ObjectStore, StoreError,
+    item::{Item, wal},
+};
 
 use super::{
     inventory::{Entry, Objects},
+    pass::Depth,
     wal_names,
 };
 use crate::{
@@ -111,8 +115,13 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// What it consists of; none if it does not exist, or is being deleted. WAL is listed behind that of `before` only.
-    pub async fn entry(&self, claims: &mut Objects, before: Option<&Entry>) -> Result<Option<Entry>, SurveyError> {
+    /// What it consists of; none if it does not exist, or is being deleted. `before` is what the second store has of it.
+    pub async fn entry(
+        &self,
+        claims: &mut Objects,
+        before: Option<&Entry>,
+        depth: Depth,
+    ) -> Result<Option<Entry>, SurveyError> {
         let (store, tenant, timeline) = (self.store, self.tenant, self.timeline);
         let generation = self::claims(store, tenant, claims).await?;
         let notes = self.notes().await?;
@@ -125,12 +134,18 @@ impl Subject<'_> {
         if manifest.state == TimelineState::Deleting {
             return Ok(None);
         }
-        let mut objects = self.wal(manifest, before).await?;
+        let mut objects = self.wal(before.filter(|_| depth == Depth::Changes)).await?;
         if self.notes().await? != notes {
             return Err(SurveyError::Gone(format!("some WAL of timeline {timeline}")));
         }
         let size = u64::from(manifest.wal_segment_size);
+        if let Some(before) = before {
+            let floor = notes.keys().filter_map(|key| wal::floor_of(key)).max().unwrap_or(Lsn::INVALID);
+            objects.extend(lost_wal(&before.objects, &objects, manifest, floor));
+        }
+        // What lies behind a gap is left for the next time, so that `before` never has one that a later listing would close.
         let end = wal_names::archive_end(objects.keys(), manifest.disk_consistent_lsn, size);
+        objects.retain(|key, _| wal_names::end_of(key, size).is_some_and(|own| Some(own) <= end));
         let stored_lsn = self.stored_lsn.filter(|told| *told <= end.unwrap_or(manifest.start_lsn));
         objects.extend(notes);
         objects.extend(self.log(loaded.last).await?);
@@ -155,8 +170,8 @@ impl Subject<'_> {
         Ok(notes)
     }
 
-    /// Tails are listed first: one goes when its segment has come, which the other listing shows then.
-    async fn wal(&self, manifest: &Manifest, before: Option<&Entry>) -> Result<Objects, StoreError> {
+    /// Tails are listed first: one goes when its segment has come, which the other listing shows then. That begins behind the segments of `before`.
+    async fn wal(&self, before: Option<&Entry>) -> Result<Objects, StoreError> {
         let folder = |item: Item| item.of_timeline(self.tenant, self.timeline);
         let tails = sizes(self.store.list_all(&folder(Item::Tail)).await?);
         let known = before.iter().flat_map(|before| &before.objects);
@@ -169,10 +184,6 @@ impl Subject<'_> {
             None => self.store.list_all(&folder(Item::Segment)).await?,
         }));
         wal.extend(tails);
-        // What lies behind a gap is left for the next time, so that `before` never has one that a later listing would close.
-        let size = u64::from(manifest.wal_segment_size);
-        let end = wal_names::archive_end(wal.keys(), manifest.disk_consistent_lsn, size);
-        wal.retain(|key, _| wal_names::end_of(key, size).is_some_and(|own| Some(own) <= end));
         Ok(wal)
     }
 
@@ -190,6 +201,21 @@ impl Subject<'_> {
         }
         Ok(log)
     }
+}
+
+/// The WAL of `before` that is still needed, and that nothing in `listed` has any more. A restore fails without the segment in which a branch
+/// begins, and so does a new branch (H53).
+fn lost_wal(before: &Objects, listed: &Objects, manifest: &Manifest, floor: Lsn) -> Objects {
+    let size = u64::from(manifest.wal_segment_size);
+    let place = |key: &str| wal::segment_of(key, size).zip(wal_names::end_of(key, size));
+    let there: BTreeSet<(u64, Lsn)> = listed.keys().filter_map(|key| place(key)).collect();
+    let beginnings: BTreeSet<u64> = manifest.branches.values().map(|lsn| lsn.segment_number(size)).collect();
+    let is_lost = |(number, end): (u64, Lsn)| {
+        let is_needed = number >= floor.segment_number(size) || beginnings.contains(&number);
+        is_needed && there.range((number, end)..(number + 1, Lsn::INVALID)).next().is_none()
+    };
+    let lost = before.iter().filter(|(key, _)| place(key).is_some_and(is_lost));
+    lost.map(|(key, size)| (key.clone(), *size)).collect()
 }
 
 /// The timelines that have a folder.

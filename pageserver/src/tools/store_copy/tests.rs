@@ -13,7 +13,7 @@ use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectStore, StoreMetrics,
     faults::{Fault, Faults},
-    item::Item,
+    item::{Item, wal},
 };
 use ogel_storage_api::restore::{Plan, Tail, Tails};
 use parking_lot::Mutex;
@@ -355,6 +355,89 @@ async fn what_the_first_store_has_lost_stays_in_the_next_copy_and_is_told() {
     let made = cluster.copier(&second).copy(false).await.unwrap();
     assert!(made.problems.len() == 2 && made.problems[0].contains("has lost"), "{made:?}");
     assert_eq!(restored(&second, None).await.unwrap().timelines.len(), 2);
+}
+
+#[tokio::test]
+async fn a_catalog_that_the_first_store_has_lost_stays_and_is_told() {
+    let (cluster, second) = (Cluster::new(), memory());
+    let destroyed = format!("control/cluster-{}/00000001.json", TenantId::from_bytes([9; 16]));
+    cluster.0.lock().put(&destroyed, vec![1]);
+    cluster.copier(&second).copy(false).await.unwrap();
+    cluster.0.lock().remove_below("control", |_| true);
+    let made = cluster.copier(&second).copy(false).await.unwrap();
+    assert!(made.problems.len() == 1 && made.problems[0].contains("has lost control/main"), "{made:?}");
+    restored(&second, None).await.unwrap();
+}
+
+#[tokio::test]
+async fn wal_that_the_first_store_has_lost_stays_and_wal_below_its_floor_does_not() {
+    let (cluster, second) = (Cluster::new(), memory());
+    (0..3).for_each(|_| cluster.0.lock().write());
+    let kept = async || {
+        let mut copier = cluster.copier(&second);
+        copier.copy(false).await.unwrap();
+        let ends = copier.newest.as_ref().unwrap().objects().filter_map(|(key, _)| wal::segment_of(key, SIZE));
+        ends.collect::<Vec<_>>()
+    };
+    assert_eq!(kept().await, [5, 1, 2, 3, 4]);
+    cluster.0.lock().remove_below("tenants", |key| wal::segment_of(key, SIZE).is_some());
+    assert_eq!(kept().await, [5, 1, 2, 3, 4]);
+    {
+        let mut world = cluster.0.lock();
+        let (manifest, ..) = world.timelines.get_mut(&MAIN).unwrap();
+        manifest.disk_consistent_lsn = Lsn(4 * SIZE + 8);
+        world.restart();
+        world.put(&wal::floor_key(TENANT, MAIN, Lsn(4 * SIZE), 0), vec![6]);
+    }
+    assert_eq!(kept().await, [5, 1, 4], "a branch begins in the first");
+}
+
+#[tokio::test]
+async fn what_no_copy_names_is_not_relied_on_since_it_may_be_pruned() {
+    let (cluster, second) = (Cluster::new(), memory());
+    let name = LayerName { end_lsn: START, generation: Generation(1), sequence: cluster.0.lock().files + 1 };
+    let early = layout::layer(TENANT, MAIN, name);
+    second.put_new(&early, vec![7; 100]).await.unwrap();
+    inventory::bind(&second, cluster.store().identity().await.unwrap().unwrap()).await.unwrap();
+    let mut copier = cluster.copier(&second);
+    copier.copy(false).await.unwrap();
+    second.delete(&early).await.unwrap();
+    cluster.0.lock().merge();
+    cluster.0.lock().write();
+    copier.copy(false).await.unwrap();
+    assert_eq!(whole_copies(&second).await, 2);
+}
+
+#[tokio::test]
+async fn a_copy_of_a_clock_that_was_ahead_is_told_since_restores_take_it() {
+    let (cluster, second) = (Cluster::new(), memory());
+    let mut copier = cluster.copier(&second);
+    copier.copy(false).await.unwrap();
+    let mut ahead = copier.newest.clone().unwrap();
+    ahead.began_at = Timestamp(Timestamp::now().0 + 86_400_000_000).to_string();
+    second.put_new(&ahead.key(), ahead.encode()).await.unwrap();
+    for _ in 0..2 {
+        assert!(copier.copy(false).await.unwrap().problems.concat().contains(&ahead.key()));
+    }
+}
+
+#[tokio::test]
+async fn a_first_store_without_an_identity_does_not_become_a_second_one() {
+    let (cluster, old) = (Cluster::new(), Cluster::new().store());
+    old.delete("identity.json").await.unwrap();
+    let before = old.list_all("").await.unwrap();
+    assert!(cluster.copier(&old).copy(false).await.unwrap_err().to_string().contains("is not empty"));
+    assert_eq!(old.list_all("").await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn a_lock_that_has_run_out_for_old_objects_is_none() {
+    let (cluster, second) = (Cluster::new(), memory());
+    second.put_new("probe/0", vec![0]).await.unwrap();
+    let by_age = |_, operation: &str, key: &str| (operation == "delete" && key != "probe/0").then_some(Fault::Denied);
+    let mut copier = cluster.watched(&second, by_age);
+    copier.copy(false).await.unwrap();
+    assert_eq!(copier.lock, Some(Ok(false)));
 }
 
 #[tokio::test]
