@@ -7,9 +7,11 @@ import json
 import os
 import shutil
 import socket
+import sqlite3
 import subprocess
 import urllib.parse
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,7 @@ from bucket_keys import BucketKeys
 from cluster import RELEASE, ROOT, Cluster, lsn, wait_until
 from ministack import Ministack
 from recorder import Recorder
+from test_store import fill, head, trim_to
 
 MakeCluster = Callable[..., Cluster]
 
@@ -331,3 +334,75 @@ def test_status_is_not_well_while_copies_fail(
     monkeypatch.setenv("OGEL_SECOND_REMOTE", "none")
     cluster.ogel("restart")
     assert json.loads(cluster.run("--json", "status").stdout)["second_store"] is None
+
+
+def test_a_store_in_the_folder_outlives_a_restore_that_fails(objects: Path, make_cluster: MakeCluster) -> None:
+    new = make_cluster()
+    left = new.dir / "remote" / "tenants" / "all-that-is-left"
+    left.parent.mkdir(parents=True)
+    left.write_text("data")
+    refused = new.run("restore", f"file://{new.dir / 'remote'}", "--at", "1 hour ago")
+    assert refused.returncode != 0 and left.exists(), refused.stderr
+
+
+@pytest.mark.heavy
+def test_what_was_deleted_can_be_taken_back_after_a_restore_and_nobody_wakes_by_habit(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def catalog(cluster: Cluster, query: str) -> list[Any]:
+        with closing(sqlite3.connect(cluster.dir / "control-plane" / "catalog.sqlite")) as file, file:
+            return file.execute(query).fetchall()
+
+    second = f"file://{tmp_path / 'second'}"
+    monkeypatch.setenv("OGEL_SECOND_REMOTE", second)
+    old = make_cluster().up()
+    old.ogel("branch", "create", "dev")
+    old.sql("CREATE TABLE t AS SELECT 1 AS a", branch="dev")
+    rows(old.ogel("project", "create", "shop")["connection_string"], "CREATE TABLE orders AS SELECT 2 AS a")
+    old.ogel("down")
+    catalog(old, "INSERT OR REPLACE INTO habit SELECT id, x'', 1, 4000000000000000 FROM endpoint")
+    old.up()
+    old.ogel("branch", "delete", "dev", "--yes")
+    old.ogel("project", "delete", "shop", "--yes")
+    assert old.ogel("store", "copy")["problems"] == []
+    assert catalog(old, "SELECT look_at FROM habit") != []
+    shutil.copy(old.dir / "passwords.key", tmp_path)
+    burn(old)
+    new = make_cluster()
+    report = new.ogel("restore", second, "--port", "0", "--passwords-key", str(tmp_path / "passwords.key"))
+    assert ([project["name"] for project in report["projects"]], report["problems"]) == (["main"], [])
+    assert [branch["name"] for branch in new.config()["branches"]] == ["main"]
+    new.ogel("branch", "undelete", "dev")
+    new.ogel("project", "undelete", "shop")
+    assert new.sql("SELECT a FROM t", branch="dev") == [(1,)]
+    assert rows(new.ogel("url", "-p", "shop")["connection_string"], "SELECT a FROM orders") == [(2,)]
+    assert catalog(new, "SELECT * FROM habit WHERE look_at IS NOT NULL") == []
+
+
+@pytest.mark.heavy
+def test_a_store_whose_old_wal_has_gone_comes_back_and_so_do_its_copies(
+    objects: Path, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    second, own = f"file://{tmp_path / 'second'}", tmp_path / "own"
+    for name, value in {"OGEL_SECOND_REMOTE": second, "OGEL_RETENTION_S": "0", "OGEL_WAL_MARGIN_S": "0"}.items():
+        monkeypatch.setenv(name, value)
+    old = make_cluster().up()
+    old.sql("CREATE TABLE t (a int)")
+    fill(old, 1)
+    old.ogel("branch", "create", "early")
+    old.ogel("store", "copy")
+    fill(old, 3)
+    trim_to(old, head(old), "history")
+    # Its pages are ahead of the WAL, of which only the branch's beginning is left.
+    shutil.copytree(objects, own)
+    assert old.ogel("store", "copy")["problems"] == []
+    burn(old)
+    monkeypatch.delenv("OGEL_REMOTE")
+    assert old.ogel("store", "prune", "--keep-days", "0")["copies"] > 0
+    for store in [second, f"file://{own}"]:
+        new = make_cluster()
+        assert new.ogel("restore", store, "--port", "0")["remade"] == []
+        assert new.sql("SELECT count(*) FROM t") == [(6,)]
+        assert new.sql("SELECT count(*) FROM t", branch="early") == [(2,)]
+        goes_on(new)
+        new.remove()
