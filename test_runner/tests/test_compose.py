@@ -1,5 +1,6 @@
 """docker-compose.yml keeps its promises: SQL soon after `up`, and whatever is killed, re-created or thrown away, nothing acknowledged is lost."""
 
+import json
 import re
 import shlex
 import subprocess
@@ -184,6 +185,21 @@ def test_runbook(project: ComposeProject, recorder: Recorder, name: str, env: di
     commits_go_on(recorder)
     recorder.stop().check()
     assert (project.compose_id("computes") != before) == bool(env)
+
+
+def test_the_copier_makes_whole_copies(project: ComposeProject, recorder: Recorder):
+    """Into a folder of its own container, which is no lock: it says that, and nothing else."""
+    project.env["OGEL_SECOND_REMOTE"] = "file:///tmp/second"
+    try:
+        project.compose("--profile", "second-store", "up", "-d", "--no-build", "--no-deps", "copier")
+        project.healthy("copier")
+        ask = ["--profile", "second-store", "exec", "-T", "copier", "wget", "-qO-", "http://127.0.0.1:9899/v1/status"]
+        wait_until(lambda: json.loads(project.compose(*ask))["age_s"] is not None, "there is a whole copy", timeout_s=120)
+        status = json.loads(project.compose(*ask))
+        assert status["is_locked"] is False and len(status["troubles"]) == 1, status
+    finally:
+        project.compose("--profile", "second-store", "rm", "-s", "-f", "copier")
+        del project.env["OGEL_SECOND_REMOTE"]
 
 
 def test_with_a_bucket(engine: Engine, sizes: dict[str, int]):

@@ -104,7 +104,6 @@ def test_every_project_comes_back_from_the_second_store_alone(
         rows(shop, "CREATE TABLE orders AS SELECT generate_series(1, 500) AS a")
         before_loss = now(shop)
         rows(shop, "DELETE FROM orders WHERE a > 5")
-        after_loss = now(shop)
         recorder = Recorder(old).create().start()
         wait_until(lambda: recorder.count() > 20, "others write")
         acknowledged = recorder.count()
@@ -117,6 +116,8 @@ def test_every_project_comes_back_from_the_second_store_alone(
                 has_secret = b"secret-of-copier" in Path(f"/proc/{pid}/environ").read_bytes()
                 assert has_secret == (node["name"] == "copier"), node["name"]
         shutil.copy(old.dir / "passwords.key", tmp_path)
+        # A compute that is awake commits by itself, too: when it analyses a table, say.
+        burnt = now(shop)
         burn(old)
     del keys.rights["first"], keys.rights["copier"]
     keys.refused.clear()
@@ -127,7 +128,7 @@ def test_every_project_comes_back_from_the_second_store_alone(
     said = runbooks.execute("all-is-gone", os.environ | shell_of_the_day, tmp_path)
     ages = {line.split()[0]: line.split()[1].rstrip(",") for line in said.splitlines() if line.endswith(" ago")}
     assert set(ages) == {"main", "shop"} and "the copy of" in said, said
-    assert before_loss.replace(microsecond=0) <= datetime.fromisoformat(ages["shop"]) <= after_loss
+    assert before_loss.replace(microsecond=0) <= datetime.fromisoformat(ages["shop"]) <= burnt
     assert keys.refused == [], "nothing was asked of the first store, and nothing written to the second"
     assert new.sql("SELECT count(*) FROM t") == [(10,)]
     assert new.sql("SELECT count(*) FROM t", branch="unwritten") == [(1000,)]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Context;
-use jiff::{ToSpan, civil::Date, tz::TimeZone};
+use jiff::{Timestamp, ToSpan, civil::Date, tz::TimeZone};
 use ogel_api::usage::{Line, Usage};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -74,7 +74,8 @@ fn table(usage: &Usage) -> String {
         let sent = amount("sent_bytes") as f64 / 1e9;
         text += &format!("{name:<24} {awake:>9.2} {cpu:>9.3} {memory:>12.3} {data:>12.3} {sent:>9.3} {cost:>10.4}\n");
     }
-    if usage.deleted_bytes > 0 {
+    // It is what is hidden now, which says nothing of a month that is over.
+    if usage.deleted_bytes > 0 && usage.to > Timestamp::now() {
         text += &format!(
             "{:.3} GB are deleted, and count as data while they can be taken back: `ogel project list --deleted`, `ogel branch list --deleted`\n",
             usage.deleted_bytes as f64 / 1e9
