@@ -1,4 +1,7 @@
-"""What ministack lacks: access keys that may do some things only, and can be revoked. It stands in front of one, on loopback."""
+"""What ministack lacks: access keys that may do some things only, and can be revoked.
+
+It stands in front of one, on loopback.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ DENIED = b"<Error><Code>AccessDenied</Code><Message>Access Denied</Message></Err
 
 
 class BucketKeys:
-    """`rights` says by key id what it may do: read, create, delete. `refused` has the key and right of each request that was."""
+    """`rights` says by key id what it may do: read, create, delete.
+
+    `refused` has the key and right of each request that was.
+    """
 
     def __init__(self, server: Ministack, rights: dict[str, set[str]]) -> None:
         self.rights = rights

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicU16, Ordering},
     time::Duration,
 };
 
@@ -24,6 +25,13 @@ const AT_ONCE: usize = 4;
 const ROUNDS: u32 = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Below the ports that the system hands out: one of those may go to any connection before the pageserver listens on it.
+fn free_port() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(10_000);
+    let addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+    addresses.take(1000).find(|address| std::net::TcpListener::bind(address).is_ok()).expect("a free port")
+}
+
 /// A pageserver in a process of its own.
 struct Process {
     child: Child,
@@ -33,10 +41,6 @@ struct Process {
 
 impl Process {
     async fn start(folder: &Path, safekeeper: &str, settings: &[&str], failpoint: Option<&str>) -> Process {
-        let free_port = || {
-            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            listener.local_addr().unwrap().to_string()
-        };
         let http = free_port();
         let mut command = Command::new(env!("CARGO_BIN_EXE_pageserver"));
         command.args(["--data-dir", folder.to_str().unwrap(), "--safekeepers", safekeeper]).args(settings);

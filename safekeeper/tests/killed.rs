@@ -4,6 +4,7 @@ use std::{
     net::TcpListener,
     path::Path,
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicU16, Ordering},
     time::Duration,
 };
 
@@ -26,8 +27,11 @@ impl Drop for Process {
     }
 }
 
+/// Below the ports that the system hands out: one of those may go to any connection before the safekeeper listens on it.
 fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    static NEXT: AtomicU16 = AtomicU16::new(11_000);
+    let addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", NEXT.fetch_add(1, Ordering::Relaxed)));
+    addresses.take(1000).find(|address| TcpListener::bind(address).is_ok()).expect("a free port")
 }
 
 async fn spawn(folder: &Path) -> Process {

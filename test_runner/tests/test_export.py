@@ -132,8 +132,8 @@ def test_the_copy_is_a_cluster_of_its_own_and_says_what_it_needs(shop: Cluster):
         other.execute("BEGIN; INSERT INTO empty VALUES (2); CREATE EXTENSION ltree")
         connection.execute("INSERT INTO empty VALUES (3)")
         copy = export(shop, "own", branch="own")
-        (identifier,) = connection.execute("SELECT system_identifier FROM pg_control_system()").fetchone()
-        (german,) = connection.execute("SELECT collversion FROM pg_collation WHERE collname = 'de-x-icu'").fetchone()
+        ((identifier,),) = connection.execute("SELECT system_identifier FROM pg_control_system()").fetchall()
+        ((german,),) = connection.execute("SELECT collversion FROM pg_collation WHERE collname = 'de-x-icu'").fetchall()
     shop.ogel("compute", "stop", "own")
     needs = copy.report["needs"]
     assert [(one["name"], one["databases"]) for one in needs["extensions"]] == [
@@ -167,7 +167,7 @@ def test_a_project_is_exported_as_it_was_before_a_reset(shop: Cluster):
         database = connection.info.dbname
         for statement in ["CREATE TABLE t (a int)", "INSERT INTO t VALUES (1)", "INSERT INTO t VALUES (2)"]:
             connection.execute(statement)
-            times.append(connection.execute("SELECT clock_timestamp()").fetchone()[0].isoformat())
+            times.append(connection.execute("SELECT clock_timestamp()").fetchall()[0][0].isoformat())
     shop.ogel("branch", "reset", "main", "-p", "second", "--to", times[0])
     with export(shop, "second", "-p", "second", "--at", times[1]).running() as copy:
         assert copy.sql("SELECT a, current_setting('work_mem') FROM t", database=database) == [(1, "9MB")]
@@ -303,7 +303,7 @@ def held_export(cluster: Cluster, folder: Path) -> Iterator[tuple[subprocess.Pop
         while os.write(write_end, b"\n" * 4096):
             pass
     os.set_blocking(write_end, True)
-    command = [RELEASE / "ogel", "--dir", cluster.dir, "--json", "export", "main", folder, *OWNER]
+    command: list[str | Path] = [RELEASE / "ogel", "--dir", cluster.dir, "--json", "export", "main", folder, *OWNER]
     with (
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write_end) as process,
         open(read_end, "rb") as progress,
@@ -354,7 +354,7 @@ def test_an_export_outlasts_its_history_and_its_pageserver(forgetful: Cluster):
         assert any(b"waiting for the pageserver" in line for line in progress)
         cluster.chaos("resume", "pageserver")
         assert process.wait(120) == 0, progress.read()
-        report = json.loads(process.stdout.read())
+        report = json.loads(process.communicate()[0])
     assert leases(cluster) == []
     with Exported(folder, report).running() as copy:
         assert copy.sql("SELECT state, count(*) FROM t GROUP BY 1") == [("then", 5000)]

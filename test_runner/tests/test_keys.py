@@ -1,4 +1,7 @@
-"""Keys that open some projects, or may do little: each route of the API's own description is tried with each kind of key."""
+"""Keys that open some projects, or may do little.
+
+Each route of the API's own description is tried with each kind of key.
+"""
 
 from __future__ import annotations
 
@@ -153,6 +156,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
     assert reader.send("POST", f"/ogel/v1/sql/{writers}/run", {"sql": "SELECT 1"})[0] == 403
     assert make_key(cluster, api, "-p", "main").send("POST", f"/ogel/v1/sql/{session}/cancel")[0] == 403
     (main,) = api.catalog("SELECT id FROM project WHERE name = 'main'")
+    body: Any
     for path, body in [("sql", {}), ("branches/main/look", {"at": "2036-01-01T00:00:00Z"})]:
         assert "owner is a superuser" in reader.send("POST", f"/ogel/v1/projects/{main}/{path}", body)[1]
 

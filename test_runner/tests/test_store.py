@@ -1,4 +1,7 @@
-"""The object store does not grow for ever: WAL goes when nobody needs it, whoever does finds it, and `ogel store` says who that is."""
+"""The object store does not grow for ever.
+
+WAL goes when nobody needs it, whoever does finds it, and `ogel store` says who that is.
+"""
 
 from __future__ import annotations
 
@@ -131,11 +134,10 @@ def test_a_safekeeper_returns_after_its_wal_has_gone(forgetful: Callable[[], Clu
     fill(cluster, 3)
     trim_to(cluster, head(cluster), "history")
     # Else the peers would serve it from their disks or their memory.
-    for node in (1, 2):
-        wait_until(
-            lambda: segment_name(head(cluster) - 1) not in local_files(cluster, node),
-            f"safekeeper {node} removes segments",
-        )
+    wait_until(
+        lambda: all(segment_name(head(cluster) - 1) not in local_files(cluster, node) for node in (1, 2)),
+        "the peers remove segments",
+    )
     cluster.ogel("compute", "stop", "main")
     for node in (1, 2):
         cluster.chaos("kill", f"safekeeper-{node}")
@@ -162,12 +164,12 @@ def test_all_wal_can_be_kept_and_a_slot_without_its_wal_stops_no_start(
     cluster.sql("SELECT pg_create_logical_replication_slot('left', 'test_decoding')")
     fill(cluster, 2)
     cluster.sql("SELECT pg_create_logical_replication_slot('read', 'test_decoding')")
-    wait_until(
-        lambda: (
-            let_history_go(cluster) or all(segment_name(first) not in local_files(cluster, node) for node in (1, 2, 3))
-        ),
-        "only the store has it",
-    )
+
+    def has_left_the_disks() -> bool:
+        let_history_go(cluster)
+        return all(segment_name(first) not in local_files(cluster, node) for node in (1, 2, 3))
+
+    wait_until(has_left_the_disks, "only the store has it")
     cluster.ogel("down")
     folder = archive(cluster).with_name("wal_floor")
     folder.mkdir()

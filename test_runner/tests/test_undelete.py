@@ -148,7 +148,9 @@ def test_what_is_deleted_goes_when_its_time_is_over(
     cluster.ogel("snapshot", "create", "friday", "--from", "dev")
     for words in ("snapshot delete friday", "branch delete dev", "project delete shop --yes"):
         assert cluster.ogel(*words.split())["kept_until"]
-    for node in ("pageserver", "safekeeper-1"):
-        wait_until(lambda node=node: len(cluster.http(node, "/v1/status")["timelines"]) == 1, f"{node} has only main")
+    nodes = ("pageserver", "safekeeper-1")
+    wait_until(
+        lambda: all(len(cluster.http(node, "/v1/status")["timelines"]) == 1 for node in nodes), "only main is left"
+    )
     assert api.ask("GET", "/ogel/v1/deleted") == {"deleted": [], "keep_s": 1}
     api.wait_until_whole()
