@@ -109,7 +109,7 @@ test("where PostgreSQL has not loaded what counts queries, Queries says how it d
 
 test("what only it shows passes axe, wide and narrow", async () => {
   const id = await find();
-  for (const [path, text] of [["/connect", "without a password"], ["/settings", "main never sleeps"], ["/roles", "reader"], ["/branches?branch=feature/checkout", "stays the default"]]) {
+  for (const [path, text] of [["/connect", "It asks for no password"], ["/settings", "main never sleeps"], ["/roles", "reader"], ["/branches?branch=feature/checkout", "stays the default"]]) {
     for (const [width, colorScheme] of [[1440, "light"], [390, "dark"]]) {
       const page = await console.open(`/projects/${id}${path}`, { viewport: { width, height: 900 }, colorScheme, reducedMotion: "reduce" });
       await page.getByText(text).filter({ visible: true }).first().waitFor();
