@@ -21,11 +21,15 @@
 #include "utils/guc.h"
 #include "utils/pg_lsn.h"
 
+/* In place of a term: a replica has won no election, and is never fenced. */
+#define FOLLOW "follow"
+
 char		ogel_page_server[MAX_ADDRESS_SIZE] = "";
 static char *page_server_setting = NULL;
 char	   *ogel_tenant = NULL;
 char	   *ogel_timeline = NULL;
 char	   *ogel_term = NULL;
+bool		ogel_follows = false;
 XLogRecPtr	ogel_start_lsn = InvalidXLogRecPtr;
 int			ogel_page_server_timeout = 0;
 int			ogel_request_timeout = 30000;
@@ -105,12 +109,20 @@ check_term(char **newval, void **extra, GucSource source)
 {
 	size_t		len = strlen(*newval);
 
+	if (strcmp(*newval, FOLLOW) == 0)
+		return true;
 	if (len > 19 || strspn(*newval, "0123456789") != len)
 	{
-		GUC_check_errdetail("A term is a decimal number of at most 19 digits.");
+		GUC_check_errdetail("A term is a decimal number of at most 19 digits, or \"%s\".", FOLLOW);
 		return false;
 	}
 	return true;
+}
+
+static void
+assign_term(const char *newval, void *extra)
+{
+	ogel_follows = strcmp(newval, FOLLOW) == 0;
 }
 
 static bool
@@ -160,7 +172,7 @@ define_identity(void)
 	DefineCustomStringVariable("ogel.term",
 							   "Term in which this server was elected.", NULL,
 							   &ogel_term, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,
-							   check_term, NULL, NULL);
+							   check_term, assign_term, NULL);
 	DefineCustomStringVariable("ogel.start_lsn",
 							   "Position at which this server's own WAL begins.",
 							   "Every page read waits until the page server has WAL up to here.",

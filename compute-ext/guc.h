@@ -22,6 +22,7 @@ extern char ogel_page_server[MAX_ADDRESS_SIZE]; /* as this process has read it: 
 extern char *ogel_tenant;
 extern char *ogel_timeline;
 extern char *ogel_term;
+extern bool ogel_follows;		/* a replica: its term is "follow" */
 extern XLogRecPtr ogel_start_lsn;
 extern int	ogel_page_server_timeout;	/* ms, 0 = wait for ever */
 extern int	ogel_request_timeout;	/* ms */
