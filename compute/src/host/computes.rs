@@ -246,6 +246,7 @@ impl Host {
                 let last = log::last_line(&entry.node.spec.log);
                 last.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&last).to_owned()
             }),
+            lag: None,
         }
     }
 

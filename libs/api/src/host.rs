@@ -28,6 +28,9 @@ pub struct ComputeSpec {
     /// PostgreSQL settings.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+    /// It is a replica: it writes nothing, and replays what the branch's writer commits. A branch may have any number of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows: bool,
 }
 
 /// What a compute does.
@@ -66,6 +69,21 @@ pub struct Compute {
     /// Why it does not run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Of a replica that runs: how far it is behind its branch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<Lag>,
+}
+
+/// How far a replica is behind its branch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct Lag {
+    /// Of WAL that is committed and not replayed.
+    pub bytes: u64,
+    /// Age of the oldest commit that is not replayed; 0 when there is none, however long ago the last one was.
+    pub seconds: f64,
+    /// The query that replay waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<String>,
 }
 
 /// Running totals of a compute.
