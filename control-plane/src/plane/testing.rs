@@ -87,6 +87,7 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
         restarts: 0,
         used: Used::default(),
         error: None,
+        lag: None,
     }
 }
 
