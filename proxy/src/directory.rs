@@ -16,7 +16,7 @@ use futures::{
 };
 use ogel_api::{
     client::http::Http,
-    proxy::{Activity, Awake, Login, Noted, THROUGH, Target},
+    proxy::{Activity, Awake, KnownStates, Login, Noted, States, THROUGH, Target},
 };
 use ogel_service::{auth::TokenSource, http::ApiError};
 use parking_lot::Mutex;
@@ -154,6 +154,11 @@ impl Directory {
                 None
             }
         }
+    }
+
+    /// The states of computes that are not as they are known, as soon as there are any.
+    pub async fn states(&self, known: &KnownStates) -> Result<States, Missing> {
+        self.asker.ask("/ogel/v1/states", known).await
     }
 
     /// Has a compute run; returns where. However many wait for it, it is asked for once.

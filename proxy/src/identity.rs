@@ -83,6 +83,20 @@ impl Identity {
         }
     }
 
+    /// Another server for a client that was let in before, at a compute that runs at this `place`. Nothing is woken, and the control plane hears of no use.
+    /// The `ticket` of its last server counts where the password does no more. The server belongs to no pool that others use.
+    #[allow(dead_code, reason = "for streams of changes")]
+    pub async fn server_again(&self, proxy: &Proxy, place: &Awake, ticket: Option<&Ticket>) -> Result<Server, Refusal> {
+        let Some(Given::Slot(slot)) = proxy.pools.of_one().take(&self.key, false, Instant::now()).await else {
+            unreachable!("a new pool has a place")
+        };
+        let mut slot = Some(slot);
+        match server::open(place, &self.key, None, &mut slot).await {
+            Err(Refusal::Refused(_)) if ticket.is_some() => server::open(place, &self.key, ticket, &mut slot).await,
+            opened => opened,
+        }
+    }
+
     /// Logs in at the database, which is woken for that unless it is `known` to run somewhere. A client that has to wait is told so on its `stream`.
     async fn connect(
         &self,

@@ -22,6 +22,8 @@
 //! - [`notices`]: what the proxy itself tells clients.
 //! - [`relay`], [`conversation`]: bytes both ways, and what they mean.
 //! - [`pool`], [`key`]: the servers that clients share, and who may share one.
+//! - [`states`]: which computes are awake, for those who keep something while they sleep.
+//! - [`changes`]: clients that connect for replication.
 //! - [`activity`]: who is used.
 //! - [`admin`], [`clients`]: for people who look.
 //! - [`http_sql`]: SQL for those who speak HTTP.
@@ -36,6 +38,7 @@ mod admin;
 mod admission;
 mod cancel;
 mod certificate;
+mod changes;
 mod clients;
 mod config;
 mod connection;
@@ -56,6 +59,7 @@ mod relay;
 mod server;
 mod session;
 mod shared;
+mod states;
 mod target;
 mod wake;
 
@@ -143,6 +147,8 @@ async fn run(config: Config) -> anyhow::Result<()> {
     shutdown.spawn_lasting("certificates", async move { renewer.certificates.watch(hangups).await });
     let reporter = proxy.clone();
     shutdown.spawn_lasting("activity", async move { reporter.report().await });
+    let follower = proxy.clone();
+    shutdown.spawn_lasting("states", async move { follower.states.ask(&follower.directory).await });
     let tidier = proxy.clone();
     shutdown.spawn_lasting("pools", async move {
         loop {

@@ -234,7 +234,7 @@ impl<'a> Session<'a> {
     }
 
     /// `is_first`: nobody else has heard what the server says at its login.
-    async fn greet(&mut self, welcome: &Welcome, is_first: bool, name: &str, key: &[u8]) -> std::io::Result<()> {
+    pub async fn greet(&mut self, welcome: &Welcome, is_first: bool, name: &str, key: &[u8]) -> std::io::Result<()> {
         let mut out = welcome.head.clone();
         if !name.is_empty() {
             put_message(&mut out, b'S', |body| ["application_name", name].iter().for_each(|text| put_text(body, text)));
@@ -253,20 +253,6 @@ impl<'a> Session<'a> {
         said.resize(most, 0);
         let count = self.stream.read(said).await?;
         said.truncate(count);
-        Ok(())
-    }
-
-    /// A stream of changes has a server of its own: its pauses mean nothing.
-    async fn stream_changes(&mut self) -> Result<(), Failure> {
-        let pool = self.proxy.pools.of_one();
-        let known = self.identity.target.take_place();
-        let mut server = self.identity.server(self.proxy, &pool, known, true, Some(&mut self.stream)).await?;
-        let key = self.proxy.cancels.add(server.welcome.process(), self.takes_long_key);
-        key.leads_to(&server.address, server.welcome.key.clone());
-        self.greet(&server.welcome.clone(), true, "", &key.bytes).await?;
-        let mark = self.proxy.activity.join(&self.identity.target.endpoint, &self.identity.key.parameters);
-        let (_, sent) = tokio::io::copy_bidirectional(&mut self.stream, &mut server.stream).await?;
-        mark.hears(sent);
         Ok(())
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     metrics::Metrics,
     notices::not_now,
     pool::Pools,
+    states::States,
     target,
 };
 
@@ -41,6 +42,8 @@ pub struct Proxy {
     pub metrics: Metrics,
     /// Which databases are used.
     pub activity: Activity,
+    /// Which computes are awake.
+    pub states: States,
     pub seen: Clients,
     key: TokenSource,
     /// Servers that clients share.
@@ -73,6 +76,7 @@ impl Proxy {
             cancels: Cancels::default(),
             metrics: Metrics::new(registry),
             activity: Activity::default(),
+            states: States::default(),
             seen: Clients::default(),
             key,
             pools: Pools::new(config.pool_size.get(), Duration::from_secs(config.pool_wait_s)),

@@ -8,7 +8,7 @@ use ogel_api::{
     proxy::{Awake, Login, Target},
     v2::BareNames,
 };
-use ogel_ids::TenantId;
+use ogel_ids::{TenantId, TimelineId};
 use ogel_pgwire::scram::Verifier;
 use rusqlite::Transaction;
 use tokio::time::timeout;
@@ -122,11 +122,16 @@ impl Plane {
         let (own, id) = (endpoint.timeline, endpoint.id);
         let address = endpoint.address.ok_or_else(|| Problem::internal(format!("{id} runs at no address")))?;
         let branch = self.store.with(move |tx| branch(tx, &project, &endpoint.branch)).await?;
-        let timeline = own.unwrap_or(branch.timeline);
+        self.state_changes.note();
+        Ok(self.awake_at(&id, address, own.unwrap_or(branch.timeline)))
+    }
+
+    /// What a proxy needs to reach a compute.
+    pub(super) fn awake_at(&self, id: &str, address: String, timeline: TimelineId) -> Awake {
         // Nobody here has started a door's compute, or given it a secret.
-        let is_door = self.hosts.is_door(&id);
-        let ticket_secret = (!is_door).then(|| self.vault.ticket_secret(&id, timeline));
-        Ok(Awake { address, timeline: Some(timeline), ticket_secret, is_door })
+        let is_door = self.hosts.is_door(id);
+        let ticket_secret = (!is_door).then(|| self.vault.ticket_secret(id, timeline));
+        Awake { address, timeline: Some(timeline), ticket_secret, is_door }
     }
 }
 
@@ -225,7 +230,6 @@ fn meant(
 mod tests {
     use fleet::catalog::ids::Kind;
     use ogel_api::v2::{EndpointDefaults, EndpointType, NewEndpointOptions};
-    use ogel_ids::TimelineId;
 
     use super::*;
     use crate::{

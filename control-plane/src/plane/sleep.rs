@@ -158,6 +158,7 @@ impl Plane {
 
     /// Somebody has it woken, and will be told of by a proxy if this was more than a look.
     pub(super) fn note_wake(&self, endpoint: &str) {
+        self.state_changes.note_needed(endpoint);
         let now = Timestamp::now();
         let new = || Watched::new(now, RULES.heartbeat_idle);
         self.watches.lock().entry(endpoint.to_owned()).or_insert_with(new).last = now;
@@ -255,6 +256,7 @@ impl Plane {
                 false => {}
             }
         }
+        self.state_changes.note_due(idle.iter().map(|one| &one.id).chain(&sleepy).cloned().collect());
         *self.sleepy.lock() = sleepy;
         (idle, unread, unwritten)
     }

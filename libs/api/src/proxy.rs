@@ -1,4 +1,4 @@
-//! What a proxy asks the control plane: `POST /ogel/v1/logins`, and `POST /ogel/v1/endpoints/ID/wake`.
+//! What a proxy asks the control plane: who may log in, to have a compute woken, and whether computes run.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -134,4 +134,36 @@ impl Target {
             is_door: self.is_door,
         })
     }
+}
+
+/// `POST /ogel/v1/states`: a proxy keeps something for these computes, also while they sleep. Asking wakes none and is no use of any.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct KnownStates {
+    /// For each compute the [`EndpointState::tag`] that was told last; empty at first.
+    pub endpoints: BTreeMap<String, String>,
+}
+
+/// The answer to [`KnownStates`]. It comes as soon as a state is another one than the proxy knows, or empty after two seconds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct States {
+    /// Those that differ.
+    pub endpoints: BTreeMap<String, EndpointState>,
+}
+
+/// Whether a compute runs, and where.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct EndpointState {
+    /// Differs when anything else here does.
+    pub tag: String,
+    /// When it woke or fell asleep, in microseconds since 1970.
+    pub since_us: i64,
+    /// Where it is, if it is awake.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<Awake>,
+    /// It is awake, and sleeps as soon as nobody is connected and its maintenance is done. A door never says so.
+    #[serde(default)]
+    pub is_sleepy: bool,
+    /// It was deleted.
+    #[serde(default)]
+    pub is_gone: bool,
 }
