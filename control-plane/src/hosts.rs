@@ -223,7 +223,8 @@ impl Hosts {
             let stays = placement.place(id) == Some(&host) || placement.hosts(self.now()).len() == 1;
             (host, stays)
         };
-        let spec = ComputeSpec { tenant, timeline, token, sql_port: sql_port.filter(|_| stays), settings, follows: false };
+        let spec =
+            ComputeSpec { tenant, timeline, token, sql_port: sql_port.filter(|_| stays), settings, follows: false };
         let path = path(id, &format!("?life={life}"));
         let compute: Compute = tokio::select! {
             started = self.http.want_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started?,

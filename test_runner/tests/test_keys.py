@@ -20,7 +20,7 @@ from cluster import Cluster
 RIGHTS = ["read", "branches", "write", "all"]
 FOR_SERVICES = {
     "hosts": {"/ogel/v1/hosts"},
-    "proxies": {"/ogel/v1/logins", "/ogel/v1/activity", "/ogel/v1/endpoints/{endpoint}/wake"},
+    "proxies": {"/ogel/v1/logins", "/ogel/v1/activity", "/ogel/v1/states", "/ogel/v1/endpoints/{endpoint}/wake"},
 }
 BRANCH = "/projects/{project}/branches/{branch}"
 # All that is open to these rights but for GET. A route that joins them is looked at by somebody first.

@@ -78,7 +78,8 @@ fn is_for_service(scope: KeyScope, path: &str) -> bool {
         KeyScope::All => false,
         KeyScope::Hosts => path == "/hosts",
         KeyScope::Proxies => {
-            ["/logins", "/activity"].contains(&path) || path.starts_with("/endpoints/") && path.ends_with("/wake")
+            ["/logins", "/activity", "/states"].contains(&path)
+                || path.starts_with("/endpoints/") && path.ends_with("/wake")
         }
     }
 }

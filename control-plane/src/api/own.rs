@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use ogel_api::{
     host::{KnownHost, KnownHosts, NewHost},
     platform::{Drill, Drills, Limits, NewDrill, Troubles, Why},
-    proxy::{Activity, Awake, Login, Noted, Target, Use},
+    proxy::{Activity, Awake, KnownStates, Login, Noted, States, Target, Use},
     storage::store::TimelineNames,
     v2::Right,
 };
@@ -27,6 +27,7 @@ pub fn routes() -> Routes {
         .at("/hosts/{address}", delete("Forgets a host that is gone.", forget_host))
         .at("/logins", post("Where a login leads, for proxies.", login))
         .at("/activity", post("Whose clients have spoken, from proxies.", note_activity))
+        .at("/states", post("Answers when computes wake or sleep, for proxies.", changed_states))
         .at("/endpoints/{endpoint}/wake", post("Wakes a compute; answers when clients can connect.", wake))
         .at("/drills", get("Restore drills.", list_drills).post("Begins one.", begin_drill))
         .at("/timelines", get("Which project and branch each timeline of the storage is.", list_timelines))
@@ -116,6 +117,10 @@ async fn note_activity(State(plane): Server, Sent(activity): Sent<Activity>) -> 
     plane.note_use(activity.endpoints.into_iter().map(unnamed).chain(activity.uses));
     plane.count_sent(activity.life, activity.sent_bytes).await?;
     Ok(Json(Noted { sleepy: plane.sleepy.lock().clone() }))
+}
+
+async fn changed_states(State(plane): Server, Sent(known): Sent<KnownStates>) -> Result<Json<States>, Problem> {
+    plane.changed_states(known).await.map(Json)
 }
 
 async fn wake(State(plane): Server, Path(id): Path<String>) -> Result<Json<Awake>, Problem> {

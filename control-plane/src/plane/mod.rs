@@ -37,6 +37,7 @@ mod moments;
 mod passwords;
 mod projects;
 mod sleep;
+mod states;
 #[cfg(test)]
 mod testing;
 mod tidy;
@@ -132,6 +133,8 @@ pub struct Plane {
     watches: Mutex<sleep::Watches>,
     /// Computes that would sleep if their clients let go of them.
     pub sleepy: Mutex<Vec<String>>,
+    /// For proxies that wait until computes wake or sleep.
+    state_changes: states::StateChanges,
     meters: Mutex<meters::Meters>,
     /// Of what is used.
     pub prices: PriceList,
@@ -190,6 +193,7 @@ impl Plane {
             fresh,
             watches,
             sleepy: Mutex::default(),
+            state_changes: states::StateChanges::default(),
             meters: Mutex::default(),
             prices,
             troubled: Mutex::new(troubled.into_iter().map(|one| one.endpoint).collect()),
