@@ -25,7 +25,8 @@
  *	  relation whose size is not known are searched for later, together with
  *	  those of many others; nobody reads them meanwhile, and if ever the number
  *	  of the relation is used again, its blocks are newly added.
- * 4. On a standby pages change without being written here: there is none.
+ * 4. A replica that skips a record drops its pages, as a writer would replace
+ *	  them: after it has raised their last-written LSN (replay.c).
  *
  * The memory is fixed at start: set-associative, way w of set s lies at block
  * w * nsets + s of the file.  Fewer ways are used when ogel.file_cache_size
@@ -52,7 +53,6 @@
  */
 #include "postgres.h"
 
-#include "access/xlog.h"
 #include "counters.h"
 #include "file_cache.h"
 #include "file_cache_io.h"
@@ -151,7 +151,7 @@ find_place(CacheSet *set, bool passing)
 static bool
 usable(void)
 {
-	if (cache_table == NULL || !IsUnderPostmaster || RecoveryInProgress())
+	if (cache_table == NULL || !IsUnderPostmaster)
 		return false;
 	/* what may throw is done where that is allowed */
 	if (CritSectionCount == 0)

@@ -21,6 +21,7 @@ extern XLogRecPtr lsn_insert_position(void);
 extern void lwlsn_set_page(const RelFork *key, BlockNumber blocknum, XLogRecPtr lsn);
 extern void lwlsn_set_size(const RelFork *key, XLogRecPtr lsn);
 extern void lwlsn_set_all_pages(const RelFork *key, XLogRecPtr lsn);
+extern void lwlsn_set_everything(XLogRecPtr lsn);
 
 /* the same for one page, without the flush: is an answer at hand new enough? */
 extern XLogRecPtr lwlsn_of_page(const RelFork *key, BlockNumber blocknum);

@@ -37,6 +37,8 @@
 #include "postmaster/postmaster.h"
 #include "processor_share.h"
 #include "relsize.h"
+#include "replay.h"
+#include "replay_refusals.h"
 #include "replication/syncrep.h"
 #include "session_ticket.h"
 #include "slot_state.h"
@@ -203,4 +205,9 @@ _PG_init(void)
 	supervisor_install();
 	session_ticket_install();
 	processor_share_install();
+	if (ogel_follows)
+	{
+		replay_install();
+		replay_refusals_install();
+	}
 }

@@ -8,9 +8,11 @@
 #ifndef OGEL_SMGR_H
 #define OGEL_SMGR_H
 
+#include "relsize.h"
 #include "storage/smgr.h"
 
 extern void ogel_smgr_install(void);
+extern RelSize ogel_smgr_size(const RelFork *key);
 extern bool ogel_smgr_has(SMgrRelation reln);
 
 #endif							/* OGEL_SMGR_H */

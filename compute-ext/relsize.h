@@ -36,6 +36,7 @@ extern bool relsize_created(const RelFork *key, bool known);
 extern bool relsize_extended(const RelFork *key, BlockNumber blocknum, BlockNumber nblocks,
 							 bool logged, bool known);
 extern void relsize_page_logged(const RelFork *key, BlockNumber blocknum);
+extern void relsize_replayed(const RelFork *key, BlockNumber nblocks);
 extern void relsize_truncated(const RelFork *key, BlockNumber nblocks);
 extern void relsize_forget(const RelFork *key);
 extern void relsize_forget_database(Oid dbOid);

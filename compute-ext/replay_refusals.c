@@ -1,0 +1,65 @@
+/*-------------------------------------------------------------------------
+ *
+ * replay_refusals.c
+ *	  What a replica does not do.
+ *
+ * A promoted replica would take writes that no quorum acknowledges.  Slots
+ * would go with its data folder, which serves one life.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/objectaccess.h"
+#include "libpq/auth.h"
+#include "replay_refusals.h"
+#include "replication/walsender.h"
+#include "utils/fmgroids.h"
+
+static object_access_hook_type next_access_hook = NULL;
+static ClientAuthentication_hook_type next_login_hook = NULL;
+
+static void
+refuse_replication(int level)
+{
+	ereport(level,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("a replica has no replication slots, and streams no changes"),
+			 errdetail("What it would keep of them goes when it sleeps."),
+			 errhint("Connect to the compute that writes the branch.")));
+}
+
+static void
+object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
+{
+	if (next_access_hook)
+		next_access_hook(access, classId, objectId, subId, arg);
+	if (access != OAT_FUNCTION_EXECUTE)
+		return;
+	if (objectId == F_PG_PROMOTE)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("a replica cannot be promoted"),
+				 errdetail("No safekeeper would keep what it writes."),
+				 errhint("Connect to the compute that writes the branch: it starts wherever it is needed.")));
+	if (objectId == F_PG_CREATE_LOGICAL_REPLICATION_SLOT || objectId == F_PG_CREATE_PHYSICAL_REPLICATION_SLOT)
+		refuse_replication(ERROR);
+}
+
+static void
+authenticated(Port *port, int status)
+{
+	if (next_login_hook)
+		next_login_hook(port, status);
+	if (status == STATUS_OK && am_walsender)
+		refuse_replication(FATAL);
+}
+
+void
+replay_refusals_install(void)
+{
+	next_access_hook = object_access_hook;
+	object_access_hook = object_access;
+	next_login_hook = ClientAuthentication_hook;
+	ClientAuthentication_hook = authenticated;
+}
