@@ -14,7 +14,7 @@ use ogel_api::{
     catalog::{Catalog, Change, Changes},
     client::http::Http,
     host::{
-        Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Settings,
+        Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag, Settings,
         TICKET_SECRET, Used,
     },
     local,
@@ -45,6 +45,11 @@ const DUMP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const MACHINE_TIMEOUT: Duration = Duration::from_secs(85);
 const MACHINE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// What a host has said of a replica counts for so long.
+const LAG_IS_KNOWN_FOR: Duration = Duration::from_secs(30);
+/// Code of the refusal of a host that cannot run replicas which follow.
+pub const OLDER_HOST: &str = "OLDER_HOST";
+
 /// The hosts.
 pub struct Hosts {
     http: Http,
@@ -62,6 +67,8 @@ pub struct Hosts {
     first: Option<String>,
     /// Computes behind those, by the ids of their endpoints. The host knows them by other names, and lists none of them.
     doors: Mutex<HashMap<String, local::Compute>>,
+    /// How far replicas were behind, and when their hosts said so.
+    lags: Mutex<HashMap<String, (Lag, Instant)>>,
 }
 
 /// What a host says of a compute that it has stopped.
@@ -97,6 +104,7 @@ impl Hosts {
             postgres: Mutex::default(),
             first: addresses.first().cloned(),
             doors: Mutex::default(),
+            lags: Mutex::default(),
         })
     }
 
@@ -134,6 +142,11 @@ impl Hosts {
     pub async fn used(&self, id: &str) -> Result<Used, Problem> {
         let (host, path) = self.place(id, "/used")?;
         Ok(self.http.ask_within(&host, &path, &[], ANSWER_TIMEOUT).await?)
+    }
+
+    /// How far a replica is behind, as its host has said last.
+    pub fn lag(&self, id: &str) -> Option<Lag> {
+        self.lags.lock().get(id).filter(|(_, at)| at.elapsed() < LAG_IS_KNOWN_FOR).map(|(lag, _)| lag.clone())
     }
 
     /// The newer release of the PostgreSQL that runs, if there is one.
@@ -206,7 +219,7 @@ impl Hosts {
     pub async fn start(
         &self,
         id: &str,
-        (tenant, timeline): (TenantId, TimelineId),
+        (tenant, timeline, follows): (TenantId, TimelineId, bool),
         sql_port: Option<u16>,
         settings: BTreeMap<String, String>,
         (life, secret): (u64, TicketSecret),
@@ -223,16 +236,16 @@ impl Hosts {
             let stays = placement.place(id) == Some(&host) || placement.hosts(self.now()).len() == 1;
             (host, stays)
         };
-        let spec =
-            ComputeSpec { tenant, timeline, token, sql_port: sql_port.filter(|_| stays), settings, follows: false };
+        let spec = ComputeSpec { tenant, timeline, token, sql_port: sql_port.filter(|_| stays), settings, follows };
         let path = path(id, &format!("?life={life}"));
         let compute: Compute = tokio::select! {
-            started = self.http.want_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started?,
+            started = self.http.want_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| not_started(&host, error))?,
             () = self.until_lost(&host) => {
                 return Err(Problem::not_now(format!("{host} has stopped answering: the next try takes another host")));
             }
         };
         self.placement.lock().started(id, &host, self.now());
+        self.lags.lock().extend(lag_of(&compute));
         Ok(compute)
     }
 
@@ -342,6 +355,7 @@ impl Hosts {
                 }
             }
         }
+        *self.lags.lock() = running.iter().filter_map(lag_of).collect();
         match refusal {
             Some(error) if !answered => Err(error.into()),
             _ => Ok(running),
@@ -420,6 +434,19 @@ impl Hosts {
         let size: DumpSize = self.http.ask_within(&self.host_of(id)?, &path, &query, DUMP_TIMEOUT).await?;
         Ok(size.bytes)
     }
+}
+
+fn lag_of(compute: &Compute) -> Option<(String, (Lag, Instant))> {
+    Some((compute.id.clone(), (compute.lag.clone()?, Instant::now())))
+}
+
+/// Hosts refuse fields that they do not know, and name them.
+fn not_started(host: &str, error: ApiError) -> Problem {
+    if !error.error.contains("unknown field `follows`") {
+        return error.into();
+    }
+    let message = format!("the host {host} is of an older version, which runs no replicas that follow: update it");
+    Problem { code: OLDER_HOST, ..Problem::not_now(message) }
 }
 
 fn no_host() -> Problem {

@@ -12,7 +12,7 @@ use axum::{
     response::Response,
 };
 use jiff::{SignedDuration, Timestamp};
-use ogel_api::platform::Troubled;
+use ogel_api::{platform::Troubled, replicas::Replica};
 use ogel_service::metrics::{
     collector::Collector,
     encoding::DescriptorEncoder,
@@ -69,6 +69,8 @@ struct Catalog {
     /// When a restore drill has passed last, or when there was first something to try.
     proven_at: Option<Timestamp>,
     troubles: Vec<Troubled>,
+    /// Those that are awake.
+    replicas: Vec<Replica>,
 }
 
 struct Database {
@@ -172,9 +174,18 @@ impl Metrics {
         });
         let (databases, tiers, stored_bytes, proven_at, troubles) = found.await?;
         let size_bytes = plane.series.size_bytes().await?;
+        let replicas = plane.replicas(None).await?.into_iter().map(|found| found.replica).collect();
         let mut catalog = self.catalog.lock();
-        *catalog =
-            Catalog { read_at: catalog.read_at, databases, tiers, size_bytes, stored_bytes, proven_at, troubles };
+        *catalog = Catalog {
+            read_at: catalog.read_at,
+            databases,
+            tiers,
+            size_bytes,
+            stored_bytes,
+            proven_at,
+            troubles,
+            replicas,
+        };
         Ok(())
     }
 }
@@ -195,6 +206,23 @@ impl fmt::Debug for Stored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Stored")
     }
+}
+
+fn encode_lags(encoder: &mut DescriptorEncoder<'_>, replicas: &[Replica]) -> fmt::Result {
+    let gauges = [
+        ("ogel_replica_lag_bytes", "Committed WAL that a replica has not replayed", true),
+        ("ogel_replica_lag_seconds", "Age of the oldest commit that a replica has not replayed", false),
+    ];
+    for (name, help, in_bytes) in gauges {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for Replica { id, project_id, project, branch_id, branch, lag, .. } in replicas {
+            let Some(lag) = lag else { continue };
+            let name = format!("{project}/{branch}");
+            let labels = [("project", project_id.as_str()), ("branch", branch_id), ("endpoint", id), ("name", &name)];
+            family.encode_family(&labels)?.encode_gauge(&if in_bytes { lag.bytes as f64 } else { lag.seconds })?;
+        }
+    }
+    Ok(())
 }
 
 impl Collector for Stored {
@@ -221,6 +249,7 @@ impl Collector for Stored {
             let seconds = now.duration_since(trouble.since).as_secs_f64().max(0.0);
             family.encode_family(&labels)?.encode_gauge(&seconds)?;
         }
+        encode_lags(&mut encoder, &catalog.replicas)?;
         let mut family = encoder.encode_descriptor("ogel_tier", "Computes by tier", None, MetricType::Gauge)?;
         for (tier, count) in &catalog.tiers {
             family.encode_family(&[("tier", tier.as_str())])?.encode_gauge(count)?;

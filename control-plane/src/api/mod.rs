@@ -15,6 +15,7 @@ mod gate;
 mod overview;
 mod own;
 mod projects;
+mod replicas;
 mod series;
 mod sql;
 mod tiers;
@@ -60,6 +61,7 @@ pub fn routes(plane: Arc<Plane>) -> described::Routes {
         .merge(branches::own_routes())
         .merge(deleted::own_routes())
         .merge(overview::routes())
+        .merge(replicas::routes())
         .merge(series::routes())
         .merge(sql::routes())
         .merge(tiers::routes())

@@ -23,6 +23,7 @@ use rusqlite::Transaction;
 
 use super::{
     Plane, access, branch, catalog, endpoints::new_endpoint, limits::check_branches, new_id, note, passwords, project,
+    replicas,
 };
 use crate::{
     problem::Problem,
@@ -145,8 +146,9 @@ impl Plane {
     pub async fn create_branch(&self, project_id: &str, wanted: CreateBranch) -> Result<Made, Problem> {
         let began_at = Timestamp::now();
         let _turn = self.turn(project_id).await;
-        let CreateBranch { branch: wanted, endpoints } = wanted;
-        if endpoints.iter().filter(|endpoint| endpoint.kind == EndpointType::ReadWrite).count() > 1 {
+        let CreateBranch { branch: wanted, endpoints: computes } = wanted;
+        computes.iter().try_for_each(replicas::check_kind)?;
+        if computes.iter().filter(|endpoint| endpoint.kind == EndpointType::ReadWrite).count() > 1 {
             return Err(Problem::bad_request("a branch can have one compute that takes writes: ask for one"));
         }
         let id = new_id(Kind::Branch);
@@ -189,7 +191,7 @@ impl Plane {
             created_at: began_at,
             updated_at: began_at,
         };
-        let endpoints: Vec<Endpoint> = endpoints.iter().map(|options| new_endpoint(&branch.id, options)).collect();
+        let endpoints: Vec<Endpoint> = computes.iter().map(|options| new_endpoint(&branch.id, options)).collect();
         let writer = endpoints.iter().find(|endpoint| !endpoint.is_read_only);
         let settings = writer.map(|writer| writer.settings.pg_settings.clone()).unwrap_or_default();
         self.add_to_local(&branch, Some(parent.timeline), &settings).await?;
@@ -212,8 +214,8 @@ impl Plane {
         if is_local && is_of_the_past {
             self.settle_passwords(project_id, &made.branch.id).await?;
         }
-        for id in ids {
-            match self.start(project_id, &id, "it was made").await {
+        for (id, options) in ids.iter().zip(&computes) {
+            match self.start_new(project_id, id, options).await {
                 Ok(started) => {
                     made.endpoints.push(started.endpoint);
                     made.operations.push(started.operation);

@@ -142,13 +142,15 @@ impl Plane {
         });
         let given: Vec<String> = given.collect();
         let catalog = self.hosts.change(&endpoint.id, changes).await?;
-        let entered = branch.clone();
+        let (entered, changed) = (branch.clone(), catalog.clone());
         let operation = self.store.with(move |tx| {
             enter(tx, &entered.id, &catalog, Timestamp::now())?;
             named_here(tx, &entered.id, &given)?;
             note(tx, "apply_config", &entered, Some(&endpoint.id), began_at)
         });
-        Ok((branch, operation.await?))
+        let operation = operation.await?;
+        self.until_replicas_have(&branch.id, &changed).await?;
+        Ok((branch, operation))
     }
 
     /// Changes a role in a way that gives it a password, which is known from then on.

@@ -6,20 +6,21 @@ use fleet::catalog::ids::Kind;
 use jiff::Timestamp;
 use ogel_api::{
     doors::DoorAction,
+    replicas::ReplicaKind,
     v2::{EndpointType, NewEndpointOptions, PgSettings},
 };
 use ogel_ids::TimelineId;
 use rusqlite::Transaction;
 use serde_json::Value;
 
-use super::{Plane, access, branch, catalog, endpoint, limits::check_awake, new_id, note, project};
+use super::{Plane, access, branch, catalog, endpoint, limits::check_awake, new_id, note, project, replicas};
 use crate::{
     problem::Problem,
     storage::Source,
     store::{Branch, Endpoint, Operation, Project, Record, Unfinished},
 };
 
-/// What every compute of a read-only endpoint has.
+/// What every compute has that shows a moment.
 const READ_ONLY: [(&str, &str); 2] = [("default_transaction_read_only", "on"), ("autovacuum", "off")];
 
 /// An endpoint that runs.
@@ -37,6 +38,7 @@ pub fn new_endpoint(branch: &str, options: &NewEndpointOptions) -> Endpoint {
         id: new_id(Kind::Endpoint),
         branch: branch.to_owned(),
         is_read_only: options.kind == EndpointType::ReadOnly,
+        follows: options.kind == EndpointType::ReadOnly && options.replica_kind != Some(ReplicaKind::Moment),
         timeline: None,
         is_awake: false,
         reason: "it was never started".into(),
@@ -57,11 +59,12 @@ pub(super) fn texts(settings: &PgSettings) -> BTreeMap<String, String> {
     settings.iter().map(|(name, value)| (name.to_ascii_lowercase(), text(value))).collect()
 }
 
-/// Settings as a compute takes them: the endpoint's before those of its project.
-fn settings(project: &Project, endpoint: &Endpoint) -> BTreeMap<String, String> {
+/// Settings as a compute takes them: the endpoint's before those that it has from its writer, and these before those of its project.
+fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) -> BTreeMap<String, String> {
     let mut all = texts(&project.defaults.pg_settings);
+    all.extend(texts(inherited));
     all.extend(texts(&endpoint.settings.pg_settings));
-    if endpoint.is_read_only {
+    if endpoint.shows_a_moment() {
         all.extend(READ_ONLY.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
     all
@@ -89,9 +92,9 @@ impl Plane {
         // Clients of a proxy do not know the port, and somebody else may have it by now. One that runs keeps its own.
         let before = endpoint.address.as_ref().filter(|_| self.config.proxy.is_none());
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
-        let settings = settings(project, &endpoint);
+        let settings = settings(project, &self.inherited_settings(&endpoint).await?, &endpoint);
         let life = (self.next_life(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
-        let start = self.hosts.start(&endpoint.id, (project.tenant, timeline), port, settings, life);
+        let start = self.hosts.start(&endpoint.id, (project.tenant, timeline, endpoint.follows), port, settings, life);
         let compute = match self.series.started(&endpoint, reason, start).await {
             Ok(compute) => compute,
             Err(problem) => return Err(self.in_trouble(project, &endpoint, problem).await),
@@ -102,7 +105,7 @@ impl Plane {
         Ok(Endpoint { is_awake: true, reason, since, address, updated_at: now, ..endpoint })
     }
 
-    /// Starts an endpoint's compute, for a reason that people are told. One that runs is left alone; one that is read-only shows its branch as it is now.
+    /// Starts an endpoint's compute, for a reason that people are told. One that runs is left alone; one that shows a moment gets the present one.
     pub async fn start(&self, project_id: &str, id: &str, reason: &str) -> Result<Started, Problem> {
         let began_at = Timestamp::now();
         let (project_id, id) = (project_id.to_owned(), id.to_owned());
@@ -119,7 +122,7 @@ impl Plane {
         let mut making = None;
         let mut endpoint = endpoint;
         let old = endpoint.timeline;
-        if endpoint.is_read_only {
+        if endpoint.shows_a_moment() {
             // With its name: should this end half-way, the compute is stopped before its timeline goes.
             let made = self.begin(project.tenant, Some(&endpoint.id)).await?;
             self.storage.make(project.tenant, made.timeline, &Source::Branch(branch.timeline, None)).await?;
@@ -128,6 +131,9 @@ impl Plane {
         }
         let timeline = endpoint.timeline.unwrap_or(branch.timeline);
         let endpoint = self.run(&project, endpoint, timeline, reason).await?;
+        if endpoint.follows {
+            self.give_replica_passwords(&project, &branch, &endpoint.id).await?;
+        }
         let catalog = match endpoint.is_read_only {
             true => None,
             false => Some(match self.give_passwords(&branch.id, &endpoint.id).await? {
@@ -136,7 +142,8 @@ impl Plane {
             }),
         };
         let entered = endpoint.clone();
-        let operation = self.store.with(move |tx| {
+        // A client may wait for a replica that follows, of which nothing is lost with the catalog's last change.
+        let operation = self.store.with_copy_if(!endpoint.follows, move |tx| {
             entered.save(tx)?;
             if let Some(timeline) = old.filter(|_| entered.is_read_only) {
                 Unfinished { timeline, tenant: project.tenant, endpoint: None }.save(tx)?;
@@ -228,6 +235,7 @@ impl Plane {
         id: &str,
         options: &NewEndpointOptions,
     ) -> Result<Endpoint, Problem> {
+        replicas::check_kind(options)?;
         let (project, id, options) = (project.to_owned(), id.to_owned(), options.clone());
         let entered = self.store.with(move |tx| {
             let branch = branch(tx, &project, &id)?;
@@ -248,7 +256,7 @@ impl Plane {
     ) -> Result<Started, Problem> {
         let _turn = self.turn(project).await;
         let id = self.enter_endpoint(project, id, options).await?.id;
-        let started = self.start(project, &id, "it was made").await;
+        let started = self.start_new(project, &id, options).await;
         if started.is_err() {
             self.store.with(move |tx| Ok(tx.execute("DELETE FROM endpoint WHERE id = ?", [id])?)).await?;
         }

@@ -274,7 +274,7 @@ impl Plane {
                 held.set = level.map(|level| (level, now));
             }
             // Whoever wants it always awake wants that now.
-            if level == Some(Level::Persistent) && !endpoint.is_awake && !endpoint.is_read_only {
+            if level == Some(Level::Persistent) && !endpoint.is_awake && !endpoint.shows_a_moment() {
                 let _turn = self.turn(project_id).await;
                 self.start(project_id, &endpoint.id, "its tier is persistent").await?;
             }

@@ -10,6 +10,7 @@
 //! - `local`: the database of `ogel up`.
 //! - `main_database`: what is there before anybody asks.
 //! - `projects`, `branches`, `endpoints`, `catalog`, `passwords`, `moments`: what can be asked for.
+//! - `replicas`: endpoints that only read.
 //! - `deleted`: what is hidden, and can be taken back.
 //! - `limits`: how much of it. [`access`]: by whom.
 //! - `logins`, `sleep`: for a proxy.
@@ -36,6 +37,7 @@ mod meters;
 mod moments;
 mod passwords;
 mod projects;
+mod replicas;
 mod sleep;
 mod states;
 #[cfg(test)]
@@ -69,6 +71,7 @@ use main_database::Obstacle;
 pub use meters::{hour_of, month};
 pub use moments::Look;
 pub use projects::operations;
+pub use replicas::FoundReplica;
 pub use sleep::sleeps_after;
 
 use crate::{

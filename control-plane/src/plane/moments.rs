@@ -6,6 +6,7 @@ use ogel_api::{
     catalog::{Change, Database},
     deleted::DeletedKind,
     proxy::Target,
+    replicas::ReplicaKind,
     v2::{EndpointType, NewEndpointOptions, PgSettings},
 };
 use ogel_ids::Lsn;
@@ -65,7 +66,12 @@ impl Plane {
             .store
             .with(move |tx| Ok((project(tx, &asked.project)?, state_at(tx, &asked, then.as_deref())?.timeline)));
         let (project, state) = found.await?;
-        let endpoint = new_endpoint(&branch.id, &NewEndpointOptions::of(EndpointType::ReadOnly));
+        // Passwords are set there, which one that follows cannot do.
+        let replica_kind = Some(ReplicaKind::Moment);
+        let endpoint = new_endpoint(
+            &branch.id,
+            &NewEndpointOptions { replica_kind, ..NewEndpointOptions::of(EndpointType::ReadOnly) },
+        );
         let making = self.begin(project.tenant, Some(&endpoint.id)).await?;
         let made = self.storage.make(project.tenant, making.timeline, &Source::Branch(state, at)).await?;
         let endpoint = self.run(&project, endpoint, making.timeline, "it was made").await?;

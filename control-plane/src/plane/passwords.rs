@@ -33,7 +33,7 @@ pub fn is_due(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
 }
 
 /// What PostgreSQL has to be told, so that its roles have the passwords that are known.
-fn changes(known: &[Role], there: &Catalog) -> Vec<Change> {
+pub(super) fn changes(known: &[Role], there: &Catalog) -> Vec<Change> {
     let changes = there.roles.iter().filter_map(|role| {
         let known = known.iter().find(|known| known.name == role.name)?;
         let verifier = known.verifier.clone().filter(|verifier| role.verifier.as_ref() != Some(verifier))?;

@@ -21,7 +21,7 @@ use jiff::Timestamp;
 use ogel_api::storage::pageserver::{MadeTimeline, Timeline};
 use ogel_api::{
     catalog::{Catalog, Change, Changes},
-    host::{Compute, ComputeSpec, ComputeState, Computes, TICKET_SECRET, Used},
+    host::{Compute, ComputeSpec, ComputeState, Computes, Lag, TICKET_SECRET, Used},
     platform::Limits,
     v2::{BareNames, EndpointDefaults, EndpointType, NewEndpointOptions},
 };
@@ -65,6 +65,10 @@ pub struct Machines {
     pub metrics_before: Mutex<BTreeMap<String, String>>,
     /// Timelines that the pageserver was told to remove.
     pub removed: Mutex<Vec<String>>,
+    /// How far replicas are behind.
+    pub lags: Mutex<BTreeMap<String, Lag>>,
+    /// It knows no replicas that follow.
+    pub is_older: AtomicBool,
     /// It does not say what it runs.
     pub is_silent: AtomicBool,
 }
@@ -110,7 +114,8 @@ async fn host(
             Err(ApiError::unavailable("it hangs", "wait"))
         }
         ("GET", ["v1", "computes"]) => {
-            let computes = running.iter().map(|(id, spec)| described(id, spec)).collect();
+            let lag = |id: &str| machines.lags.lock().get(id).cloned();
+            let computes = running.iter().map(|(id, spec)| Compute { lag: lag(id), ..described(id, spec) }).collect();
             Ok(Json(Computes { computes, available_bytes: 1 << 40, postgres: None }).into_response())
         }
         ("GET", ["v1", "computes", id]) => {
@@ -121,6 +126,9 @@ async fn host(
                 return Err(ApiError::unavailable(said, "correct that and try again"));
             }
             let spec: ComputeSpec = serde_json::from_slice(&body).expect("a compute is described");
+            if spec.follows && machines.is_older.load(Ordering::Relaxed) {
+                return Err(ApiError::bad_request("unknown field `follows`, expected one of `tenant`", "correct that"));
+            }
             let compute = described(id, &spec);
             running.insert((*id).to_owned(), spec);
             let secret = headers.get(TICKET_SECRET).and_then(|value| value.to_str().ok()).expect("a secret");

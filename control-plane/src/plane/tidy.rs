@@ -165,8 +165,10 @@ impl Plane {
         let left = stream::iter(left.map(|compute| compute.id.clone()).collect::<Vec<_>>());
         let stopped = left.map(|id| async move { self.settle(&id, true).await });
         let stopped: Vec<_> = stopped.buffer_unordered(PARALLEL).collect().await;
+        let left_behind = self.left_behind(&awake, &running).await?;
         // One that has failed is started anew, also when another compute had taken its branch: here it is known which one is wanted (H18).
         let runs = |id: &str| running.iter().any(|compute| compute.id == id && compute.state != ComputeState::Failed);
+        let runs = |id: &String| runs(id) && !left_behind.contains(id);
         let asleep = awake.iter().filter(|endpoint| !runs(&endpoint.id) && self.hosts.is_surely_down(&endpoint.id));
         let asleep = asleep.filter(|endpoint| !resting.iter().any(|one| one.endpoint == endpoint.id));
         self.start_all(asleep.map(|endpoint| endpoint.id.clone()).collect(), settled);

@@ -115,12 +115,12 @@ impl Deletion {
         for table in OF_ENDPOINT {
             self.copy(tx, table, "endpoint IN (SELECT id FROM deleted_endpoint WHERE deletion = ?1)")?;
         }
-        // A read-only compute gets a new timeline at each start.
+        // A compute that shows a moment gets a new timeline at each start.
         let copies = "INSERT OR IGNORE INTO unfinished (timeline, tenant)
                       SELECT timeline, ?2 FROM deleted_endpoint WHERE deletion = ?1 AND timeline IS NOT NULL";
         tx.execute(copies, params![self.id, Text(self.tenant)])?;
         tx.execute(
-            "UPDATE deleted_endpoint SET timeline = NULL, is_awake = 0 WHERE deletion = ? AND is_read_only",
+            "UPDATE deleted_endpoint SET timeline = NULL, is_awake = 0 WHERE deletion = ? AND is_read_only AND NOT follows",
             [&self.id],
         )?;
         tx.execute("UPDATE deleted_habit SET planned_at = NULL, look_at = NULL WHERE deletion = ?", [&self.id])?;

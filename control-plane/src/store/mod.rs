@@ -51,7 +51,7 @@ pub use records::{
 };
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 13] = [
+const MIGRATIONS: [&str; 14] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -65,6 +65,7 @@ const MIGRATIONS: [&str; 13] = [
     include_str!("migrations/0012.sql"),
     include_str!("migrations/0013.sql"),
     include_str!("migrations/0014.sql"),
+    include_str!("migrations/0015.sql"),
 ];
 /// Of 4 KiB each: less room is not worth the work.
 const LEAST_FREE_PAGES: u32 = 4096;
@@ -250,6 +251,26 @@ mod tests {
             assert_eq!(kept.expect("there"), "kept", "version {version}");
             let now: u32 = newer.pragma_query_value(None, "user_version", |row| row.get(0)).expect("read");
             assert_eq!(now as usize, MIGRATIONS.len());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_only_endpoint_from_before_goes_on_showing_a_moment() {
+        const BEFORE: usize = 13;
+        let folder = tempfile::tempdir().expect("folder");
+        let path = folder.path().join("catalog.sqlite");
+        let older = Connection::open(&path).expect("opened");
+        MIGRATIONS[..BEFORE].iter().for_each(|migration| older.execute_batch(migration).expect("made"));
+        older.pragma_update(None, "user_version", BEFORE as u32).expect("written");
+        older.pragma_update(None, "foreign_keys", "OFF").expect("set");
+        let rows = "INSERT INTO endpoint (id, branch, is_read_only, is_awake, settings, created_at, updated_at) VALUES ('ep', 'br', 1, 0, '{}', 0, 0);
+                    INSERT INTO deleted_endpoint SELECT 'br', * FROM endpoint";
+        older.execute_batch(rows).expect("written");
+        drop(older);
+        let store = Store::open(&path, None).expect("brought up to date");
+        for query in ["SELECT * FROM endpoint", "SELECT * FROM deleted_endpoint"] {
+            let found = store.with(move |tx| Endpoint::one(tx, query, [])).await.expect("read");
+            assert!(found.expect("there").shows_a_moment(), "{query}");
         }
     }
 

@@ -52,7 +52,9 @@ pub struct Endpoint {
     pub id: String,
     pub branch: String,
     pub is_read_only: bool,
-    /// Of one that is read-only.
+    /// Whether one that is read-only replays its branch's WAL.
+    pub follows: bool,
+    /// Of one that shows a moment.
     pub timeline: Option<TimelineId>,
     /// Whether it shall run.
     pub is_awake: bool,
@@ -332,6 +334,7 @@ impl Record for Endpoint {
             id: row.get("id")?,
             branch: row.get("branch")?,
             is_read_only: row.get("is_read_only")?,
+            follows: row.get("follows")?,
             timeline: row.get::<_, Option<Text<_>>>("timeline")?.map(|text| text.0),
             is_awake: row.get("is_awake")?,
             reason: row.get("reason")?,
@@ -348,11 +351,16 @@ impl Record for Endpoint {
 }
 
 impl Endpoint {
+    /// Whether it runs on a copy of its branch, which each start makes anew.
+    pub fn shows_a_moment(&self) -> bool {
+        self.is_read_only && !self.follows
+    }
+
     /// Enters it, or its changes.
     pub fn save(&self, tx: &Transaction<'_>) -> Result<(), Problem> {
         tx.prepare_cached(
             "INSERT INTO endpoint (id, branch, is_read_only, timeline, is_awake, address, settings, min_cu, max_cu, suspend_s, created_at, \
-             updated_at, reason, since) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)
+             updated_at, reason, since, follows) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15)
              ON CONFLICT (id) DO UPDATE SET timeline = ?4, is_awake = ?5, address = ?6, settings = ?7, min_cu = ?8, max_cu = ?9, \
              suspend_s = ?10, updated_at = ?12, reason = ?13, since = ?14",
         )?
@@ -371,6 +379,7 @@ impl Endpoint {
             Time(self.updated_at),
             self.reason,
             Time(self.since),
+            self.follows,
         ])?;
         Ok(())
     }

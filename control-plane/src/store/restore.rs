@@ -17,7 +17,7 @@ use crate::secrets::Vault;
 const FORGET_THE_MACHINES: &str = "
     DELETE FROM host;
     UPDATE habit SET planned_at = NULL, look_at = NULL;
-    UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND NOT is_read_only;";
+    UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND (follows OR NOT is_read_only);";
 const BRANCHES: &str = "
     SELECT project.name, tenant, branch.name, timeline, is_default, project.id FROM project JOIN branch ON branch.project = project.id
     ORDER BY project.created_at, branch.created_at";

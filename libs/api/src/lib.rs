@@ -12,6 +12,7 @@
 //! - [`platform`]: the control plane's `/ogel/v1`.
 //! - [`postgres`]: whether a server runs the newest release.
 //! - [`proxy`]: what a proxy asks the control plane.
+//! - [`replicas`]: endpoints that only read.
 //! - [`storage`]: safekeepers and the pageserver.
 //! - [`v2`]: the control plane's `/api/v2`, which the clients of the Neon API speak.
 //! - `client` (a feature): requests to the services.
@@ -30,6 +31,7 @@ pub mod platform;
 pub mod postgres;
 pub mod process;
 pub mod proxy;
+pub mod replicas;
 pub mod series;
 pub mod usage;
 pub mod v2;

@@ -136,7 +136,7 @@ pub struct BranchCard {
 pub struct EndpointCard {
     /// Its id.
     pub id: String,
-    /// Whether it shows a moment, and takes no writes.
+    /// Whether it is a replica, which takes no writes.
     pub is_read_only: bool,
     /// Else it sleeps.
     pub is_awake: bool,

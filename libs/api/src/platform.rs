@@ -11,7 +11,7 @@ pub struct Why {
     pub endpoint: String,
     /// Name of its branch.
     pub branch: String,
-    /// Whether it only shows what the branch was when it started. A branch can have several of these beside the one that takes writes.
+    /// Whether it is a replica, which only reads. A branch can have several of these beside the one that takes writes.
     #[serde(default)]
     pub is_read_only: bool,
     /// Else it sleeps.

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
+use crate::{host::Lag, replicas::ReplicaKind};
+
 pub mod answers;
 pub mod consumption;
 
@@ -136,7 +138,7 @@ pub struct Recovery {
 pub enum EndpointType {
     /// One for each branch at most.
     ReadWrite,
-    /// The branch as it was when the endpoint was started.
+    /// A replica. A branch can have any number.
     ReadOnly,
 }
 
@@ -151,6 +153,12 @@ pub struct Endpoint {
     pub region_id: String,
     #[serde(rename = "type")]
     pub kind: EndpointType,
+    /// What one that only reads shows; a field of ours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_kind: Option<ReplicaKind>,
+    /// Of a replica that follows and runs, without the query that holds it up; a field of ours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<Lag>,
     pub current_state: String,
     pub autoscaling_limit_min_cu: f64,
     pub autoscaling_limit_max_cu: f64,
@@ -342,6 +350,9 @@ pub struct NewBranch {
 pub struct NewEndpointOptions {
     #[serde(rename = "type")]
     pub kind: EndpointType,
+    /// What one that only reads shows; a field of ours [default: follow]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_kind: Option<ReplicaKind>,
     #[serde(default)]
     pub settings: EndpointSettings,
     #[serde(default)]
@@ -357,6 +368,7 @@ impl NewEndpointOptions {
     pub fn of(kind: EndpointType) -> Self {
         Self {
             kind,
+            replica_kind: None,
             settings: EndpointSettings::default(),
             autoscaling_limit_min_cu: None,
             autoscaling_limit_max_cu: None,

@@ -46,7 +46,8 @@ impl Plane {
         });
         let (project, old, (state, above), source, endpoints) = found.await?;
         // Terms fence a compute when another one takes its timeline. After this nobody would take the old one.
-        endpoints.iter().try_for_each(|one| self.hosts.check_reachable(&one.id, one.is_awake))?;
+        let mut writable = endpoints.iter().filter(|one| !one.follows);
+        writable.try_for_each(|one| self.hosts.check_reachable(&one.id, one.is_awake))?;
         self.settle_passwords(project_id, &old.id).await?;
         if source.id != old.id {
             self.settle_passwords(project_id, &source.id).await?;
@@ -62,7 +63,11 @@ impl Plane {
         let making = self.begin(project.tenant, None).await?;
         let made = self.storage.make(project.tenant, making.timeline, &Source::Branch(state, at)).await?;
         for endpoint in &endpoints {
-            self.end(&endpoint.id).await?;
+            let ended = self.end(&endpoint.id).await;
+            if endpoint.follows {
+                continue; // It writes nothing, and `tidy` moves one that was left on the old timeline.
+            }
+            ended?;
             self.hosts.check_reachable(&endpoint.id, false)?;
         }
         let replacing = self.begin_replacing(project_id, old.timeline);
@@ -114,14 +119,30 @@ impl Plane {
             // Later they would replace what the client that wakes it has set.
             self.settle_passwords(project_id, &made.branch.id).await?;
         }
-        for endpoint in endpoints {
-            if endpoint.is_awake {
-                let started = self.start(project_id, &endpoint.id, "its branch was restored").await?;
-                made.endpoints.push(started.endpoint);
-                made.operations.push(started.operation);
+        self.start_restored(endpoints, &mut made).await?;
+        Ok(made)
+    }
+
+    /// Starts those computes of a restored branch again that ran before.
+    async fn start_restored(&self, endpoints: Vec<Endpoint>, made: &mut Made) -> Result<(), Problem> {
+        for endpoint in endpoints.into_iter().filter(|endpoint| endpoint.is_awake) {
+            match self.start(&made.branch.project, &endpoint.id, "its branch was restored").await {
+                Ok(started) => {
+                    made.endpoints.push(started.endpoint);
+                    made.operations.push(started.operation);
+                }
+                // The branch is restored, and who hears otherwise would do it again.
+                Err(problem) if endpoint.follows => {
+                    tracing::warn!(
+                        endpoint = endpoint.id,
+                        reason = problem.message,
+                        "a replica does not start; trying again"
+                    );
+                }
+                Err(problem) => return Err(problem),
             }
         }
-        Ok(made)
+        Ok(())
     }
 }
 
