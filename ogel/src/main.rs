@@ -85,6 +85,8 @@ enum Command {
     },
     /// Keep moments of branches under a name, and make branches of them
     Snapshot(commands::snapshot::Args),
+    /// Make, list and delete replicas: computes that only read, and follow a branch
+    Replica(commands::replica::Args),
     /// Show the logs
     Logs(commands::logs::Args),
     /// Tell why the compute of a branch runs or sleeps
@@ -244,6 +246,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Console(args) => commands::console::run(&layout, &args, json).await,
             Command::Exec(args) => commands::exec::run(&layout, &args).await,
             Command::Snapshot(args) => commands::snapshot::run(&layout, &args, json).await,
+            Command::Replica(args) => commands::replica::run(&layout, &args, json).await,
             Command::Export(args) => commands::export::run(&layout, &args, json).await,
             Command::Project(args) => commands::project::run(&layout, &args, json).await,
             Command::Use(args) => commands::use_project::run(&layout, &args, json).await,

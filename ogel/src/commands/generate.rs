@@ -1,12 +1,12 @@
 //! What a shell and `man` read.
 
-use std::{fs, io::Write, path::Path, process::ExitCode};
+use std::{collections::BTreeSet, fs, io::Write, path::Path, process::ExitCode};
 
 use anyhow::Context;
 use clap::{Command, ValueEnum};
 use clap_complete::Shell;
 
-use super::{line, project::shown};
+use super::{line, project::shown, replica};
 use crate::{
     cluster::{Branch, Cluster},
     layout::Layout,
@@ -27,6 +27,8 @@ pub enum Names {
     Branches,
     /// Of the control plane, if one is there
     Projects,
+    /// Their ids, and the branches that have one
+    Replicas,
     /// The processes that store data and run branches
     Nodes,
     /// All that have a log, and the branches
@@ -63,6 +65,7 @@ fn in_zsh(text: &str) -> String {
             (":name -- As it is", "branches"),
             (":project -- ", "projects"),
             (":PROJECT:", "projects"),
+            (":replica -- ", "replicas"),
             (":node -- ", "nodes"),
             (":nodes -- ", "logs"),
             // Else they would be offered in place of a branch, too.
@@ -82,6 +85,7 @@ fn in_zsh(text: &str) -> String {
 pub async fn names(layout: &Layout, wanted: Names, named: &target::Named) -> anyhow::Result<ExitCode> {
     let names: Vec<String> = match wanted {
         Names::Branches => branches(layout, named).await?,
+        Names::Replicas => replicas(layout, named).await?,
         Names::Nodes => nodes(&Cluster::load_existing(layout)?),
         Names::Logs => {
             let mut names = branches(layout, named).await?;
@@ -109,6 +113,16 @@ async fn branches(layout: &Layout, named: &target::Named) -> anyhow::Result<Vec<
             answer["branches"].as_array().into_iter().flatten().map(|branch| shown(branch, "name")).collect()
         }
     })
+}
+
+async fn replicas(layout: &Layout, named: &target::Named) -> anyhow::Result<Vec<String>> {
+    // A look must not make a control plane.
+    if platform::elsewhere()?.is_none() && Cluster::load_existing(layout)?.platform.is_none() {
+        return Ok(Vec::new());
+    }
+    let all = replica::all(&target::project(layout, named.project.as_deref()).await?).await?;
+    let names: BTreeSet<String> = all.into_iter().flat_map(|one| [one.id, one.branch]).collect();
+    Ok(names.into_iter().collect())
 }
 
 fn nodes(cluster: &Cluster) -> Vec<String> {

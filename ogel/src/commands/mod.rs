@@ -25,6 +25,7 @@ mod place;
 pub mod project;
 mod project_branch;
 pub mod psql;
+pub mod replica;
 pub mod restore;
 pub mod safekeeper;
 pub mod second_store;

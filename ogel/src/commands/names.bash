@@ -11,6 +11,8 @@ _ogel_with_names() {
 	case "${before# }" in
 	*-p | use | "project url" | "project why" | "project drill" | "project limits" | "project delete" | tier\ *) what=projects ;;
 	psql | connect | exec | url | why | rm | *--from | compute\ * | "branch delete" | "branch rm" | "branch rename" | "branch reset") what=branches ;;
+	"replica create" | "replica list" | "replica ls") what=branches ;;
+	"psql --replica" | "replica url" | "replica restart" | "replica delete" | "replica rm") what=replicas ;;
 	"chaos kill" | "chaos stop" | "chaos resume" | "chaos wipe") what=nodes ;;
 	logs | logs\ *) what=logs ;;
 	*) return ;;

@@ -8,5 +8,6 @@ _ogel_names() {
 }
 _ogel_branches() { _ogel_names branches }
 _ogel_projects() { _ogel_names projects }
+_ogel_replicas() { _ogel_names replicas }
 _ogel_nodes() { _ogel_names nodes }
 _ogel_logs() { _ogel_names logs }

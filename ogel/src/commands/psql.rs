@@ -11,7 +11,7 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use ogel_api::branches::ReachBranch;
 use serde_json::json;
 use tokio::{
@@ -22,7 +22,7 @@ use tokio::{
 use super::{
     branch::read,
     place::{self, MISLEADING},
-    print, say,
+    print, replica, say,
 };
 use crate::{
     client::Client,
@@ -49,6 +49,9 @@ pub struct Args {
     /// Look at a moment of the past, read-only: "5 minutes ago", a time (2026-11-21T10:59Z) or an LSN (0/16B3740)
     #[arg(long, value_name = "LSN|TIME")]
     at: Option<String>,
+    /// Connect to a replica of the branch; its id may stand in place of the branch
+    #[arg(long)]
+    replica: bool,
     /// The project, by name or id; so does -p PROJECT, while -p NUMBER is psql's port [default: OGEL_PROJECT, else what `ogel use` has chosen, else main]
     #[arg(long, value_name = "PROJECT")]
     project: Option<String>,
@@ -104,7 +107,15 @@ pub async fn run(layout: &Layout, args: &Args) -> anyhow::Result<ExitCode> {
     let options = OwnOptions::take(words, own);
     let (branch, arguments) = split(&options.words, options.own);
     let at = read(args.at.as_deref().or(options.at.as_deref()))?;
-    match Target::find(layout, args.project.as_deref().or(options.project.as_deref())).await? {
+    let project = args.project.as_deref().or(options.project.as_deref());
+    if args.replica || options.replica {
+        ensure!(at.is_none(), "a replica does not show the past: write --at or --replica");
+        let (project, url) = replica::connect(layout, project, branch).await?;
+        let own = project.is_here().then(Install::find).transpose()?;
+        let program = own.map_or_else(|| Install::client("psql"), |install| install.pg("psql"));
+        return psql(&program, (&url, project.api.sql.as_ref()), arguments, None::<()>).await;
+    }
+    match Target::find(layout, project).await? {
         Target::Project(project) => on_project(&Install::client("psql"), &project, (branch, at), arguments).await,
         Target::Local => {
             let branch = local_branch(layout, branch.unwrap_or(MAIN), "ogel psql -p PROJECT").await?;

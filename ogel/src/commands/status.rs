@@ -53,11 +53,16 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     value["running"] = true.into();
     up::note_console(&mut value, &cluster);
     let runs = |node: &Value| node["name"] == CONTROL_PLANE && node["process"]["phase"] == "running";
-    let is_asked = !json && all(&value["nodes"]).any(runs);
-    let projects = if is_asked { projects::awake(layout, &cluster).await } else { None };
+    let has_control_plane = all(&value["nodes"]).any(runs);
+    let (projects, replicas) = match has_control_plane {
+        true => projects::awake(layout, &cluster, !json).await,
+        false => (None, Vec::new()),
+    };
+    value["replicas"] = json!(replicas);
     print(json, &value, |value| {
         let mut shown = if args.verbose { positions(value) } else { overview(value) };
         shown.extend(projects.iter().map(|table| format!("\n\n{table}")));
+        shown += &projects::replica_table(&replicas);
         // To be behind is no fault of the cluster's: the exit code does not tell.
         let newer = serde_json::from_value::<Newer>(value["postgres"].clone());
         let newer =

@@ -9,6 +9,8 @@ pub struct OwnOptions {
     pub project: Option<String>,
     /// Of `--at`.
     pub at: Option<String>,
+    /// Whether `--replica` is among them.
+    pub replica: bool,
     /// The rest.
     pub words: Vec<String>,
     /// So many of them stood before `--`.
@@ -37,7 +39,9 @@ impl OwnOptions {
                 found.words.push(word);
                 continue;
             }
-            if let Some(moment) = value("--at", "") {
+            if word == "--replica" {
+                found.replica = true;
+            } else if let Some(moment) = value("--at", "") {
                 found.at = Some(moment);
             } else if let Some(name) = value("--project", "") {
                 found.project = Some(name);
@@ -76,6 +80,7 @@ mod tests {
             ("-Atc --at", 2, None, None, "-Atc --at", 2),
             ("dev -c x --at 0/1 --project=5433", 6, Some("5433"), Some("0/1"), "dev -c x", 3),
             ("-p shop -p x", 2, Some("shop"), None, "-p x", 0),
+            ("dev -p shop --replica -c --replica", 6, Some("shop"), None, "dev -c --replica", 3),
             ("-p", 1, None, None, "-p", 1),
         ] {
             let found = OwnOptions::take(typed.split(' ').map(Into::into).collect(), own);

@@ -7,6 +7,7 @@ use ogel_api::{
     host::{HostState, KnownHosts},
     overview::{Overview, ProjectCard, ProjectState},
     platform::Troubles,
+    replicas::{Replica, Replicas},
 };
 use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
@@ -15,6 +16,7 @@ use serde_json::json;
 use super::{print, shortened};
 use crate::{
     cluster::Cluster,
+    commands::replica,
     layout::Layout,
     platform::{Api, Refused},
 };
@@ -36,11 +38,27 @@ async fn list(api: &Api, only_awake: bool) -> anyhow::Result<Vec<ProjectCard>> {
     }
 }
 
-/// A table of the projects of a local cluster that are awake; none where `main` is the only one.
-pub async fn awake(layout: &Layout, cluster: &Cluster) -> Option<String> {
-    let api = Api::as_it_runs(layout, cluster.platform.as_ref()?.control_plane_port).ok()?;
-    let projects = tokio::time::timeout(PATIENCE, list(&api, true)).await.ok()?.ok()?;
-    projects.iter().any(|project| project.name != "main").then(|| table(&projects))
+/// Those that are awake. An older control plane tells of none.
+async fn replicas(api: &Api) -> Vec<Replica> {
+    let asked = tokio::time::timeout(PATIENCE, ask::<Replicas>(api, "replicas")).await;
+    asked.ok().and_then(Result::ok).map_or_else(Vec::new, |all| all.replicas)
+}
+
+/// What follows the other tables; nothing where no replica is awake.
+pub fn replica_table(all: &[Replica]) -> String {
+    let name = |one: &Replica| format!("{}/{}", shortened(one.project.clone()), shortened(one.branch.clone()));
+    if all.is_empty() { String::new() } else { format!("\n\n{}", replica::table(all, name)) }
+}
+
+/// What is awake in a local cluster: a table of the projects, if that is wanted and `main` is not the only one, and the replicas.
+pub async fn awake(layout: &Layout, cluster: &Cluster, with_table: bool) -> (Option<String>, Vec<Replica>) {
+    let api = cluster.platform.as_ref().and_then(|platform| Api::as_it_runs(layout, platform.control_plane_port).ok());
+    let Some(api) = api else { return (None, Vec::new()) };
+    let projects = async {
+        let projects = tokio::time::timeout(PATIENCE, with_table.then(|| list(&api, true))?).await.ok()?.ok()?;
+        projects.iter().any(|project| project.name != "main").then(|| table(&projects))
+    };
+    tokio::join!(projects, replicas(&api))
 }
 
 /// Shows the projects of a cluster elsewhere, and says whether all is well: else it ends with 3.
@@ -68,12 +86,14 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     if !projects.is_empty() && projects.iter().all(|project| project.size_bytes.is_none()) {
         complaints.push("the pageserver does not answer: see its log".into());
     }
+    let replicas = replicas(api).await;
     let is_healthy = complaints.is_empty();
     let health = if is_healthy { "All is well.".to_owned() } else { complaints.join("\n") };
     let value = json!({
         "address": api.root(), "running": true, "healthy": is_healthy, "health": health, "projects": projects, "hosts": hosts,
+        "replicas": replicas,
     });
-    print(json, &value, |_| format!("{}\n\n{health}", table(&projects)));
+    print(json, &value, |_| format!("{}{}\n\n{health}", table(&projects), replica_table(&replicas)));
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
