@@ -21,6 +21,7 @@ export const routes: Route[] = [
   { path: "/projects/:project", name: "Overview", load: () => import("./screens/overview") },
   { path: "/projects/:project/connect", name: "Connect", load: () => import("./screens/connect") },
   { path: "/projects/:project/branches", name: "Branches", load: () => import("./screens/branches") },
+  { path: "/projects/:project/replicas", name: "Replicas", load: () => import("./screens/replicas") },
   { path: "/projects/:project/sql", name: "SQL", load: () => import("./screens/sql") },
   { path: "/projects/:project/tables", name: "Tables", load: () => import("./screens/tables") },
   { path: "/projects/:project/queries", name: "Queries", load: () => import("./screens/queries") },

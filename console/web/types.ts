@@ -215,6 +215,18 @@ export interface Why {
   trouble?: Trouble;
 }
 
+/** An endpoint that only reads. */
+export interface Replica {
+  id: string;
+  branch_id: string;
+  branch: string;
+  kind: "follow" | "moment";
+  is_awake: boolean;
+  /** Of one that follows and is awake. `held_by` is the query that replay waits for. */
+  lag: { bytes: number; seconds: number; held_by?: string } | null;
+  trouble?: Trouble;
+}
+
 export interface BranchEndpoint {
   id: string;
   is_read_only: boolean;

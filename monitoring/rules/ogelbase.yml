@@ -128,6 +128,14 @@ groups:
   # Only databases that are awake have these metrics.
   - name: databases
     rules:
+      - alert: ReplicaBehind
+        # A query holds replay up for 30 s at most, unless the replica's settings allow more.
+        expr: ogel_replica_lag_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The replica {{ $labels.endpoint }} of {{ $labels.name }} is {{ $value | humanizeDuration }} behind. `ogel replica list -p {{ $labels.project }}` names a query that holds it up
+          runbook: docs/replicas.md#a-replica-is-behind
       - alert: PostgresDown
         expr: pg_up == 0
         for: 1m

@@ -27,6 +27,8 @@ tests:
       - {series: 'ogel_database_state{endpoint="ep",name="shop/main",state="asleep"}', values: _x10 1x180}
       - {series: 'ogel_wake_seconds_bucket{phase="total",le="0.5"}', values: 4x180}
       - {series: 'ogel_wake_seconds_bucket{phase="total",le="+Inf"}', values: 4x180}
+      # Reports hold its replica up now and then.
+      - {series: 'ogel_replica_lag_seconds{project="pr",endpoint="ep-2",name="shop/main"}', values: 30x10 90 0x169}
       - {series: ogel_wake_failures_total, values: 0x180}
       - {series: ogel_restore_drill_age_seconds, values: 2592000+60x180}
       - {series: 'ogel_awake_seconds_total{reason="after_use"}', values: 0+60x10 600x180}
@@ -110,6 +112,7 @@ tests:
   - name: databases
     interval: 1m
     input_series:
+      - {series: 'ogel_replica_lag_seconds{project="pr",endpoint="ep-2",name="shop/main"}', values: 0+60x30}
       - {series: 'pg_up{instance="ep",name="shop/main"}', values: 0x30}
       - {series: 'pg_stat_database_numbackends{instance="ep",name="shop/main",datname="shop"}', values: 50x30}
       - {series: 'pg_stat_database_numbackends{instance="ep",name="shop/main",datname="postgres"}', values: 40x30}
@@ -121,6 +124,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
+          - {labels: '{alertname="ReplicaBehind"}', value: 1}
           - {labels: '{alertname="PostgresDown"}', value: 1}
           - {labels: '{alertname="ConnectionsRunOut"}', value: 1}
           - {labels: '{alertname="Deadlocks"}', value: 1}

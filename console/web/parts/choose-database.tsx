@@ -3,6 +3,7 @@ import { url } from "../api";
 import { useGet } from "../data";
 import type { SessionWanted } from "../sql";
 import type { Database, Role, StoredBranch } from "../types";
+import { mainCompute } from "./compute";
 import { Select } from "./field";
 
 const EVERY_S = 15;
@@ -21,7 +22,7 @@ export function useAwake(project: string, branch: string | undefined): boolean |
   const { value, at } = useGet<{ branches: StoredBranch[] }>(url`/ogel/v1/projects/${project}/branches`, EVERY_S);
   if (!value || !at || at < since) return undefined;
   const found = value.branches.find((one) => (branch ? one.id === branch : one.is_default));
-  return found?.endpoints.some((one) => one.is_awake) ?? false;
+  return (found && mainCompute(found)?.is_awake) ?? false;
 }
 
 interface ChooseProps {

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { url } from "../api";
 import { useGet } from "../data";
+import { mainCompute } from "../parts/compute";
 import { DeletedList } from "../parts/deleted";
 import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
@@ -46,7 +47,7 @@ export default function Branches({ project }: Params) {
 }
 
 function Summary({ branches }: { branches: StoredBranch[] }) {
-  const awake = branches.filter((branch) => branch.endpoints.some((one) => one.is_awake)).length;
+  const awake = branches.filter((branch) => mainCompute(branch)?.is_awake).length;
   return (
     <p class="muted">
       {branches.length.toLocaleString("en")} in all, {awake.toLocaleString("en")} awake

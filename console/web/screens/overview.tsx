@@ -1,6 +1,7 @@
 import { url } from "../api";
 import { useGet } from "../data";
 import { Bytes } from "../parts/amounts";
+import { mainCompute } from "../parts/compute";
 import { CopyButton } from "../parts/copy";
 import { Loaded } from "../parts/failure";
 import { marked } from "../parts/marked";
@@ -100,9 +101,10 @@ function State({ project, branch, why }: { project: string; branch?: string; why
   );
 }
 
-function BranchState({ endpoints }: StoredBranch) {
-  if (endpoints.length === 0) return <span class="muted">No compute</span>;
-  return <StateBadge isAwake={endpoints.some((one) => one.is_awake)} trouble={endpoints.find((one) => one.trouble)?.trouble} />;
+function BranchState(branch: StoredBranch) {
+  const compute = mainCompute(branch);
+  if (!compute) return <span class="muted">No compute</span>;
+  return <StateBadge isAwake={compute.is_awake} trouble={compute.trouble} />;
 }
 
 const isToday = (at: string) => new Date(at).toDateString() === new Date().toDateString();

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { type Answer, patch, post, url } from "../../api";
 import { refresh } from "../../data";
 import { Bytes } from "../../parts/amounts";
+import { mainCompute } from "../../parts/compute";
 import { Icon } from "../../parts/icon";
 import { useIsLocal } from "../../parts/local";
 import { marked } from "../../parts/marked";
@@ -15,7 +16,7 @@ import { CreateBranch } from "./create";
 import { Delete } from "./delete";
 import { Expire, Rename, Reset } from "./change";
 import { TakeState } from "./take-state";
-import { mainCompute, originsOf } from "./tree";
+import { originsOf } from "./tree";
 
 interface DetailsProps {
   project: string;

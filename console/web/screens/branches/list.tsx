@@ -1,12 +1,13 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { Bytes } from "../../parts/amounts";
+import { mainCompute } from "../../parts/compute";
 import { Icon } from "../../parts/icon";
 import { Badge, StateBadge } from "../../parts/state";
 import { exactTime } from "../../parts/time";
 import { useWindow } from "../../parts/window";
 import type { StoredBranch } from "../../types";
 import { type Axis, axisOf } from "./axis";
-import { type Line, linesOf, mainCompute } from "./tree";
+import { type Line, linesOf } from "./tree";
 
 const HEIGHT = 52;
 /** Deeper ones are not moved in any further. */

@@ -1,5 +1,5 @@
 // Branches as lines of a tree: each below the one that it was made from, the newest first.
-import type { BranchEndpoint, StoredBranch } from "../../types";
+import type { StoredBranch } from "../../types";
 
 export interface Line {
   branch: StoredBranch;
@@ -90,9 +90,4 @@ function fitting(parents: Origins["parents"], text: string): ReadonlySet<StoredB
     for (let at: StoredBranch | undefined = branch; at && !kept.has(at); at = parents.get(at)) kept.add(at);
   }
   return kept;
-}
-
-/** The one that tells whether a branch is awake: one that cannot start, one that runs, else the one that takes writes. */
-export function mainCompute({ endpoints }: StoredBranch): BranchEndpoint | undefined {
-  return endpoints.find((one) => one.trouble) ?? endpoints.find((one) => one.is_awake) ?? endpoints.find((one) => !one.is_read_only) ?? endpoints[0];
 }
