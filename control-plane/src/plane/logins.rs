@@ -52,12 +52,14 @@ impl Plane {
         let (endpoint, branch) = self.store.with(move |tx| meant(tx, &wanted, (main, local))).await?;
         let timeline = branch.timeline;
         let is_door = self.hosts.is_door(&endpoint.id);
-        if endpoint.is_awake {
+        // The writer of a replica that sleeps may be awake.
+        if endpoint.is_awake || endpoint.follows {
             self.refresh_if_stale(&branch.project, &branch.id, fresh).await?;
         } else if is_door && self.wake(&endpoint.id).await.is_ok() {
             // It has fallen asleep without telling its roles. Why it does not wake is told to who has logged in.
             self.refresh_if_stale(&branch.project, &branch.id, Duration::ZERO).await?;
         }
+        let (own_roles, name) = (self.roles_beside_sleeping_door(&endpoint, &branch).await?, asked.role.clone());
         let found = self.store.with(move |tx| {
             let role = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [&branch.id, &asked.role])?;
             let others = "SELECT * FROM role WHERE branch = ? AND verifier IS NOT NULL ORDER BY name LIMIT 1";
@@ -72,6 +74,7 @@ impl Plane {
         let address = endpoint.address.filter(|_| endpoint.is_awake && !is_due);
         let timeline = Some(endpoint.timeline.unwrap_or(timeline));
         let (endpoint, verifier) = (endpoint.id, role.and_then(|role| role.verifier));
+        let verifier = own_roles.map_or(verifier, |own| own.roles.into_iter().find(|role| role.name == name)?.verifier);
         // A made-up answer for who is not there has the rounds of the others.
         let other = other.filter(|_| verifier.is_none()).and_then(|other| other.verifier?.parse::<Verifier>().ok());
         let (project, rounds) = (project.id, other.map(|other| other.rounds().get()));
