@@ -1,0 +1,127 @@
+use ogel_ids::TimelineId;
+
+use super::*;
+use crate::{
+    conversation::model::{message, texts},
+    own_writes::Branches,
+};
+
+/// A writer's client and a replica's, of one role.
+struct Pair {
+    writer: Conversation,
+    reader: Conversation,
+}
+
+fn tags(mut messages: &[u8]) -> String {
+    let mut tags = String::new();
+    while let Some(([tag, length @ ..], _)) = messages.split_first_chunk::<5>() {
+        tags.push(char::from(*tag));
+        messages = &messages[u32::from_be_bytes(*length) as usize + 1..];
+    }
+    tags
+}
+
+fn query(sql: &str) -> Vec<u8> {
+    message(b'Q', &texts(&[sql]))
+}
+
+/// Parse, Bind and Execute.
+fn extended(sql: &str) -> Vec<u8> {
+    [message(b'P', &[texts(&["", sql]), vec![0, 0]].concat()), message(b'B', &[0; 8]), message(b'E', &[0; 5])].concat()
+}
+
+/// Messages with these tags. `S` tells this position.
+fn answers(tags: &str, replayed: &str) -> Vec<u8> {
+    let answer = |tag| match tag {
+        b'S' => message(tag, &texts(&["ogel.replayed", &format!("{replayed} 1 0")])),
+        b'Z' => message(tag, b"I"),
+        b'E' => message(tag, &texts(&["SERROR", "C40001", "Mlate", ""])),
+        _ => message(tag, b""),
+    };
+    tags.bytes().flat_map(answer).collect()
+}
+
+impl Pair {
+    fn new() -> Self {
+        let branches = Branches::default();
+        let [writer, reader] = [false, true].map(|is_replica| {
+            let mut talk = Conversation::new(true, [0; 4]);
+            let own = OwnWrites::new(&branches, "shop", TimelineId::from_bytes([1; 16]), "app".into(), is_replica);
+            *talk.own_writes() = Some(Box::new(own));
+            talk
+        });
+        let mut pair = Self { writer, reader };
+        pair.commit("A0");
+        pair
+    }
+
+    fn commit(&mut self, end: &str) {
+        let said = query("INSERT");
+        assert_eq!(self.writer.client_says(&said).0.of(&said), said, "a writer is never asked to wait");
+        let told = [message(b'S', &texts(&["ogel.committed", &format!("{end} 1 10")])), answers("CZ", "")].concat();
+        assert_eq!(tags(self.writer.server_says(&told).of(&told)), "CZ");
+    }
+
+    /// What the replica hears of it.
+    fn say(&mut self, said: &[u8], piece: usize) -> Vec<u8> {
+        said.chunks(piece).flat_map(|said| self.reader.client_says(said).0.of(said).to_vec()).collect()
+    }
+
+    /// What the client hears of it.
+    fn answer(&mut self, told: &str, replayed: &str) -> String {
+        let told = answers(told, replayed);
+        tags(self.reader.server_says(&told).of(&told))
+    }
+}
+
+#[test]
+fn a_query_has_its_wait_in_the_same_packet_until_the_replica_is_far_enough() {
+    for piece in [1, 3, 1000] {
+        let mut pair = Pair::new();
+        let heard = pair.say(&query("TABLE t"), piece);
+        assert_eq!(tags(&heard), "PCQS");
+        assert!(String::from_utf8_lossy(&heard).contains("'ogel.wait A0 0 A0 0 1'"));
+        assert_eq!(pair.answer("S13CZZ", "A0"), "CZ");
+        assert!(pair.reader.is_free());
+        assert_eq!(tags(&pair.say(&query("TABLE t"), piece)), "Q");
+        pair.commit("B0");
+        assert_eq!(tags(&pair.say(&query("TABLE t"), piece)), "PCQS");
+    }
+}
+
+#[test]
+fn each_part_of_a_pipeline_fails_by_itself() {
+    let mut pair = Pair::new();
+    let sync = message(b'S', b"");
+    let said = [query("TABLE t"), extended("TABLE t"), extended("TABLE u"), sync, message(b'F', &[0; 10])].concat();
+    assert_eq!(tags(&pair.say(&said, 1000)), ["PCQS", "PCPBEPBES", "PCFS"].concat());
+    assert_eq!(pair.answer("EZEZEZ", ""), "EZEZEZ");
+    assert!(pair.reader.is_free());
+}
+
+#[test]
+fn a_wait_may_fail_before_its_query_has_arrived() {
+    let (mut pair, said) = (Pair::new(), query("TABLE t"));
+    let mut heard = pair.say(&said[..7], 1000);
+    assert_eq!(pair.answer("E", ""), "E");
+    heard.extend(pair.say(&said[7..], 1000));
+    assert_eq!(tags(&heard), "PCQS");
+    assert_eq!(pair.answer("Z", ""), "Z");
+    assert!(pair.reader.is_free());
+}
+
+#[test]
+fn a_transaction_begins_and_ends_without_a_wait_and_the_next_one_has_its_own() {
+    let mut pair = Pair::new();
+    assert_eq!(tags(&pair.say(&[query("BEGIN"), query("ROLLBACK")].concat(), 1000)), "QQ");
+    let said = ["BEGIN", "TABLE t", "COMMIT", "TABLE t"].map(extended).concat();
+    assert_eq!(tags(&pair.say(&said, 1000)), ["PBE", "PCPBE", "PBE", "PCPBE"].concat());
+}
+
+#[test]
+fn a_pipeline_that_stays_open_waits_for_newer_writes() {
+    let mut pair = Pair::new();
+    assert_eq!(tags(&pair.say(&extended("TABLE t"), 1000)), "PCPBE");
+    pair.commit("B0");
+    assert_eq!(tags(&pair.say(&extended("TABLE t"), 1000)), "PCPBE");
+}

@@ -1,0 +1,105 @@
+//! A client reads on a replica what it has written (hazard H75).
+//!
+//! ```text
+//! writer ── "this commit ends at X" ──▶ proxy ── "wait for X", then the client's statement ──▶ replica
+//! ```
+//!
+//! The writer tells where a commit ends before it acknowledges it, and the proxy notes that before the client hears anything. On a replica the wait
+//! travels in the same packet as the client's statement, which the server skips if the wait fails.
+//!
+//! Positions are kept by timeline and by the role that has logged in. An application has one role on all its connections and machines, whatever their
+//! addresses are; a report that has a role of its own waits for nobody. A branch that is reset has another timeline, and so none of the old positions.
+//!
+//! - [`written`]: the positions of a branch. No I/O, no clock.
+//! - [`branches`]: those of all branches, in bounded memory.
+//! - [`words`]: what proxy and servers tell each other; `compute-ext/read_after_proxy.c` is the other end.
+//! - `conversation/waiting.rs`: where among a client's messages the wait belongs.
+
+mod branches;
+mod words;
+mod written;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use bytes::BytesMut;
+use ogel_ids::{Lsn, TimelineId};
+
+use crate::{identity::Identity, server::Server};
+use branches::Branch;
+pub use branches::Branches;
+pub use words::{STATEMENT, reads_nothing};
+use words::{Told, is_standby, put_wait};
+
+/// What one client has to do with the writes of its branch.
+#[derive(Debug)]
+pub struct OwnWrites {
+    branch: Arc<Branch>,
+    timeline: TimelineId,
+    role: String,
+    is_replica: bool,
+    /// Of the client's server.
+    replayed: Progress,
+}
+
+/// How far a server has said that it has replayed. That stays true for its next clients, so the server carries it.
+#[derive(Debug, Default, Clone)]
+pub struct Progress(Arc<AtomicU64>);
+
+impl OwnWrites {
+    /// Has `own` be that of a client which goes on with this server. None if nobody knows what the server serves.
+    pub fn follow(own: &mut Option<Box<Self>>, branches: &Branches, identity: &Identity, server: &Server) {
+        if own.as_ref().map(|own| own.timeline) != server.timeline {
+            let (project, is_replica) = (&identity.target.project, is_standby(&server.welcome.head));
+            let new = |timeline| Self::new(branches, project, timeline, identity.key.names().1, is_replica);
+            *own = server.timeline.map(new).map(Box::new);
+        }
+        if let Some(own) = own.as_mut().filter(|own| own.is_replica) {
+            own.replayed = server.replayed.clone();
+        }
+    }
+
+    /// Of a client that has logged in as `role`.
+    pub fn new(branches: &Branches, project: &str, timeline: TimelineId, role: String, is_replica: bool) -> Self {
+        Self { branch: branches.of(project, timeline), timeline, role, is_replica, replayed: Progress::default() }
+    }
+
+    /// Notes the body of a ParameterStatus, if it is about positions. Tells whether it is: then it is not for the client.
+    pub fn hear(own: Option<&mut Self>, setting: &[u8]) -> bool {
+        let Some(told) = Told::parse(setting) else { return false };
+        let Some(own) = own else { return true };
+        let (mut written, now) = (own.branch.lock(), Instant::now());
+        match told {
+            Told::Committed(commit) => written.note_commit(&own.role, commit, now),
+            Told::Replayed(replayed) => {
+                own.replayed.0.store(replayed.position.0, Ordering::Relaxed);
+                written.note_replayed(replayed, now);
+            }
+        }
+        true
+    }
+
+    /// Whether its statements may have to wait.
+    #[inline]
+    pub fn is_replica(&self) -> bool {
+        self.is_replica
+    }
+
+    /// A Parse and a Close that have a replica wait, with the newest position that they cover. None if it has all, or has been `asked` for all.
+    pub fn wait(&self, asked: Option<Lsn>) -> Option<(BytesMut, Lsn)> {
+        let wait = self.is_replica.then(|| self.branch.lock().wait_of(&self.role))?;
+        // The server decides whose writes count, by a setting of the session.
+        let (newest, replayed) = (wait.all.newest(), Lsn(self.replayed.0.load(Ordering::Relaxed)));
+        if asked >= Some(newest) || (replayed >= newest && !wait.must_catch_up) {
+            return None;
+        }
+        let mut messages = BytesMut::new();
+        put_wait(&mut messages, &wait);
+        Some((messages, newest))
+    }
+}
