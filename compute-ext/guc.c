@@ -17,6 +17,7 @@
 
 #include "guc.h"
 #include "page_address.h"
+#include "read_after.h"
 #include "session_report.h"
 #include "utils/guc.h"
 #include "utils/pg_lsn.h"
@@ -244,6 +245,7 @@ guc_define(void)
 {
 	define_identity();
 	define_limits();
+	read_after_define();
 	session_report_define();
 	MarkGUCPrefixReserved("ogel");
 }

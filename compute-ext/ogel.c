@@ -36,6 +36,8 @@
 #include "page_token.h"
 #include "postmaster/postmaster.h"
 #include "processor_share.h"
+#include "read_after.h"
+#include "read_after_replay.h"
 #include "relsize.h"
 #include "replay.h"
 #include "replay_refusals.h"
@@ -140,6 +142,7 @@ shmem_request(void)
 	RequestAddinShmemSpace(counters_shmem_size());
 	RequestAddinShmemSpace(hot_pages_shmem_size());
 	RequestAddinShmemSpace(first_pages_shmem_size());
+	RequestAddinShmemSpace(replay_wait_shmem_size());
 	relsize_shmem_request();
 	file_cache_shmem_request();
 }
@@ -166,6 +169,7 @@ shmem_startup(void)
 	counters_shmem_init();
 	hot_pages_shmem_init();
 	first_pages_shmem_init();
+	replay_wait_shmem_init();
 	LWLockRelease(AddinShmemInitLock);
 	if (!IsUnderPostmaster)
 		wal_arrival_await();
@@ -200,6 +204,7 @@ _PG_init(void)
 	explain_install();
 	host_limits_install();
 	index_prefetch_install();
+	read_after_install();
 	slot_state_install();
 	state_keeper_register();
 	supervisor_install();

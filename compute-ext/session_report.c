@@ -30,6 +30,7 @@
 #include "literals.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
+#include "read_after_proxy.h"
 #include "seed.h"
 #include "session_report.h"
 #include "session_report_defaults.h"
@@ -231,6 +232,7 @@ assign_reports(bool value, void *extra)
 	session_report_watch();
 	RegisterXactCallback(at_xact_event, NULL);
 	literals_follow_settings();
+	read_after_proxy_begin();
 	seed_follow();
 	session_ticket_tell();
 	session_defaults_tell();

@@ -26,6 +26,7 @@ mod refusing;
 mod report;
 mod room;
 mod statements;
+mod waiting;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -54,6 +55,7 @@ pub struct Conversation {
     asked: Owed,
     /// After an error, the server reads on until this.
     skips_to_sync: bool,
+    waiting: waiting::Waiting,
     /// A copy by the client, within which the server ignores a Sync.
     copies: bool,
     /// The client has run something since it has ended a copy: that may be one, too.
@@ -148,6 +150,7 @@ impl Conversation {
             server: Reading::default(),
             asked: Owed::default(),
             skips_to_sync: false,
+            waiting: waiting::Waiting::default(),
             copies: false,
             may_copy: false,
             ignored: 0,

@@ -24,6 +24,7 @@
 //! - [`pool`], [`key`]: the servers that clients share, and who may share one.
 //! - [`states`]: which computes are awake, for those who keep something while they sleep.
 //! - [`changes`]: clients that connect for replication.
+//! - [`own_writes`]: a client reads on a replica what it has written.
 //! - [`activity`]: who is used.
 //! - [`admin`], [`clients`]: for people who look.
 //! - [`http_sql`]: SQL for those who speak HTTP.
@@ -52,6 +53,7 @@ mod key;
 mod login;
 mod metrics;
 mod notices;
+mod own_writes;
 mod pool;
 mod port;
 mod proxy_header;

@@ -22,6 +22,7 @@ use crate::{
     conversation::{DEFAULTS, Defaults, REPORT, Remains, read_defaults},
     key::Key,
     login::random,
+    own_writes::Progress,
     pool::Slot,
 };
 
@@ -45,6 +46,10 @@ pub struct Server {
     pub stream: TcpStream,
     /// Where it is.
     pub address: String,
+    /// What it serves, if that is known.
+    pub timeline: Option<ogel_ids::TimelineId>,
+    /// How far it is, if it is a replica.
+    pub replayed: Progress,
     /// What it has said after the login.
     pub welcome: Arc<Welcome>,
     /// Who can use it.
@@ -160,7 +165,18 @@ pub async fn open(
     let slot = slot.take().ok_or(WireError::Malformed("a place for two servers"))?;
     let (address, remains) = (place.address.clone(), Remains::begun_with(welcome.defaults.clone()));
     let (welcome, key, by_ticket) = (Arc::new(welcome), key.clone(), ticket.is_some());
-    Ok(Server { stream, address, welcome, key, began, by_ticket, remains, slot })
+    Ok(Server {
+        stream,
+        address,
+        timeline: place.timeline,
+        replayed: Progress::default(),
+        welcome,
+        key,
+        began,
+        by_ticket,
+        remains,
+        slot,
+    })
 }
 
 async fn connect(address: &str, is_door: bool) -> io::Result<TcpStream> {
@@ -296,7 +312,21 @@ impl Server {
         let welcome = Welcome { head, key: bytes, notices, tail, reports: true, defaults, ticket: None };
         let (began, remains) = (Instant::now(), Remains::default());
         let (address, welcome) = (address.to_owned(), Arc::new(welcome));
-        (Self { stream, address, welcome, key, began, by_ticket: false, remains, slot }, compute)
+        (
+            Self {
+                stream,
+                address,
+                timeline: None,
+                replayed: Progress::default(),
+                welcome,
+                key,
+                began,
+                by_ticket: false,
+                remains,
+                slot,
+            },
+            compute,
+        )
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{
     identity::Identity,
     login::Failure,
     notices::not_now,
+    own_writes::OwnWrites,
     pool::Pool,
     relay::{self, End, Others},
     server::{Server, Welcome},
@@ -135,6 +136,7 @@ impl<'a> Session<'a> {
         let Kept { talk, mark, cancel_key } = kept;
         let idle_after = self.identity.target.idle_after_s.map(Duration::from_secs);
         talk.lock().set_process(server.welcome.process());
+        OwnWrites::follow(talk.lock().own_writes(), &self.proxy.branches, &self.identity, &server);
         cancel_key.leads_to(&server.address, server.welcome.key.clone());
         let holder = pool.hold(self.identity.key.clone());
         self.seen.is_active.store(true, Ordering::Relaxed);

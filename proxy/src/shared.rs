@@ -48,6 +48,8 @@ pub struct Proxy {
     key: TokenSource,
     /// Servers that clients share.
     pub pools: Pools,
+    /// Up to where clients have written.
+    pub branches: crate::own_writes::Branches,
     pub certificates: Certificates,
     /// Connections that are not logged in, by address.
     pub strangers: Counts<IpAddr>,
@@ -80,6 +82,7 @@ impl Proxy {
             seen: Clients::default(),
             key,
             pools: Pools::new(config.pool_size.get(), Duration::from_secs(config.pool_wait_s)),
+            branches: crate::own_writes::Branches::default(),
             strangers: Counts::default(),
             clients: Counts::default(),
             proxy_protocol: config.proxy_protocol,

@@ -45,6 +45,7 @@ impl Conversation {
                     b'B' => self.client.wanted = BOUND_NAMES,
                     _ => {}
                 }
+                self.wait_before(bytes, at, &mut passed);
                 let may_differ = self.missing > 0 || self.has_stale || self.asked.has_ours() || !self.strays.is_empty();
                 if may_differ && matches!(self.client.tag(), b'B' | b'D' | b'P') {
                     self.client.way = Way::Waits;
@@ -93,6 +94,7 @@ impl Conversation {
             }
             self.client.end();
             self.ask();
+            self.end_wait(bytes, &mut passed);
             if self.client.tag() == b'S' {
                 self.mark_end_of_copy().into_iter().for_each(|mark| passed.insert(bytes, &mark));
             }

@@ -135,7 +135,7 @@ impl Conversation {
             }
         } else if let Some(name) = self.server.kept.strip_prefix(EMPTY_DATABASE) {
             self.database_to_empty = until_nul(name).map(<[u8]>::to_vec);
-        } else if !matches!(self.asked.front(), Some(Asked::Ours { .. })) {
+        } else if !self.hear_position() && !matches!(self.asked.front(), Some(Asked::Ours { .. })) {
             if self.reads_by.hear(&self.server.kept) {
                 self.read_anew();
             }
@@ -155,6 +155,10 @@ impl Conversation {
             }
             // An error in these ends them; the server is ready again after it.
             (b'E', None | Some(Asked::Query | Asked::Call | Asked::Sync)) => {}
+            (b'E', _) if self.is_waiting() => {
+                self.skip();
+                self.note_failed_wait();
+            }
             (b'E', _) => self.skip(),
             (b't', Some(Asked::Describe(_))) => self.hear_types(),
             (b'T' | b'n', Some(Asked::OurDescribe(_) | Asked::Describe(_) | Asked::DescribePortal(_))) => {

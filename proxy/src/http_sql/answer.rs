@@ -22,7 +22,10 @@ use super::{
     json::{Form, LONGEST_ANSWER, Text},
     request::{Query, Request},
 };
-use crate::conversation::{REPORT, Report};
+use crate::{
+    conversation::{REPORT, Report},
+    own_writes::OwnWrites,
+};
 
 /// Rows are short, and each is read by itself.
 const READ_BYTES: usize = 64 << 10;
@@ -91,6 +94,8 @@ pub struct Exchange<'a> {
     form: Form,
     /// What the server has told of the session last.
     pub report: Report,
+    /// Notes what is committed, and has a replica wait for it.
+    pub own_writes: Option<Box<OwnWrites>>,
     answer: Text,
     /// The server waits for a Sync, which commits.
     waits: bool,
@@ -121,7 +126,7 @@ impl<'a> Exchange<'a> {
     pub fn with(server: &'a mut TcpStream, form: Form, places: Arc<Semaphore>) -> Self {
         let server = BufReader::with_capacity(READ_BYTES, server);
         let (report, answer) = (Report::default(), Text::default());
-        Self { server, form, report, answer, waits: false, places, place: None }
+        Self { server, form, report, own_writes: None, answer, waits: false, places, place: None }
     }
 
     /// Carries out all of it. What it has changed is committed when its answer is whole: who hears that it is too long must not take it for undone.
@@ -161,7 +166,9 @@ impl<'a> Exchange<'a> {
     }
 
     async fn query(&mut self, query: &Query) -> Result<(), Value> {
-        self.send(messages(query, self.waits)).await?;
+        let mut out = self.own_writes.as_ref().and_then(|own| own.wait(None)).map(|(wait, _)| wait).unwrap_or_default();
+        out.unsplit(messages(query, self.waits));
+        self.send(out).await?;
         let (mut columns, mut is_first, mut is_whole) = (Vec::new(), true, false);
         while let Some(Frame { tag, body }) = self.next().await? {
             match tag {
@@ -256,6 +263,7 @@ impl<'a> Exchange<'a> {
                     self.commit().await?;
                 }
                 b'S' => {
+                    OwnWrites::hear(self.own_writes.as_deref_mut(), &frame.body);
                     if let Some(told) = frame.body.strip_prefix(REPORT) {
                         self.report = Report::parse(told);
                     }

@@ -40,6 +40,7 @@ use crate::{
     key::Key,
     login::{self, Failure},
     notices::not_now,
+    own_writes::OwnWrites,
     shared::Proxy,
 };
 use answer::Exchange;
@@ -126,7 +127,10 @@ async fn ask(caller: &Caller, headers: &HeaderMap, body: &[u8], mark: &mut Optio
     let pool = caller.proxy.pools.of(&identity.target.endpoint);
     let mut server = identity.server(&caller.proxy, &pool, known, true, None).await.map_err(failed)?;
     let mut query = UnderWay(Some((server.address.clone(), server.welcome.key.clone())));
+    let mut own_writes = None;
+    OwnWrites::follow(&mut own_writes, &caller.proxy.branches, &identity, &server);
     let mut exchange = Exchange::with(&mut server.stream, form, pool.long_answers.clone());
+    exchange.own_writes = own_writes;
     let defaults = server.welcome.defaults.clone();
     if let Some(cleaning) = server.remains.cleaning(b"", &defaults) {
         exchange.command(&cleaning).await?;
