@@ -72,8 +72,7 @@ impl Timeline {
 
     /// Removes leases whose time is over; until then they hold.
     pub async fn drop_expired_leases(&self) -> anyhow::Result<()> {
-        let over_s = self.leases_over_s(SystemTime::now());
-        for (id, _) in self.leases().into_iter().filter(|(_, lease)| lease.expires_s <= over_s) {
+        for id in self.expired_leases(SystemTime::now()) {
             self.return_lease(&id).await?;
         }
         Ok(())

@@ -16,7 +16,7 @@ const NEVER: i64 = i64::MIN;
 const UNKNOWN: u64 = u64::MAX;
 
 /// State at the end of a record. Stored under [`crate::keyspace::Key::checkpoint`] at the end of each record after which a client may have
-/// been told something (commits, prepared transactions and their ends), of each shutdown checkpoint, and wherever a layer ends: a timeline
+/// been told something (commits, prepared transactions and their ends), of each checkpoint, and wherever a layer ends: a timeline
 /// can be branched, and a compute started, at exactly these positions. All versions together are the commit index: `newest_commit` never
 /// falls, so that a time is found by bisection.
 ///

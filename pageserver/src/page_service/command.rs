@@ -5,7 +5,7 @@ use std::ops::Range;
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
 use wal_decoder::key::{Fork, Rel, RelFork};
 
-use crate::branch::point::Point;
+use crate::{branch::point::Point, timeline::REPLICA_LEASE};
 
 /// Newest version of the page stream. All else is version 1 only.
 pub const PROTOCOL_VERSION: u32 = 3;
@@ -22,7 +22,7 @@ pub struct Dialect {
 /// What a client may ask for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// `pagestream 3 TENANT TIMELINE TERM`
+    /// `pagestream 3 TENANT TIMELINE TERM|follow`
     PageStream {
         /// Of its version.
         dialect: Dialect,
@@ -53,6 +53,28 @@ pub enum Command {
         /// What is to be done.
         step: ExportStep,
     },
+    /// `follow… 1 TENANT TIMELINE LEASE …`
+    Follow {
+        /// Owner.
+        tenant: TenantId,
+        /// Whose replica.
+        timeline: TimelineId,
+        /// Id of its lease.
+        lease: String,
+        /// What is to be done.
+        step: FollowStep,
+    },
+}
+
+/// The commands of a replica's supervisor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FollowStep {
+    /// `follow 1 TENANT TIMELINE LEASE`
+    Begin,
+    /// `follow_lease 1 TENANT TIMELINE LEASE LSN`
+    KeepFrom(Lsn),
+    /// `follow_lease 1 TENANT TIMELINE LEASE end`
+    End,
 }
 
 /// The commands of an export.
@@ -90,7 +112,9 @@ pub struct Run {
     pub blocks: Range<u32>,
 }
 
-const NAMES: [&str; 5] = ["pagestream", "basebackup", "export", "export_pages", "export_lease"];
+const EXPORT_LEASE: &str = "export-";
+const NAMES: [&str; 7] =
+    ["pagestream", "basebackup", "export", "export_pages", "export_lease", "follow", "follow_lease"];
 
 /// A query that is not understood.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -128,7 +152,8 @@ impl std::str::FromStr for Command {
                 dialect: Dialect { checksums: version >= 2, packed: version >= 3 },
                 tenant: field(tenant)?,
                 timeline: field(timeline)?,
-                term: self::term(term)?,
+                // No later term fences a replica: it asks for no more than it has replayed.
+                term: if *term == "follow" { Term(u64::MAX) } else { self::term(term)? },
             }),
             ("basebackup", [tenant, timeline, lsn, term]) => Ok(Self::Basebackup {
                 tenant: field(tenant)?,
@@ -136,12 +161,25 @@ impl std::str::FromStr for Command {
                 lsn: field(lsn)?,
                 term: self::term(term)?,
             }),
+            ("follow" | "follow_lease", [tenant, timeline, id, rest @ ..]) => {
+                let (lease, step) = (lease(REPLICA_LEASE, id)?, follow_step(name, rest)?);
+                Ok(Self::Follow { tenant: field(tenant)?, timeline: field(timeline)?, lease, step })
+            }
             (_, [tenant, timeline, rest @ ..]) => {
                 let step = export_step(name, rest)?;
                 Ok(Self::Export { tenant: field(tenant)?, timeline: field(timeline)?, step })
             }
             _ => Err(CommandError::Syntax),
         }
+    }
+}
+
+fn follow_step(name: &str, fields: &[&str]) -> Result<FollowStep, CommandError> {
+    match (name, fields) {
+        ("follow", []) => Ok(FollowStep::Begin),
+        ("follow_lease", ["end"]) => Ok(FollowStep::End),
+        ("follow_lease", [lsn]) => Ok(FollowStep::KeepFrom(field(lsn)?)),
+        _ => Err(CommandError::Syntax),
     }
 }
 
@@ -153,22 +191,24 @@ fn export_step(name: &str, fields: &[&str]) -> Result<ExportStep, CommandError> 
                 lsn if lsn.contains('/') => Point::Lsn(field(lsn)?),
                 time => Point::Time(field(time)?),
             };
-            Ok(ExportStep::Begin { lease: lease(id)?, point })
+            Ok(ExportStep::Begin { lease: lease(EXPORT_LEASE, id)?, point })
         }
         ("export_pages", [lsn, runs @ ..]) => Ok(ExportStep::Pages {
             lsn: field(lsn)?,
             runs: runs.iter().map(|text| run(text)).collect::<Result<_, _>>()?,
         }),
-        ("export_lease", [id, seconds]) => Ok(ExportStep::Lease { lease: lease(id)?, seconds: field(seconds)? }),
+        ("export_lease", [id, seconds]) => {
+            Ok(ExportStep::Lease { lease: lease(EXPORT_LEASE, id)?, seconds: field(seconds)? })
+        }
         _ => Err(CommandError::Syntax),
     }
 }
 
-/// With a prefix, so that an export cannot give back the lease of anything else.
-fn lease(text: &str) -> Result<String, CommandError> {
+/// With a prefix, so that a client cannot give back a lease of another kind.
+fn lease(prefix: &str, text: &str) -> Result<String, CommandError> {
     let is_good = text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let bad = || CommandError::Field("the name of a lease has up to 64 letters and digits".to_owned());
-    is_good.then(|| format!("export-{text}")).ok_or_else(bad)
+    is_good.then(|| format!("{prefix}{text}")).ok_or_else(bad)
 }
 
 fn run(text: &str) -> Result<Run, CommandError> {
@@ -213,6 +253,23 @@ mod tests {
         for (name, rest) in [("export", "a/b head"), ("export", "a1 soon"), ("export_lease", "a1 -1"), ("export", "")] {
             assert_eq!(step(name, rest), None, "{name} {rest}");
         }
+    }
+
+    #[test]
+    fn the_commands_of_a_replica_are_read() {
+        let id = "0123456789abcdef0123456789abcdef";
+        let step = |name: &str, rest: &str| match format!("{name} 1 {id} {id} {rest}").parse() {
+            Ok(Command::Follow { lease, step, .. }) if lease == "replica-a1" => Some(step),
+            _ => None,
+        };
+        assert_eq!(step("follow", "a1"), Some(FollowStep::Begin));
+        assert_eq!(step("follow_lease", "a1 0/28"), Some(FollowStep::KeepFrom(Lsn(0x28))));
+        assert_eq!(step("follow_lease", "a1 end"), Some(FollowStep::End));
+        for (name, rest) in [("follow", "a1 end"), ("follow", ""), ("follow_lease", "a1"), ("follow_lease", "a1 x")] {
+            assert_eq!(step(name, rest), None, "{name} {rest}");
+        }
+        let pages = format!("pagestream 3 {id} {id} follow").parse();
+        assert!(matches!(pages, Ok(Command::PageStream { term: Term(u64::MAX), .. })));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 
 pub mod command;
 mod export;
+mod follow;
 mod pagestream;
 pub mod protocol;
 mod read_pool;

@@ -15,7 +15,7 @@ use tokio::{net::TcpStream, sync::mpsc};
 use super::{
     ReadPool,
     command::{Command, CommandError},
-    export, pagestream,
+    export, follow, pagestream,
 };
 use crate::{
     basebackup,
@@ -75,7 +75,8 @@ async fn query(
     if let Ok(
         Command::PageStream { tenant, timeline, .. }
         | Command::Basebackup { tenant, timeline, .. }
-        | Command::Export { tenant, timeline, .. },
+        | Command::Export { tenant, timeline, .. }
+        | Command::Follow { tenant, timeline, .. },
     ) = &command
         && let Err(denied) = grant.check(Access::Use(*tenant, *timeline))
     {
@@ -97,6 +98,13 @@ async fn query(
         Ok(Command::Export { tenant, timeline, step }) => {
             let outcome = match pageserver.attached(tenant, timeline).await {
                 Ok(timeline) => export::serve(connection, pageserver, pool, timeline, step).await,
+                Err(error) => Err(unavailable(&error).into()),
+            };
+            tell_failure(connection, outcome).await
+        }
+        Ok(Command::Follow { tenant, timeline, lease, step }) => {
+            let outcome = match pageserver.attached(tenant, timeline).await {
+                Ok(timeline) => follow::serve(connection, pageserver, timeline, (lease, step)).await,
                 Err(error) => Err(unavailable(&error).into()),
             };
             tell_failure(connection, outcome).await

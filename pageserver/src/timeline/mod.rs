@@ -7,7 +7,7 @@
 //! ```
 //!
 //! [`Timeline`] has the layers, positions and state; it is opened from its manifest. [`layer_map`]: which layers there are, as one snapshot.
-//! [`commit_index`]: which position of the WAL belongs to a time.
+//! [`commit_index`]: which position of the WAL belongs to a time. [`start_point`]: where a replica begins.
 //!
 //! Positions: `start_lsn ≤ disk_consistent_lsn ≤ last_record_lsn`. Readers read at or below `last_record_lsn`, which advances only after
 //! everything of the record is in the open layer.
@@ -22,6 +22,7 @@ mod history_bench;
 mod ingest;
 pub mod layer_map;
 mod read;
+pub mod start_point;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod store_model;
@@ -52,7 +53,7 @@ use read::{Lineage, TimelinePages, Waiters};
 pub(crate) use upkeep::remove_leftovers;
 pub use upkeep::{
     CheckpointError, CompactionLimits, CompactionReport, FlushHelper, GcReport, LayerInfo, LayerSummary, Moment,
-    Retention, SeenTime, WalTrimReport,
+    REPLICA_LEASE, Retention, SeenTime, WalTrimReport,
 };
 use upkeep::{CheckpointRequest, Window};
 

@@ -176,7 +176,8 @@ fn ingest_record(
     interpreter.interpret(record, writer).map_err(|error| IngestError::Record { lsn: record.start, error })?;
     let news = writer.end_record().map_err(|error| IngestError::Read { lsn: record.start, error })?;
     *newest_commit = news.committed_at.max(*newest_commit);
-    let clean_shutdown = record.rmid() == rmgr::XLOG && record.info() & 0xf0 == rmgr::xlog::CHECKPOINT_SHUTDOWN;
+    let is = |kind| record.rmid() == rmgr::XLOG && record.info() & 0xf0 == kind;
+    let clean_shutdown = is(rmgr::xlog::CHECKPOINT_SHUTDOWN);
     let state = RunningState {
         prev_record_lsn: record.start,
         clean_shutdown,
@@ -184,7 +185,7 @@ fn ingest_record(
         logical_size_bytes: Some(writer.logical_size_bytes()),
         checkpoint: interpreter.state.clone(),
     };
-    if clean_shutdown || news.acknowledged {
+    if clean_shutdown || news.acknowledged || is(rmgr::xlog::CHECKPOINT_ONLINE) {
         writer.put_image(Key::checkpoint(), &state.encode());
     }
     Ok(state)

@@ -61,9 +61,8 @@ impl Timeline {
     /// window stands still. Blocks.
     pub fn collect_garbage(&self, retention: &Retention, now: Moment) -> anyhow::Result<GcReport> {
         let _guard = self.history_lock();
-        let over_s = self.leases_over_s(now.date);
-        let expired: Vec<_> = self.leases().into_iter().filter(|(_, lease)| lease.expires_s <= over_s).collect();
-        for (id, _) in &expired {
+        let expired = self.expired_leases(now.date);
+        for id in &expired {
             self.publish(&Edit::LeaseRemoved { id: id.clone() }, &[], None)?;
         }
         let newest_commit = self.head().state.newest_commit;
@@ -71,6 +70,7 @@ impl Timeline {
         let oldest_kept = Timestamp(end.0.saturating_sub(retention.window.as_micros() as i64));
         let by_bytes = Lsn(self.last_record_lsn().0.saturating_sub(retention.wal_bytes));
         let (floor, limit) = (self.cutoff(), by_bytes.min(self.disk_consistent_lsn()));
+        let limit = limit.min(self.needed_by_replicas().unwrap_or(Lsn::MAX));
         if limit > floor {
             self.move_cutoff(self.position_of(oldest_kept, floor)?.min(limit))?;
         }

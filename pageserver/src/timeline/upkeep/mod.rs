@@ -17,6 +17,7 @@ mod gc;
 mod layer_files;
 mod layer_list;
 mod publish;
+mod replicas;
 mod seen_time;
 mod wal_trim;
 
@@ -29,6 +30,7 @@ pub use gc::{GcReport, Retention};
 pub(in crate::timeline) use layer_files::open_layers;
 pub(crate) use layer_files::remove_leftovers;
 pub use layer_list::{LayerInfo, LayerSummary};
+pub use replicas::REPLICA_LEASE;
 pub(in crate::timeline) use seen_time::Window;
 pub use seen_time::{Moment, SeenTime};
 pub use wal_trim::WalTrimReport;

@@ -17,6 +17,11 @@ impl SeenTime {
         Self { date: SystemTime::now(), since: Instant::now() }
     }
 
+    /// For how long.
+    pub fn watched(&self) -> Duration {
+        self.since.elapsed()
+    }
+
     /// Seconds since 1970 up to which leases are over: as `now` says, as long as so much time has been seen to pass.
     pub fn leases_over_s(&self, now: SystemTime) -> u64 {
         let seen = self.date + self.since.elapsed();

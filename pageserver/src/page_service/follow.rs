@@ -1,0 +1,62 @@
+//! Replicas (`docs/protocols.md` §5): the basebackup at a start point, and the lease on the history from there on.
+
+use std::sync::Arc;
+
+use ogel_pgwire::{Connection, ServerMessage, sqlstate};
+
+use super::{
+    command::FollowStep,
+    session::{Failure, send_tar},
+};
+use crate::{basebackup, branch::point::catch_up, pageserver::Pageserver, timeline::Timeline};
+
+/// Carries out one command of the replica of `timeline` whose lease has this id.
+pub async fn serve(
+    connection: &mut Connection,
+    pageserver: &Pageserver,
+    timeline: Arc<Timeline>,
+    (lease, step): (String, FollowStep),
+) -> Result<(), Failure> {
+    match step {
+        FollowStep::Begin => return begin(connection, pageserver, timeline, lease).await,
+        FollowStep::KeepFrom(lsn) => {
+            if !blocking(move || timeline.lease_history(&lease, lsn)).await? {
+                let gone = format!("the history at {lsn} is not kept any more");
+                let gone = ServerMessage::error(sqlstate::INVALID_PARAMETER_VALUE, gone);
+                return Err(gone.with_hint("Start the replica anew.").into());
+            }
+        }
+        FollowStep::End => _ = timeline.return_lease(&lease).await.map_err(|error| not_now(&error))?,
+    }
+    let writer = connection.writer();
+    writer.command_complete("LEASE");
+    writer.ready_for_query();
+    Ok(writer.flush().await?)
+}
+
+async fn begin(
+    connection: &mut Connection,
+    pageserver: &Pageserver,
+    timeline: Arc<Timeline>,
+    lease: String,
+) -> Result<(), Failure> {
+    // The replica opens at the head, which must have all that was acknowledged (H25).
+    catch_up(pageserver, &timeline).await.map_err(|error| not_now(&error.into()))?;
+    let leased = timeline.clone();
+    let Some(point) = blocking(move || leased.lease_start_point(&lease)).await? else {
+        let text = "a replica starts from the last checkpoint, which lies before the history that is kept: run CHECKPOINT on the branch";
+        return Err(ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text).into());
+    };
+    send_tar(connection, move |out| basebackup::write_for_replica(&timeline, &point, out)).await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> Result<T, ServerMessage> {
+    let done = tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(error.into()));
+    done.map_err(|error| not_now(&error))
+}
+
+fn not_now(error: &anyhow::Error) -> ServerMessage {
+    ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{error:#}"))
+}
