@@ -102,12 +102,11 @@ impl Default for Board {
 }
 
 impl Board {
-    /// A new life begins.
-    pub fn begin(&self, nodes: NodesQuery) {
+    /// A new life begins; that of a replica has no reign.
+    pub fn begin(&self, nodes: Option<NodesQuery>) {
         let mut inner = self.inner.lock();
         let error = inner.shown.error.take();
-        let (state, nodes) = (State::Electing, Some(nodes));
-        inner.shown = Shown { state, error, nodes, ..Shown::default() };
+        inner.shown = Shown { state: State::Electing, error, nodes, ..Shown::default() };
         inner.began = Instant::now();
         inner.phases.clear();
         (inner.waits, inner.finished) = (false, None);

@@ -14,7 +14,7 @@ use ogel_service::{
 
 pub use crate::postgres::listen::{Auth, SqlListen};
 use crate::{
-    exit_code,
+    exit_code, follow,
     limits::{LimitArgs, Limits},
     postgres::settings,
 };
@@ -41,6 +41,12 @@ pub struct Args {
     /// Wire port of the pageserver
     #[arg(long, env = "OGEL_PAGESERVER", value_name = "HOST:PORT")]
     pub pageserver: String,
+    /// Be a replica: replay what the branch's writer commits, and refuse writes. It fences nobody, and a branch may have many
+    #[arg(long, env = "OGEL_FOLLOW")]
+    pub follow: bool,
+    /// A replica that falls further behind ends its sessions and starts anew; it keeps that WAL on its disk, and that history in the pageserver
+    #[arg(long, env = "OGEL_MAX_LAG_MB", value_name = "MB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]
+    pub max_lag_mb: u32,
     /// Where the patched PostgreSQL 17 is installed (bin/postgres below it)
     #[arg(long, env = "OGEL_PG_PREFIX", value_name = "DIR")]
     pub pg_prefix: PathBuf,
@@ -123,6 +129,8 @@ pub struct Config {
     /// Distinct node ids, in rising order.
     pub safekeepers: Vec<SafekeeperAddress>,
     pub pageserver: String,
+    pub follows: bool,
+    max_lag_mb: u32,
     pub pg_prefix: PathBuf,
     pub ext_dir: Option<PathBuf>,
     pub sql_listen: SqlListen,
@@ -142,6 +150,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// How far a replica may be behind: its WAL must leave room on its disk.
+    pub fn max_lag_bytes(&self) -> u64 {
+        (u64::from(self.max_lag_mb) << 20).min(self.limits.disk_bytes.map_or(u64::MAX, |bytes| bytes / 2))
+    }
+
     /// A storage node, with the token that is shown to it.
     pub fn endpoint(&self, address: &str) -> Endpoint {
         endpoint(address, &self.token)
@@ -177,12 +190,18 @@ impl TryFrom<Args> for Config {
             .with_context(|| format!("OGEL_PAGESERVER (--pageserver) {:?}", args.pageserver))?;
         let sql_listen = SqlListen::resolve(&args.sql_listen)?;
         let auth = args.auth.unwrap_or(if sql_listen.is_loopback() { Auth::Trust } else { Auth::Scram });
+        let pg_settings = settings::parse_user_settings(&args.pg_settings).context("OGEL_PG_SETTING (--pg-setting)")?;
+        if args.follow {
+            follow::settings::check(&pg_settings).context("OGEL_PG_SETTING (--pg-setting)")?;
+        }
         Ok(Self {
             data_dir: std::path::absolute(&args.data_dir).context("OGEL_DATA_DIR (--data-dir)")?,
             tenant: args.tenant,
             timeline: args.timeline,
             safekeepers,
             pageserver: args.pageserver,
+            follows: args.follow,
+            max_lag_mb: args.max_lag_mb,
             pg_prefix: std::path::absolute(&args.pg_prefix).context("OGEL_PG_PREFIX (--pg-prefix)")?,
             ext_dir: args.ext_dir.map(std::path::absolute).transpose().context("OGEL_EXT_DIR (--ext-dir)")?,
             sql_listen,
@@ -191,7 +210,7 @@ impl TryFrom<Args> for Config {
             run_user: args.run_user,
             auth,
             password: args.password.find()?,
-            pg_settings: settings::parse_user_settings(&args.pg_settings).context("OGEL_PG_SETTING (--pg-setting)")?,
+            pg_settings,
             token: args.access.token.checked_source()?,
             ticket_secret: std::env::var(TICKET_SECRET).ok().map(TicketSecret),
             verifier: args.access.verifier()?,

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{Extension, Json, Router, extract::State as Shared, middleware::from_fn_with_state};
-use ogel_api::catalog::{Catalog, Changes};
+use ogel_api::{
+    catalog::{Catalog, Changes},
+    host::Lag,
+};
 use ogel_ids::{Lsn, Term};
 use ogel_service::{
     Shutdown,
@@ -23,6 +26,7 @@ use crate::{
     board::{Board, Startup, State},
     catalog,
     conf_file::ConfFile,
+    follow::Position,
     gate::{Gate, Use},
     pg_metrics::{self, PgMetrics},
     propose::Progress,
@@ -39,6 +43,8 @@ pub struct Surface {
     pub board: Board,
     /// How far the WAL is.
     pub progress: Progress,
+    /// Of a replica: how far it has replayed.
+    pub position: Option<Position>,
     /// Where a wish to stop goes.
     pub stop: Stop,
     /// Postgres' settings.
@@ -68,6 +74,12 @@ struct Status {
     waiting_s: Option<u64>,
     /// What databases use and this PostgreSQL lacks: `NAME (database NAME)`.
     missing_extensions: Vec<String>,
+    /// Of a replica: the end of what it has replayed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replay_lsn: Option<Lsn>,
+    /// Of a replica that runs: how far it is behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lag: Option<Lag>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -139,16 +151,19 @@ async fn status(Shared(surface): Shared<Surface>) -> Json<Status> {
         flush_lsn: node.flush_lsn,
         error: node.error,
     });
+    let position = surface.position.as_ref();
     Json(Status {
+        replay_lsn: position.map(Position::replayed),
+        lag: position.filter(|_| shown.state == State::Running).map(Position::lag),
         state: shown.state,
         term: shown.term,
         start_lsn: shown.start_lsn,
-        commit_lsn: surface.progress.commit_lsn(),
+        commit_lsn: position.map_or_else(|| surface.progress.commit_lsn(), Position::committed),
         flush_lsn: surface.progress.flush_lsn(),
         last_record_lsn: surface.progress.last_record_lsn(),
         disk_consistent_lsn: surface.progress.disk_consistent_lsn(),
         remote_consistent_lsn: surface.progress.remote_consistent_lsn(),
-        waits_for: surface.progress.waits_for().or(shown.limited),
+        waits_for: position.map_or_else(|| surface.progress.waits_for(), Position::trouble).or(shown.limited),
         connection_string: surface.connection_string,
         pid: shown.pid,
         safekeepers: safekeepers.collect(),

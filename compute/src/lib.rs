@@ -11,7 +11,8 @@
 //! 6. [`propose`] again: take Postgres' WAL from its walsender to the quorum, and report what the quorum has as flushed. That
 //!    report is what a commit waits for.
 //!
-//! [`host`] runs many of these supervisors, for branches that it is told. [`export`] writes a folder for stock PostgreSQL instead.
+//! [`host`] runs many of these supervisors, for branches that it is told. [`export`] writes a folder for stock PostgreSQL instead. A replica has
+//! lives without a reign: [`follow`].
 //!
 //! [`supervisor`] repeats this when Postgres dies, and ends for good when it is stopped or fenced.
 //!
@@ -28,6 +29,7 @@ pub mod data_dir;
 pub mod exit_code;
 pub mod export;
 pub mod first_connection;
+pub mod follow;
 pub mod gate;
 pub mod headway;
 pub mod host;

@@ -37,9 +37,9 @@ use crate::{
 };
 
 /// Before the first new try to fetch something.
-const RETRY_MIN: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_MIN: Duration = Duration::from_millis(50);
 /// Between later tries.
-const RETRY_MAX: Duration = Duration::from_secs(2);
+pub(crate) const RETRY_MAX: Duration = Duration::from_secs(2);
 /// An election takes a few round trips: when it takes longer, the status says what is in the way.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(2);
 /// When after this time no safekeeper can be used at all, the list of them is wrong, or all of them are away.
@@ -131,7 +131,10 @@ impl Starter<'_> {
         self.board.phase(State::Starting, "postgres start");
         // When it has ended already, the wait for it says why.
         let _ended = wal_arrival.write_all(b"!");
-        started.wait_ready(READY_WITHIN).await.map_err(|error| self.explain(error, log_start))?;
+        started
+            .wait_ready(READY_WITHIN)
+            .await
+            .map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
         self.let_clients_in(started.pid(), &plan, log_start).await
     }
 
@@ -168,7 +171,7 @@ impl Starter<'_> {
             local.write(manifest.lsn, &plan.append).context("writing the start checkpoint to pg_wal")?;
         }
         fs::write(&control_path, &plan.control_file).context("completing pg_control")?;
-        self.write_settings()?;
+        write_settings(&self.life.pgdata, (self.config, self.conf_file, self.data_dir), self.run_user)?;
 
         self.board.phase(State::Starting, "wal prefix");
         let log_start = fs::metadata(self.data_dir.log_path()).map_or(0, |metadata| metadata.len());
@@ -221,7 +224,7 @@ impl Starter<'_> {
         if attached.is_err() {
             return std::future::pending().await;
         }
-        session.map_err(|error| self.explain(error, log_start))?;
+        session.map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
         if let Some((_, gate)) = self.clients {
             gate.open(postmaster)?;
         }
@@ -350,14 +353,6 @@ impl Starter<'_> {
         self.run_user.write_file(&self.life.pgdata.join(name), content).with_context(|| format!("writing {name}"))
     }
 
-    fn write_settings(&self) -> anyhow::Result<()> {
-        self.conf_file.begin(self.life.pgdata.clone(), self.data_dir.soon_free_bytes())?;
-        self.write_file("pg_hba.conf", settings::pg_hba_conf(self.config.auth).as_bytes())?;
-        self.write_file("pg_ident.conf", b"")?;
-        // Each process would say at each reload that it is missing.
-        self.write_file("postgresql.auto.conf", b"")
-    }
-
     /// After the users' slots were looked at, whose limits are not for this one.
     fn write_own_slot(&self, plan: &StartPlan) -> anyhow::Result<()> {
         let slots = self.life.pgdata.join("pg_replslot");
@@ -393,21 +388,36 @@ impl Starter<'_> {
             log: self.data_dir.open_log()?,
         })
     }
+}
 
-    /// What Postgres itself has said about it is worth more than that it failed.
-    fn explain(&self, error: anyhow::Error, log_start: u64) -> anyhow::Error {
-        let (path, tail) = (self.data_dir.log_path(), self.data_dir.log_tail(log_start));
-        match not_started::cause(&tail, &self.config.pg_settings) {
-            Some(cause) => {
-                tracing::error!(error = format!("{error:#}"), log = %path.display(), tail, "Postgres does not start");
-                anyhow!(cause)
-            }
-            None => anyhow!("{error:#}; the end of its log {}: {tail}", path.display()),
+/// Writes the files with the settings of a life.
+pub(crate) fn write_settings(
+    pgdata: &Path,
+    (config, conf_file, data_dir): (&Config, &ConfFile, &DataDir),
+    owner: RunUser,
+) -> anyhow::Result<()> {
+    conf_file.begin(pgdata.to_owned(), data_dir.soon_free_bytes())?;
+    let hba = settings::pg_hba_conf(config.auth);
+    // Without the last one, each process would say at each reload that it is missing.
+    for (name, content) in [("pg_hba.conf", hba.as_str()), ("pg_ident.conf", ""), ("postgresql.auto.conf", "")] {
+        owner.write_file(&pgdata.join(name), content.as_bytes()).with_context(|| format!("writing {name}"))?;
+    }
+    Ok(())
+}
+
+/// What Postgres itself has said about it is worth more than that it failed.
+pub(crate) fn explain(data_dir: &DataDir, config: &Config, error: anyhow::Error, log_start: u64) -> anyhow::Error {
+    let (path, tail) = (data_dir.log_path(), data_dir.log_tail(log_start));
+    match not_started::cause(&tail, &config.pg_settings) {
+        Some(cause) => {
+            tracing::error!(error = format!("{error:#}"), log = %path.display(), tail, "Postgres does not start");
+            anyhow!(cause)
         }
+        None => anyhow!("{error:#}; the end of its log {}: {tail}", path.display()),
     }
 }
 
-fn now_s() -> i64 {
+pub(crate) fn now_s() -> i64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX)
 }

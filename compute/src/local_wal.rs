@@ -108,7 +108,7 @@ pub fn is_gone(error: &anyhow::Error) -> bool {
 }
 
 /// Position and bytes of an XLogData; keepalives and the like are nothing.
-fn wal_of(mut message: Bytes) -> Option<(Lsn, Bytes)> {
+pub fn wal_of(mut message: Bytes) -> Option<(Lsn, Bytes)> {
     if message.first() != Some(&b'w') || message.len() < 25 {
         return None;
     }

@@ -10,6 +10,7 @@ use compute::{
     config::{Args, Config},
     data_dir::DataDir,
     exit_code, export,
+    follow::Position,
     gate::{ClientSocket, Gate},
     host::{self, control_group},
     http,
@@ -30,7 +31,7 @@ Usage: compute run [OPTIONS]
        compute export [OPTIONS] DIR
 
 Commands:
-  run     Win the election, start Postgres, stream its WAL to the quorum
+  run     Win the election, start Postgres, stream its WAL to the quorum; with --follow be a replica
   host    Run the computes of many branches, as told over HTTP
   export  Write a data folder of a branch for stock PostgreSQL
 
@@ -168,16 +169,21 @@ async fn serve(config: Config, run_user: RunUser, socket: Option<ClientSocket>) 
         conf_file.have_clients_wait();
         (socket, Gate::new(conf_file.clone(), board.clone(), sql_listen.port))
     });
+    let position = config.follows.then(Position::default);
     let http_server = match &config.http_listen {
         None => None,
         Some(address) => {
             let listener = listen::bind(address).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
             tracing::info!(address = %listen::bound(&listener)?, "status over HTTP");
             let mut registry = Registry::default();
-            progress.register(&mut registry);
+            match &position {
+                Some(position) => registry.register_collector(Box::new(position.clone())),
+                None => progress.register(&mut registry),
+            }
             let surface = http::Surface {
                 board: board.clone(),
                 progress: progress.clone(),
+                position: position.clone(),
                 stop: stop.clone(),
                 conf_file: conf_file.clone(),
                 gate: clients.as_ref().map(|(_, gate)| gate.clone()),
@@ -192,7 +198,8 @@ async fn serve(config: Config, run_user: RunUser, socket: Option<ClientSocket>) 
             Some(tokio::spawn(http::serve(listener, routes, shutdown.clone())))
         }
     };
-    let supervisor = Supervisor { config, sql_listen, run_user, conf_file, clients, data_dir, board, progress, stop };
+    let supervisor =
+        Supervisor { config, sql_listen, run_user, conf_file, clients, data_dir, board, progress, position, stop };
     let outcome = supervisor.run().await;
     shutdown.begin();
     if let Some(server) = http_server {

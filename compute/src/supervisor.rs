@@ -1,6 +1,9 @@
 //! Lives, one after the other, until a stop or a fence.
 
-use std::time::{Duration, Instant};
+use std::{
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use anyhow::bail;
 use ogel_ids::Term;
@@ -10,6 +13,7 @@ use crate::{
     conf_file::ConfFile,
     config::{Config, SqlListen},
     data_dir::DataDir,
+    follow::{Lease, Position},
     gate::{ClientSocket, Gate},
     headway::{Headway, Seen, Stuck},
     life::{StartOver, Starter},
@@ -54,7 +58,7 @@ pub enum Outcome {
     },
 }
 
-enum LifeEnd {
+pub(crate) enum LifeEnd {
     Stopped,
     Reign(ReignEnd),
     /// Postgres could not be started.
@@ -81,6 +85,8 @@ pub struct Supervisor {
     pub board: Board,
     /// How far the WAL is.
     pub progress: Progress,
+    /// Of a replica: how far it has replayed.
+    pub position: Option<Position>,
     /// The wish to stop.
     pub stop: Stop,
 }
@@ -88,16 +94,23 @@ pub struct Supervisor {
 impl Supervisor {
     /// Until a stop or a fence, or until it makes no sense to go on. Must run on the main thread, see [`Postmaster::spawn`].
     pub async fn run(mut self) -> anyhow::Result<Outcome> {
-        let outcome = self.lives().await;
+        let replica = self.position.clone().map(|position| anyhow::Ok((position, Lease::new()?))).transpose()?;
+        let outcome = self.lives(replica.as_ref()).await;
+        if let Some((_, lease)) = replica {
+            lease.end(&self.config).await;
+        }
         let _the_next_start_goes_on = tokio::time::timeout(TIDY_WITHIN, self.data_dir.tidy()).await;
         outcome
     }
 
-    async fn lives(&mut self) -> anyhow::Result<Outcome> {
+    async fn lives(&mut self, replica: Option<&(Position, Lease)>) -> anyhow::Result<Outcome> {
         let (mut retry_after, mut own_highest_term, mut ever_ran) = (RETRY_MIN, None, false);
         loop {
             let began = Instant::now();
-            let end = self.one_life(own_highest_term, &mut ever_ran).await?;
+            let end = match replica {
+                Some((position, lease)) => self.follow_once((position, lease), &mut ever_ran).await?,
+                None => self.one_life(own_highest_term, &mut ever_ran).await?,
+            };
             own_highest_term = Some(self.progress.term());
             let why = match end {
                 LifeEnd::Stopped => return Ok(Outcome::Stopped),
@@ -116,7 +129,9 @@ impl Supervisor {
             if began.elapsed() > GOOD_LIFE {
                 retry_after = RETRY_MIN;
             }
-            tracing::error!(reason = %why, retry_ms = retry_after.as_millis(), "a new election and a new folder follow");
+            let next =
+                if replica.is_some() { "a new folder follows" } else { "a new election and a new folder follow" };
+            tracing::error!(reason = %why, retry_ms = retry_after.as_millis(), "{next}");
             self.board.leave(State::Failed, Some(why));
             tokio::select! {
                 () = tokio::time::sleep(retry_after) => {}
@@ -136,7 +151,7 @@ impl Supervisor {
             own_highest_term,
             progress: self.progress.clone(),
         })?;
-        self.board.begin(reign.nodes_query());
+        self.board.begin(Some(reign.nodes_query()));
         let starter = Starter {
             config: &self.config,
             sql_listen: &self.sql_listen,
@@ -189,33 +204,39 @@ impl Supervisor {
             (Err(error), _) => return LifeEnd::NotStarted(error),
         };
         *ever_ran = true;
-        self.board.running();
-        let startup = self.board.startup();
-        tracing::info!(total_ms = startup.total_ms, pid = postmaster.pid(), "Postgres accepts connections");
-        let mut log_checks = tokio::time::interval(LOG_CHECK);
-        let mut orphan_checks = tokio::time::interval(ORPHAN_CHECK);
         let status_file = StatusFile {
             pgdata: starter.life.pgdata.clone(),
             run_user: self.run_user,
             progress: self.progress.clone(),
             nodes: starter.reign.nodes_query(),
         };
-        let mut status_file = std::pin::pin!(status_file.keep());
-        let room = free_space::watch(&starter.life.pgdata, &self.conf_file, &self.progress, &self.board);
-        let mut room = std::pin::pin!(room);
-        let place = (postmaster.pid(), starter.life.pgdata.as_path());
+        tokio::select! {
+            how = self.watch(postmaster, &starter.life.pgdata) => return LifeEnd::Died(how),
+            () = status_file.keep() => {}
+            () = self.stop.wait(StopMode::Fast) => {}
+        }
+        self.stop_fast(postmaster).await
+    }
+
+    /// Shows that Postgres runs, and keeps it within its limits until it ends. Says how it has.
+    pub(crate) async fn watch(&self, postmaster: &mut Postmaster, pgdata: &Path) -> String {
+        self.board.running();
+        let startup = self.board.startup();
+        tracing::info!(total_ms = startup.total_ms, pid = postmaster.pid(), "Postgres accepts connections");
+        let mut log_checks = tokio::time::interval(LOG_CHECK);
+        let mut orphan_checks = tokio::time::interval(ORPHAN_CHECK);
+        let mut room = std::pin::pin!(free_space::watch(pgdata, &self.conf_file, &self.progress, &self.board));
+        let place = (postmaster.pid(), pgdata);
         let limits = Watch::new(self.config.limits, place, self.run_user, (&self.conf_file, &self.board));
         let mut limits = std::pin::pin!(limits.run());
         loop {
             tokio::select! {
                 status = postmaster.wait() => {
-                    return LifeEnd::Died(match status {
+                    return match status {
                         Ok(status) => format!("Postgres {}; see {}", postmaster::describe(status), self.data_dir.log_path().display()),
                         Err(error) => format!("{error:#}"),
-                    });
+                    };
                 }
-                () = self.stop.wait(StopMode::Fast) => return self.stop_fast(postmaster).await,
-                () = &mut status_file => {}
                 () = &mut room => {}
                 () = &mut limits => {}
                 _ = log_checks.tick() => {

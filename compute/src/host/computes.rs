@@ -19,10 +19,11 @@ use anyhow::{Context, anyhow, bail};
 use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
-    host::{Compute, ComputeSpec, ComputeState, Used},
+    host::{Compute, ComputeSpec, ComputeState, Lag, Used},
     postgres::version_in,
     proxy::TicketSecret,
 };
+use ogel_ids::TimelineId;
 use ogel_process::{
     log,
     node::{Node, Phase, Spec},
@@ -47,7 +48,9 @@ use super::{
     cpu_share::CpuShare,
     doors::{Doors, Inside},
     folders::EndedFolders,
-    settings, users,
+    settings,
+    socket::Socket,
+    start_point, users,
 };
 use crate::{
     config::TICKET_SECRET,
@@ -61,6 +64,10 @@ pub const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const TIDY_WITHIN: Duration = Duration::from_secs(3);
 /// What the supervisor or the system says of a port that another program has.
 const PORT_IS_TAKEN: [&str; 2] = [IN_USE, "Address already in use"];
+/// For a replica to tell its lag.
+const LAG_WITHIN: Duration = Duration::from_secs(1);
+/// A replica that takes longer to start may wait for a checkpoint: the last one may lie before the history that is kept.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(2);
 /// So often another one is tried.
 const PORT_TRIES: usize = 3;
 /// The host's token lives as long as the host.
@@ -246,7 +253,33 @@ impl Host {
                 let last = log::last_line(&entry.node.spec.log);
                 last.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&last).to_owned()
             }),
-            lag: None,
+            lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
+        }
+    }
+
+    async fn lag(&self, entry: &Entry) -> Option<Lag> {
+        #[derive(serde::Deserialize)]
+        struct Status {
+            lag: Option<Lag>,
+        }
+        self.http.get::<Status>(&entry.address(), "/v1/status", LAG_WITHIN).await.ok()?.lag
+    }
+
+    /// The way into the PostgreSQL that writes this branch, if it runs here.
+    fn writer_of(&self, timeline: TimelineId) -> Option<Socket> {
+        if let Some((own, _)) = self.doors.as_ref().and_then(|doors| doors.of_timeline(timeline)) {
+            return self.find_own(&own)?.socket().ok();
+        }
+        let computes = self.computes.lock();
+        let (id, writer) = computes.iter().find(|(_, entry)| entry.writes(timeline))?;
+        Socket::of(&self.folder(id), writer.sql_port).ok()
+    }
+
+    /// Shortens the start of a replica whose writer runs here. It starts without that, too.
+    async fn make_start_point(&self, spec: &ComputeSpec, always: bool) {
+        let Some(writer) = spec.follows.then(|| self.writer_of(spec.timeline)).flatten() else { return };
+        if let Err(error) = start_point::make(&writer, always).await {
+            tracing::warn!(error = format!("{error:#}"), "the writer has made no checkpoint for a replica");
         }
     }
 
@@ -306,9 +339,19 @@ impl Host {
         };
         let runs = matches!(entry.node.state().phase, Phase::Running | Phase::Restarting);
         if !runs {
+            self.make_start_point(&entry.spec, false).await;
             entry.node.start().await?;
         }
-        if let Err(error) = self.wait_until_ready(&entry).await {
+        let helped = async {
+            tokio::time::sleep(REPLICA_PATIENCE).await;
+            self.make_start_point(&entry.spec, true).await;
+            std::future::pending().await
+        };
+        let ready = tokio::select! {
+            ready = self.wait_until_ready(&entry) => ready,
+            never = helped => never,
+        };
+        if let Err(error) = ready {
             // Nobody is told of a compute that did not start: it must not start later.
             self.end(id).await?;
             return Err(error);
@@ -362,10 +405,12 @@ impl Host {
     fn add(&self, id: &str, spec: ComputeSpec, life: &Life) -> anyhow::Result<Arc<Entry>> {
         let mut computes = self.computes.lock();
         // A second one would fence the first, and be fenced in turn when that is started again.
-        if let Some((own, port)) = self.doors.as_ref().and_then(|doors| doors.of_timeline(spec.timeline)) {
+        if let Some((own, port)) = self.doors.as_ref().and_then(|doors| doors.of_timeline(spec.timeline))
+            && !spec.follows
+        {
             bail!("{own} serves this branch, which is the machine's own: connect to port {port} of 127.0.0.1");
         }
-        if let Some((other, _)) = computes.iter().find(|(_, entry)| entry.spec.timeline == spec.timeline) {
+        if let Some((other, _)) = computes.iter().find(|(_, entry)| !spec.follows && entry.writes(spec.timeline)) {
             bail!("{other} serves this branch here already: end that first");
         }
         let taken = computes.values().map(|entry| (entry.spec.tenant, entry.uid)).collect();
@@ -396,6 +441,7 @@ impl Host {
         let known = self.has_run.load(Ordering::Relaxed).then(|| self.config.pg_prefix.to_string_lossy().into_owned());
         let environment = vec![
             ("OGEL_PG_SETTING", None),
+            ("OGEL_FOLLOW", None),
             ("OGEL_PASSWORD", None),
             ("OGEL_AUTH_TOKEN", None),
             ("OGEL_API_KEY", None),
@@ -458,6 +504,7 @@ impl Host {
             settings::check_text(name, value)?;
             add("--pg-setting", format!("{name}={value}").into());
         }
+        args.extend(spec.follows.then(|| "--follow".into()));
         args.extend(self.bounds.arguments());
         Ok(args)
     }
@@ -475,6 +522,10 @@ fn is_port_taken(error: &str) -> bool {
 }
 
 impl Entry {
+    fn writes(&self, timeline: TimelineId) -> bool {
+        self.spec.timeline == timeline && !self.spec.follows
+    }
+
     /// What its process uses now, and that process's id.
     async fn used_now(&self) -> Option<(i32, ogel_process::used::Used)> {
         let pid = self.pid()?;

@@ -24,6 +24,7 @@ use super::{
     computes::{Host, Life},
     dump, memory, metrics,
     socket::Socket,
+    start_point,
 };
 use crate::catalog::{self, First};
 
@@ -49,6 +50,10 @@ pub fn routes(host: Arc<Host>) -> Routes {
             "/v1/computes/{id}/catalog",
             get("Its roles and databases.", read_catalog)
                 .post("Changes them, up to the first failure.", change_catalog),
+        )
+        .at(
+            "/v1/computes/{id}/start_point",
+            post("A checkpoint, if that shortens the start of a replica.", make_start_point),
         )
         .at("/v1/computes/{id}/file_cache", put("Resizes its cache on this host's disk.", resize_cache))
         .at("/v1/computes/{id}/cpu_share", put("Sets what it gets of busy processors.", share_cpu))
@@ -172,6 +177,19 @@ async fn change_catalog(
     }
     let entry = host.running(&id)?;
     host.http.tell(&entry.address(), CATALOG, &changes).await.map(Json)
+}
+
+#[derive(Serialize, ToSchema)]
+struct StartPoint {
+    /// Whether a checkpoint was made; else little WAL lies behind the last one.
+    made: bool,
+}
+
+async fn make_start_point(State(host): Server, Path(id): Path<String>) -> Result<Json<StartPoint>, ApiError> {
+    match start_point::make(&socket(&host, &id)?, false).await {
+        Ok(made) => Ok(Json(StartPoint { made })),
+        Err(error) => Err(ApiError::conflict(format!("{error:#}"), "start the replica all the same: it takes longer")),
+    }
 }
 
 async fn resize_cache(

@@ -33,6 +33,7 @@ mod processors;
 mod registration;
 mod settings;
 mod socket;
+mod start_point;
 mod used;
 mod users;
 

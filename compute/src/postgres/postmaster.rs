@@ -155,11 +155,9 @@ impl Postmaster {
 
     /// Waits until it accepts connections; an error when it ends before, or takes longer than `limit`.
     pub async fn wait_ready(&mut self, limit: Duration) -> anyhow::Result<()> {
-        let (started, file) = (Instant::now(), self.pgdata.join("postmaster.pid"));
+        let started = Instant::now();
         loop {
-            if fs::read_to_string(&file)
-                .is_ok_and(|text| text.lines().nth(7).is_some_and(|line| line.trim() == "ready"))
-            {
+            if is_ready(&self.pgdata) {
                 return Ok(());
             }
             if let Some(status) = self.child.try_wait().context("waiting for Postgres")? {
@@ -168,7 +166,7 @@ impl Postmaster {
             if started.elapsed() > limit {
                 bail!("Postgres did not become ready within {} s", limit.as_secs());
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep((started.elapsed() / 200).clamp(POLL, 50 * POLL)).await;
         }
     }
 
@@ -209,6 +207,12 @@ impl Postmaster {
         }
         Ok(())
     }
+}
+
+/// Whether the postmaster that works there accepts connections.
+pub fn is_ready(pgdata: &Path) -> bool {
+    let text = fs::read_to_string(pgdata.join("postmaster.pid"));
+    text.is_ok_and(|text| text.lines().nth(7).is_some_and(|line| line.trim() == "ready"))
 }
 
 /// How a process ended, for people.

@@ -1,0 +1,190 @@
+//! One Postgres of a replica, from the basebackup to its end.
+
+use std::{fs, path::Path, time::Duration};
+
+use anyhow::Context;
+use ogel_ids::Term;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    Lease, Position,
+    relay::{self, Relay},
+    settings::{self as standby, Limits},
+    source::Source,
+    start::Start,
+    upkeep::{STANDBY_SIGNAL, Upkeep},
+};
+use crate::{
+    board::State,
+    config::Auth,
+    data_dir::{Life, SOCKET_DIR},
+    first_connection::first_connection,
+    life::{RETRY_MAX, RETRY_MIN, explain, now_s, write_settings},
+    missing_extensions,
+    postgres::{
+        postmaster::{Postmaster, PostmasterSpec},
+        processes,
+        settings::{self, LifeSettings},
+    },
+    stop::StopMode,
+    supervisor::{LifeEnd, Supervisor},
+};
+
+/// Sessions get so long to hear why they end. Nothing is lost without it, and replay does not stop while it waits for a page.
+const STOP_WITHIN: Duration = Duration::from_millis(300);
+
+impl Supervisor {
+    /// Runs one Postgres that follows the branch.
+    pub(crate) async fn follow_once(
+        &mut self,
+        (position, lease): (&Position, &Lease),
+        ever_ran: &mut bool,
+    ) -> anyhow::Result<LifeEnd> {
+        let life = self.data_dir.new_life()?;
+        self.board.begin(None);
+        position.reset();
+        let source = Source::new(&self.config, position);
+        let follower = Follower { supervisor: self, life: &life, source: &source, position, lease };
+        let mut postmaster = None;
+        let end = tokio::select! {
+            biased;
+            () = self.stop.wait(StopMode::Fast) => LifeEnd::Stopped,
+            () = source.watch() => LifeEnd::Died("the branch has no safekeepers".into()),
+            end = follower.run(&mut postmaster, ever_ran) => end.unwrap_or_else(LifeEnd::NotStarted),
+        };
+        if let Some(postmaster) = &mut postmaster {
+            let why = if let LifeEnd::Died(why) = &end { Some(why.clone()) } else { None };
+            self.board.leave(State::Stopping, why);
+            if let Some((_, gate)) = &self.clients {
+                gate.close_for_stop().await;
+            }
+            postmaster.request_fast_shutdown();
+            let _killed_next = timeout(STOP_WITHIN, postmaster.wait()).await;
+            postmaster.stop_immediately().await?;
+        }
+        drop(postmaster);
+        processes::reap_orphans(None);
+        self.board.update(|shown| (shown.pid, shown.socket) = (None, None));
+        self.conf_file.end();
+        self.progress.hold_writers(false);
+        life.end().await?;
+        Ok(end)
+    }
+}
+
+struct Follower<'a> {
+    supervisor: &'a Supervisor,
+    life: &'a Life,
+    source: &'a Source<'a>,
+    position: &'a Position,
+    lease: &'a Lease,
+}
+
+impl Follower<'_> {
+    /// Starts Postgres into `postmaster`, and returns when its life must end. An error: it could not be started.
+    async fn run(&self, postmaster: &mut Option<Postmaster>, ever_ran: &mut bool) -> anyhow::Result<LifeEnd> {
+        let Supervisor { config, board, data_dir, run_user, .. } = self.supervisor;
+        let (pgdata, position) = (self.life.pgdata.as_path(), self.position);
+        board.phase(State::Basebackup, "basebackup");
+        let start = self.basebackup().await?;
+        tracing::info!(start_lsn = %start.lsn, opens_at = %start.opens_at, "following");
+        position.note_replayed(start.lsn);
+
+        board.phase(State::Starting, "replay");
+        let limits = Limits::new(&config.pg_settings, &start.limits);
+        let listener = relay::listen(&self.life.socket_path(self.relay_port()), *run_user)?;
+        let log_start = fs::metadata(data_dir.log_path()).map_or(0, |metadata| metadata.len());
+        let postmaster = postmaster.insert(self.spawn(&start, limits)?);
+        board.update(|shown| (shown.pid, shown.start_lsn) = (Some(postmaster.pid()), Some(start.lsn)));
+
+        let relay = Relay { listener, start: &start, source: self.source, position };
+        let upkeep = Upkeep { pgdata, start: &start, limits, max_lag_bytes: config.max_lag_bytes(), position, board };
+        let served = async {
+            if let Err(error) = self.let_clients_in(postmaster).await {
+                let explained = || explain(data_dir, config, error, log_start);
+                return upkeep.outgrown().ok_or_else(explained);
+            }
+            *ever_ran = true;
+            Ok(self.supervisor.watch(postmaster, pgdata).await)
+        };
+        Ok(LifeEnd::Died(tokio::select! {
+            why = relay.run() => why,
+            why = served => why?,
+            why = upkeep.run() => why,
+            why = self.lease.keep(config, position, start.lsn) => why,
+        }))
+    }
+
+    /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so.
+    async fn basebackup(&self) -> anyhow::Result<Start> {
+        let Supervisor { config, board, run_user, .. } = self.supervisor;
+        let mut retry_after = RETRY_MIN;
+        let manifest = loop {
+            match self.lease.begin(config, self.life, *run_user).await {
+                Ok(manifest) => break manifest,
+                Err(error) => {
+                    board.waiting(format!("no basebackup from pageserver {} yet: {error:#}", config.pageserver));
+                }
+            }
+            self.life.empty_pgdata(*run_user).context("emptying the data directory for another try")?;
+            sleep(retry_after).await;
+            retry_after = (retry_after * 2).min(RETRY_MAX / 4);
+        };
+        let path = self.life.pgdata.join("global/pg_control");
+        let start = Start::plan(&manifest, &fs::read(&path).context("reading the basebackup's pg_control")?, now_s())?;
+        fs::write(&path, &start.control_file).context("completing pg_control")?;
+        Ok(start)
+    }
+
+    /// Only a part of a name, which must not be that of Postgres' own socket.
+    fn relay_port(&self) -> u16 {
+        if self.supervisor.sql_listen.port == 1 { 2 } else { 1 }
+    }
+
+    fn spawn(&self, start: &Start, limits: Limits) -> anyhow::Result<Postmaster> {
+        let Supervisor { config, sql_listen, run_user, conf_file, clients, data_dir, .. } = self.supervisor;
+        let pgdata = &self.life.pgdata;
+        write_settings(pgdata, (config, conf_file, data_dir), *run_user)?;
+        run_user.write_file(&pgdata.join(STANDBY_SIGNAL), b"").context("writing standby.signal")?;
+        // A writer's settings stay: were it promoted, no commit would be acknowledged.
+        let mut arguments = settings::command_line(&LifeSettings {
+            tenant: config.tenant,
+            timeline: config.timeline,
+            term: Term(0),
+            start_lsn: start.lsn,
+            sql_listen,
+            socket_dir: Path::new(SOCKET_DIR),
+            ext_dir: config.ext_dir.as_deref(),
+            user: &config.pg_settings,
+        })?;
+        arguments.extend(standby::command_line(limits, self.relay_port()));
+        Postmaster::spawn(PostmasterSpec {
+            pg_prefix: &config.pg_prefix,
+            pgdata,
+            arguments: &arguments,
+            run_user: *run_user,
+            token: config.token.current().context("reading the token")?,
+            ticket_secret: config.ticket_secret.as_ref(),
+            memory_bytes: config.limits.memory_bytes,
+            clients: clients.as_ref().map(|(socket, _)| socket),
+            wal_arrival: None,
+            log: data_dir.open_log()?,
+        })
+    }
+
+    /// Waits as long as replay takes; the status says what for.
+    async fn let_clients_in(&self, postmaster: &mut Postmaster) -> anyhow::Result<()> {
+        let Supervisor { board, sql_listen, clients, .. } = self.supervisor;
+        postmaster.wait_ready(Duration::MAX).await?;
+        board.phase(State::Starting, "first connection");
+        let socket = self.life.socket_path(sql_listen.port);
+        // Passwords are the writer's affair.
+        first_connection(&socket, Auth::Trust, None).await?;
+        if let Some((_, gate)) = clients {
+            gate.open(postmaster.pid())?;
+        }
+        board.update(|shown| shown.socket = Some(socket.clone()));
+        tokio::spawn(missing_extensions::look(socket, board.clone()));
+        Ok(())
+    }
+}

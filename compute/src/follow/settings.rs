@@ -1,0 +1,129 @@
+//! How the settings of a replica differ from those of a writer. Pure.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use wal_decoder::checkpoint_state::ServerSettings;
+
+use crate::data_dir::SOCKET_DIR;
+
+/// Given on the command line behind those of a writer, which they override.
+const STANDBY: &[(&str, &str)] = &[
+    ("ogel.term", "follow"),
+    ("hot_standby", "on"),
+    // Replay reads next to no page: it skips what is not in memory.
+    ("recovery_prefetch", "off"),
+    // Branches are all on PostgreSQL's timeline 1.
+    ("recovery_target_timeline", "current"),
+    // The supervisor is always there, and it watches the safekeepers.
+    ("wal_retrieve_retry_interval", "100ms"),
+    ("wal_receiver_timeout", "0"),
+    ("wal_receiver_status_interval", "10s"),
+    ("wal_receiver_create_temp_slot", "off"),
+    ("primary_slot_name", ""),
+    ("sync_replication_slots", "off"),
+    // Each checkpoint of the writer lets local WAL go.
+    ("max_wal_size", "80MB"),
+    ("wal_keep_size", "0"),
+    // Tablespaces are folders in the basebackup, and recovery would take them for a fault.
+    ("allow_in_place_tablespaces", "on"),
+];
+
+/// Refuses what a replica cannot do.
+pub fn check(user: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    let is_off = |value: &String| ["off", "false", "no", "0"].contains(&value.to_ascii_lowercase().as_str());
+    ensure!(
+        user.get("hot_standby_feedback").is_none_or(is_off),
+        "hot_standby_feedback is refused: the writer does not hear of its replicas, and keeps no dead rows for them; \
+         raise max_standby_streaming_delay to let long queries finish"
+    );
+    let target = user.keys().find(|name| name.starts_with("recovery_target"));
+    ensure!(
+        target.is_none(),
+        "{} is refused: a replica follows its branch without end; for a fixed moment make a branch there",
+        target.map_or("", String::as_str)
+    );
+    Ok(())
+}
+
+/// The five limits that must be as high on a standby as on its primary: else replay pauses, without a word to any client (H69).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits([i32; 5]);
+
+/// With what a compute has unless its user says otherwise.
+const LIMITS: [(&str, i32); 5] = [
+    ("max_connections", 100),
+    ("max_worker_processes", 8),
+    ("max_wal_senders", 10),
+    ("max_prepared_transactions", 0),
+    ("max_locks_per_transaction", 64),
+];
+
+impl Limits {
+    fn of(writer: &ServerSettings) -> [i32; 5] {
+        [
+            writer.max_connections,
+            writer.max_worker_processes,
+            writer.max_wal_senders,
+            writer.max_prepared_xacts,
+            writer.max_locks_per_xact,
+        ]
+    }
+
+    /// What the user wants, or what the writer has where that is more.
+    pub fn new(user: &BTreeMap<String, String>, writer: &ServerSettings) -> Self {
+        let (mut limits, writer) = ([0; 5], Self::of(writer));
+        for ((limit, (name, default)), least) in limits.iter_mut().zip(LIMITS).zip(writer) {
+            *limit = user.get(name).and_then(|value| value.parse().ok()).unwrap_or(default).max(least);
+        }
+        Self(limits)
+    }
+
+    /// Says in which one the writer has more by now.
+    pub fn outgrown_by(&self, writer: &ServerSettings) -> Option<String> {
+        let mut all = LIMITS.iter().zip(self.0).zip(Self::of(writer));
+        let (((name, _), own), needed) = all.find(|((_, own), needed)| own < needed)?;
+        Some(format!("the writer has {name}={needed} now, the replica had {own}: it starts anew with as much"))
+    }
+
+    /// Whether transactions can be prepared.
+    pub fn allow_two_phase(&self) -> bool {
+        self.0[3] > 0
+    }
+}
+
+/// What goes behind a writer's command line. The relay's socket has `relay_port` in its name.
+pub fn command_line(limits: Limits, relay_port: u16) -> Vec<String> {
+    let fixed = STANDBY.iter().map(|(name, value)| format!("{name}={value}"));
+    let limits = LIMITS.iter().zip(limits.0).map(|((name, _), value)| format!("{name}={value}"));
+    // libpq takes only an absolute name for that of a folder; Postgres works in its data directory.
+    let primary = format!("primary_conninfo=host=/proc/self/cwd/{SOCKET_DIR} port={relay_port} user=replica");
+    fixed.chain(limits).chain([primary]).flat_map(|setting| ["-c".to_owned(), setting]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn user(settings: &[(&str, &str)]) -> BTreeMap<String, String> {
+        settings.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
+    }
+
+    #[test]
+    fn each_limit_is_the_higher_of_the_users_and_the_writers() {
+        let writer = ServerSettings { max_connections: 300, max_locks_per_xact: 10, ..ServerSettings::default() };
+        let limits = Limits::new(&user(&[("max_connections", "20"), ("max_worker_processes", "30")]), &writer);
+        assert_eq!(limits, Limits([300, 30, 10, 0, 64]));
+        assert_eq!(limits.outgrown_by(&writer), None);
+        let grown = limits.outgrown_by(&ServerSettings { max_prepared_xacts: 5, ..writer });
+        assert!(grown.is_some_and(|why| why.contains("max_prepared_transactions=5")));
+    }
+
+    #[test]
+    fn feedback_and_targets_are_refused() {
+        assert!(check(&user(&[("hot_standby_feedback", "OFF"), ("recovery_min_apply_delay", "1h")])).is_ok());
+        for refused in [("hot_standby_feedback", "on"), ("recovery_target_lsn", "0/28")] {
+            assert!(check(&user(&[refused])).is_err(), "{refused:?}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Where a life of a replica begins to replay, and where it lets clients in. Pure.
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use ogel_ids::{Lsn, WAL_PAGE_SIZE};
+use wal_decoder::{
+    checkpoint_state::ServerSettings,
+    control_file::{ControlFile, DbState},
+    v17::rmgr,
+    writer::{AppendAt, RecordContent, append_record},
+};
+
+use crate::{basebackup::Manifest, start_checkpoint};
+
+/// What follows from a replica's basebackup.
+#[derive(Debug, Clone)]
+pub struct Start {
+    /// Its files are those of this position, and no page is read below it.
+    pub lsn: Lsn,
+    /// Postgres opens when it has replayed up to here: all that was committed when the basebackup was asked for.
+    pub opens_at: Lsn,
+    /// The WAL page in which the first record begins that Postgres reads.
+    pub first_page: Lsn,
+    /// Of a branch that nobody has written to: the shutdown checkpoint that its first writer will put at `lsn`, but for the time in it.
+    pub foreseen: Option<Bytes>,
+    /// The oldest transaction that the last list names.
+    pub oldest_xid: u32,
+    /// Of the writer.
+    pub limits: ServerSettings,
+    /// Of the database.
+    pub system_id: u64,
+    /// Of its WAL.
+    pub segment_size: u32,
+    /// Content of `global/pg_control`.
+    pub control_file: Vec<u8>,
+}
+
+impl Start {
+    /// Of the basebackup with this manifest and this `pg_control`. `now_s` is Unix time.
+    pub fn plan(manifest: &Manifest, control_file: &[u8], now_s: i64) -> anyhow::Result<Self> {
+        let parse = |file: &[u8]| ControlFile::parse(file).context("the basebackup's pg_control cannot be used");
+        let (mut control, mut foreseen) = (parse(control_file)?, None);
+        if !control.checkpoint.is_valid() {
+            let plan = start_checkpoint::plan(manifest, control_file, now_s)?;
+            control = ControlFile {
+                state: DbState::ShutdownedInRecovery,
+                min_recovery_point: manifest.lsn,
+                min_recovery_point_timeline: 1,
+                ..parse(&plan.control_file)?
+            };
+            foreseen = Some(plan.append);
+        }
+        let redo = control.checkpoint_copy.redo;
+        ensure!(
+            redo.is_valid() && redo <= control.checkpoint && manifest.lsn <= control.min_recovery_point,
+            "the basebackup at {} names no checkpoint that a replica can start from: it is not used; report this",
+            manifest.lsn
+        );
+        Ok(Self {
+            lsn: manifest.lsn,
+            opens_at: control.min_recovery_point,
+            first_page: Lsn(redo.0 - redo.page_offset()),
+            foreseen,
+            oldest_xid: control.checkpoint_copy.oldest_active_xid,
+            limits: control.settings,
+            system_id: control.system_identifier,
+            segment_size: control.wal_segment_size,
+            control_file: control.encode().to_vec(),
+        })
+    }
+
+    /// A first page for the segment at `lsn`. Postgres checks its header, and reads nothing else in front of [`Start::first_page`].
+    pub fn segment_header(&self, lsn: Lsn) -> anyhow::Result<Bytes> {
+        let (system_id, segment_size) = (self.system_id, self.segment_size);
+        let at = AppendAt { end: lsn, prev: Lsn::INVALID, system_id, segment_size, timeline_id: 1 };
+        let nothing = RecordContent { rmid: rmgr::XLOG, info: rmgr::xlog::NOOP, xid: 0, main_data: &[] };
+        let mut page = append_record(&at, &nothing)?.bytes;
+        page.resize(WAL_PAGE_SIZE as usize, 0);
+        Ok(page.into())
+    }
+}
