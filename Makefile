@@ -204,6 +204,9 @@ bench-tenants: postgres-all ext build-rust ## A thousand projects on this machin
 bench-wake: postgres-all ext build-rust ## How soon a database is as fast as before it slept, with and without the list of hot pages
 	$(PYTHON) test_runner/bench_wake.py $(BENCH_ARGS)
 
+bench-replica: postgres-all ext build-rust ## Replicas: start to first answer, lag beside a stock standby's, and what two cost their writer
+	$(PYTHON) test_runner/bench_replica.py $(BENCH_ARGS)
+
 bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase by phase
 	$(PYTHON) test_runner/bench_coldstart.py
 
