@@ -364,8 +364,10 @@ def test_half_an_export_is_no_database(forgetful: Cluster):
     folder = forgetful.dir / "half"
     folder.mkdir(mode=0o750)
     with held_export(forgetful, folder) as (process, progress):
+        (folder / "pg_notes.txt").write_text("put there by its owner")
         process.send_signal(signal.SIGINT)
         assert b"interrupted; nothing is left" in progress.read() and process.wait(60) == 1
+    (folder / "pg_notes.txt").unlink()
     assert (list(folder.iterdir()), folder.stat().st_mode & 0o777, leases(forgetful)) == ([], 0o750, [])
     with held_export(forgetful, folder):
         assert "another export writes" in forgetful.run("export", "main", str(folder)).stderr

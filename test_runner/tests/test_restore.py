@@ -222,6 +222,7 @@ def test_a_cluster_that_was_stopped_comes_back_without_its_key_although_restores
     report = new.ogel(*restore)
     assert [project["name"] for project in report["projects"]] == ["main", "shop"]
     assert report["passwords_unknown"] == 1
+    assert (new.dir / "passwords.key.before-1").read_bytes() == bytes(32), "a key that was there is not deleted"
     assert len(Api(new).ask("GET", "/ogel/v1/hosts")["hosts"]) == 1, "the hosts of the original are forgotten"
     wait_until(lambda: len(new.config()["branches"]) == 2, "dev is there")
     assert (new.sql("SELECT count(*) FROM t"), new.sql("SELECT count(*) FROM t", branch="dev")) == ([(1000,)], [(10,)])

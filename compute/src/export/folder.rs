@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Context, anyhow, bail};
 use ogel_service::privacy::{self, Others};
 
+use super::{inventory, settings};
 use crate::postgres::run_user::RunUser;
 
 /// There from the first moment to the last: a second export stays out, and whoever finds the folder after a kill knows what it is.
@@ -75,13 +76,16 @@ impl Folder {
         finish().with_context(|| format!("writing {}", path.display()))
     }
 
-    /// Removes all that was written. Blocks.
+    /// Removes all that was written. What somebody has put beside it meanwhile stays, and so does the folder then. Blocks.
     pub fn abandon(&self) -> io::Result<()> {
-        let Some(found) = &self.found else { return fs::remove_dir_all(&self.path) };
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
+            if !entry.file_name().to_str().is_some_and(is_of_an_export) {
+                continue;
+            }
             if entry.file_type()?.is_dir() { fs::remove_dir_all(entry.path())? } else { fs::remove_file(entry.path())? }
         }
+        let Some(found) = &self.found else { return fs::remove_dir(&self.path) };
         if self.owner != RunUser::Same {
             chown(&self.path, Some(found.uid()), Some(found.gid()))?;
         }
@@ -89,7 +93,14 @@ impl Folder {
     }
 }
 
-/// Whether this call has made the folder. Only the system's word counts, since a failure removes such a folder with all that is in it:
+/// Whether an export writes something of this name into its folder.
+fn is_of_an_export(name: &str) -> bool {
+    const NAMES: &str = "base global PG_VERSION pg_commit_ts pg_dynshmem pg_logical pg_multixact pg_notify pg_replslot pg_serial pg_snapshots pg_stat \
+        pg_stat_tmp pg_subtrans pg_tblspc pg_twophase pg_wal pg_xact pg_hba.conf pg_ident.conf postgresql.conf postgresql.auto.conf standby.signal";
+    NAMES.split(' ').chain([UNFINISHED, inventory::NAME, settings::PASSWORD_FILE]).any(|ours| ours == name)
+}
+
+/// Whether this call has made the folder. Only the system's word counts, since a failure removes such a folder:
 /// `missing/../data` is not found by a look, and is somebody's `data` once `missing` is made.
 fn make(path: &Path) -> io::Result<bool> {
     let mut missing = path.ancestors().take_while(|folder| !folder.exists());

@@ -7,7 +7,8 @@ use wal_decoder::{checkpoint_state::ServerSettings, control_file::ControlFile};
 use super::Config;
 
 /// The follower's token, as libpq reads passwords.
-const PASSWORD_FILE: &str = "ogel.pgpass";
+/// Has the token of a follower.
+pub const PASSWORD_FILE: &str = "ogel.pgpass";
 
 const HEAD: &str = "\
 # Written by `ogel export`. What is not named here has PostgreSQL's default; of two lines for one setting the later counts.

@@ -78,6 +78,20 @@ fn remove_folder(path: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Gives another name to what an earlier attempt has left, or somebody has put there since: it may be their only copy.
+fn put_aside(path: &Path) -> anyhow::Result<()> {
+    if path.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    let name = path.file_name().unwrap_or_default().display();
+    let mut names = (1..1000).map(|number| path.with_file_name(format!("{name}.before-{number}")));
+    let aside = names.find(|name| name.symlink_metadata().is_err());
+    let aside = aside.with_context(|| format!("{} was put aside too often: remove some of them", path.display()))?;
+    fs::rename(path, &aside).with_context(|| format!("cannot rename {}", path.display()))?;
+    say(&format!("{} is not used, and is called {} now", path.display(), aside.display()));
+    Ok(())
+}
+
 impl Wanted<'_> {
     /// Returns the content of `ogel.json`, which is not written yet.
     pub async fn stage(&self) -> anyhow::Result<(Cluster, Staged)> {
@@ -125,15 +139,22 @@ impl Wanted<'_> {
         self.programs.step(program, &words.chain([into.as_ref()]).collect::<Vec<_>>()).await
     }
 
-    /// Of an earlier attempt none stays.
+    /// That of an earlier attempt does not count.
     fn place_passwords_key(&self) -> anyhow::Result<()> {
         let path = self.layout.passwords_key();
-        let _there_may_be_none = fs::remove_file(&path);
+        if fs::read(&path).ok() != self.passwords_key {
+            put_aside(&path)?;
+        }
         self.passwords_key.as_ref().map_or(Ok(()), |key| Ok(durable_file::replace_secret(&path, key)?))
     }
 
     async fn place_extensions(&self) -> anyhow::Result<()> {
-        remove_folder(&self.layout.extensions())?;
+        let place = self.layout.extensions();
+        let given = self.args.extensions.as_ref().and_then(|folder| folder.canonicalize().ok());
+        if given.is_some() && given == place.canonicalize().ok() {
+            return Ok(());
+        }
+        put_aside(&place)?;
         let Some(folder) = &self.args.extensions else { return Ok(()) };
         let copied = tokio::process::Command::new("cp")
             .arg("-RpH")

@@ -50,11 +50,11 @@ impl<S: Safekeepers> Pass<'_, S> {
     pub async fn run(&self) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::empty(Timestamp::now());
         let catalogs = async || {
-            let objects = survey::catalogs(&self.carrier.from).await?;
+            let (objects, problems) = survey::catalogs(&self.carrier.from).await?;
             self.carrier.carry(&objects).await?;
-            Ok(objects)
+            Ok((objects, problems))
         };
-        inventory.control = again_while_it_changes(catalogs).await?;
+        (inventory.control, inventory.problems) = again_while_it_changes(catalogs).await?;
         // Listed before safekeepers are asked: then the WAL at which these branches begin is stored.
         let mut known = match self.depth {
             Depth::Everything => survey::timelines(&self.carrier.from).await?,

@@ -62,8 +62,9 @@ fn sizes(listed: Vec<ObjectInfo>) -> Objects {
     listed.into_iter().map(|object| (object.key, object.size_bytes)).collect()
 }
 
-/// Of each catalog the newest object that has all of it, and the changes behind that.
-pub async fn catalogs(store: &ObjectStore) -> Result<Objects, SurveyError> {
+/// Of each catalog the newest object that has all of it, and the changes behind that, up to the first one that is missing. Also returns the problem
+/// of each catalog that has lost one.
+pub async fn catalogs(store: &ObjectStore) -> Result<(Objects, Vec<String>), SurveyError> {
     let mut logs = BTreeMap::<String, Vec<(u32, String, u64)>>::new();
     for (key, size) in sizes(store.list_all(CATALOGS).await?) {
         let Some((folder, name)) = key.rsplit_once('/').filter(|_| Item::of(&key) == Some(Item::Catalog)) else {
@@ -73,14 +74,26 @@ pub async fn catalogs(store: &ObjectStore) -> Result<Objects, SurveyError> {
             logs.entry(folder.to_owned()).or_default().push((number, key.clone(), size));
         }
     }
-    let mut objects = Objects::new();
+    let (mut objects, mut problems) = (Objects::new(), Vec::new());
     for (folder, log) in logs {
         let base = log.iter().rposition(|(_, key, _)| !key.ends_with(".wal"));
         let base = base.ok_or_else(|| SurveyError::Gone(format!("the base of {folder}")))?;
         let gapless = log[base..].iter().zip(log[base].0..).take_while(|((number, ..), expected)| number == expected);
+        let whole = gapless.clone().count();
         objects.extend(gapless.map(|((_, key, size), _)| (key.clone(), *size)));
+        if base + whole < log.len() {
+            // A listing may be late.
+            let missing = format!("{folder}/{:08}.wal", log[base + whole - 1].0 + 1);
+            match store.head(&missing).await {
+                Ok(_) => {}
+                Err(StoreError::NotFound { .. }) => problems.push(format!(
+                    "the first store has lost {missing}: the catalog is as it was before that; restart the control plane, which stores it anew"
+                )),
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
-    Ok(objects)
+    Ok((objects, problems))
 }
 
 /// A tenant's claims. They have no gaps and never go, so those behind the known ones are asked for by name.

@@ -370,6 +370,14 @@ async fn a_catalog_that_the_first_store_has_lost_stays_and_is_told() {
 }
 
 #[tokio::test]
+async fn a_change_that_is_missing_amid_those_of_a_catalog_is_told() {
+    let cluster = Cluster::new();
+    cluster.0.lock().put("control/main/00000900.wal", vec![1]);
+    let made = cluster.copier(&memory()).copy(false).await.unwrap();
+    assert!(made.problems.len() == 1 && made.problems[0].contains("has lost control/main/0"), "{made:?}");
+}
+
+#[tokio::test]
 async fn wal_that_the_first_store_has_lost_stays_and_wal_below_its_floor_does_not() {
     let (cluster, second) = (Cluster::new(), memory());
     (0..3).for_each(|_| cluster.0.lock().write());
