@@ -16,7 +16,7 @@ N ?= 2000
 FUZZ_SECONDS ?= 60
 
 .PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions test-export build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
-	twin twin-proxy restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
+	twin twin-proxy twin-replica mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -160,6 +160,12 @@ twin: postgres-all ext build-rust ## A random life on our compute and on stock P
 
 twin-proxy: postgres ext build-rust ## Conversations as drivers have them, directly and through a proxy whose client loses its server all the time: N, FIRST, SEED, STATEMENTS as for twin
 	PYTHONPATH=test_runner $(PYTHON) -m twin --proxy $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),500,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
+
+twin-replica: postgres-all ext build-rust ## The same lives with a replica beside a stock standby, with 16 MB and with 1 GB of buffers (BUFFERS): N, FIRST, SEED, STATEMENTS as for twin
+	for buffers in $(or $(BUFFERS),16MB 1GB); do PYTHONPATH=test_runner $(PYTHON) -m twin --replica $$buffers $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),50,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS)) || exit 1; done
+
+mutate-replica: postgres ext build-rust ## Each rule of a replica's replay is taken out in turn, and a test must fail; RULES="H59 H62" chooses
+	$(PYTHON) test_runner/mutate_replica.py $(RULES)
 
 restless: postgres-all ext build-rust ## The same lives while our pages leave memory at any moment, statements are cancelled and branches made: N, FIRST, SEED, STATEMENTS as for twin
 	PYTHONPATH=test_runner $(PYTHON) -m twin --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))

@@ -201,12 +201,12 @@ define_limits(void)
 	DefineCustomIntVariable("ogel.relsize_cache_size",
 							"Relation forks whose size is kept in shared memory.",
 							NULL,
-							&ogel_relsize_cache_size, 65536, 1024, 64 * 1024 * 1024,
+							&ogel_relsize_cache_size, 65536, 16, 64 * 1024 * 1024,
 							PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.lwlsn_cache_size",
 							"Page ranges whose last-written LSN is kept in shared memory.",
 							NULL,
-							&ogel_lwlsn_cache_size, 131072, 1024, 64 * 1024 * 1024,
+							&ogel_lwlsn_cache_size, 131072, 16, 64 * 1024 * 1024,
 							PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.file_cache_max_size",
 							"Largest size to which the local file cache can be set while the server runs.",

@@ -17,6 +17,23 @@ class Cut(bytes):
     """What is still sent of a frame before the connection ends."""
 
 
+def crc32c(data: bytes) -> int:
+    """CRC-32C, table-driven."""
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc = CRC_TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
+    return crc ^ 0xFFFFFFFF
+
+
+def crc_entry(value: int) -> int:
+    for _ in range(8):
+        value = value >> 1 ^ (0x82F63B78 if value & 1 else 0)
+    return value
+
+
+CRC_TABLE = [crc_entry(value) for value in range(256)]
+
+
 def error_response(code: str, text: str) -> bytes:
     body = b"SFATAL\0VFATAL\0C" + code.encode() + b"\0M" + text.encode() + b"\0\0"
     return b"E" + struct.pack("!I", len(body) + 4) + body
@@ -29,6 +46,7 @@ class PageProxy:
     silent: "all": bytes are taken in and nothing goes out; "stream": so for requests and answers, while connections are made.
     corrupt: changes an answer's frame (tag, length, payload) of the page stream on its way to the compute.
     refusal: (SQLSTATE, text) with which connections are refused, as a server would.
+    is_behind: each request is answered with the oldest version that it allows, as by a pageserver that lags.
     piece: largest number of bytes that is sent at a time, 0 = whole frames.
     """
 
@@ -40,6 +58,7 @@ class PageProxy:
         self.corrupt: Corrupt | None = None
         self.refusal: tuple[str, str] | None = None
         self.piece = 0
+        self.is_behind = False
         self.connections = self.requests = self.pages = self.corrupted = 0
         self._writers: set[asyncio.StreamWriter] = set()
         self._loop = asyncio.new_event_loop()
@@ -128,6 +147,10 @@ class PageProxy:
             self.requests += 1
             if frame[5] == 3:
                 self.pages += struct.unpack("!H", frame[5 + 25 + 13:5 + 25 + 15])[0]
+            if self.is_behind:
+                # Tag and id, then not_modified_since in place of request_lsn.
+                body = frame[5:14] + frame[22:30] + frame[22:-4]
+                return frame[:5] + body + crc32c(body).to_bytes(4, "big")
         elif self.corrupt:
             changed = self.corrupt(frame)
             self.corrupted += changed != frame

@@ -14,11 +14,9 @@ from pathlib import Path
 LEFT_OUT: list[tuple[str, str]] = [
     # (pattern, reason)
     *((f"recovery/{number}_*", "physical standbys made with pg_basebackup") for number in (
-        "001", "003", "004", "005", "007", "008", "009", "010", "012", "015", "016", "019", "021", "025", "027", "028", "030", "031", "032",
+        "001", "003", "004", "005", "007", "008", "009", "010", "012", "015", "016", "019", "021", "025", "028", "030",
         "035", "040", "041", "043", "048", "053", "054", "055")),
     ("contrib/amcheck/005_pitr", "physical standbys made with pg_basebackup"),
-    ("contrib/bloom/001_wal", "physical standbys made with pg_basebackup"),
-    ("modules/brin/02_wal_consistency", "physical standbys made with pg_basebackup"),
     ("modules/commit_ts/00[23]_*", "physical standbys made with pg_basebackup"),
     *((f"recovery/{number}_*", "archiving, and recovery from an archive or a backup") for number in ("002", "020", "023", "024", "026", "042", "045")),
     ("bin/pg_basebackup/0[124]0_*", "copies of the data folder"),
@@ -69,6 +67,12 @@ LEFT_OUT: list[tuple[str, str]] = [
 # The supervisor's slot, a physical one, is not one of the test's.
 EVERYWHERE = [(r"(?i)(select\s+count\(\*\)(?: = \d+)?\s+from\s+pg_replication_slots)(?=\s*[;'\")])", r"\1 WHERE plugin IS NOT NULL")]
 
+# Exactly these tests of the core suite print something else: they are about tablespaces.
+REGRESSION_DIFFERS = (
+    r"is(join(' ', sort(slurp_file(qq($outputdir/regression.out)) =~ /^not ok \d+ +[-+] (\w+)/mg)), "
+    "'database stats tablespace test_setup', 'regression tests pass');"
+)
+
 # What is cut out of a file, because all that follows would end there: file → (pattern, what stands there instead).
 CUT: dict[str, list[tuple[str, str]]] = {
     # autoprewarm.blocks, which goes with the data folder.
@@ -94,6 +98,22 @@ CUT: dict[str, list[tuple[str, str]]] = {
     "bin/scripts/090_reindexdb": [(r"\$node->safe_psql\('postgres',\s*\"CREATE TABLESPACE[^;]*;\"\);", "")],
     # The folder of temporary files is a new one after a crash.
     "recovery/022_crash_temp_files": [(r"pg_ls_dir\(\$\$base/pgsql_tmp\$\$\)", "pg_ls_dir($$base/pgsql_tmp$$, true, false)")],
+    # The core suite's tests of tablespaces: `make regress` compares what they print here.
+    "recovery/027_stream_regress": [
+        (r"is\(\$rc, 0, 'regression tests pass'\);", REGRESSION_DIFFERS),
+    ],
+    # Tablespaces.
+    "recovery/031_recovery_conflict": [
+        (r"temp_tablespaces = \$tablespace1", ""),
+        (r"\$node_primary->safe_psql\('postgres',\s*qq\[CREATE TABLESPACE[^;]*;", ""),
+        (r'\$sect = "tablespace conflict";.*?check_conflict_stat\("tablespace"\);', ""),
+    ],
+    # Tablespaces; the data folder of a server that is down.
+    "recovery/032_relfilenode_reuse": [
+        (r"\$node_primary->safe_psql\('postgres',\s*(q\[CREATE|'DROP) TABLESPACE[^;]*;", ""),
+        (r"\$node_primary->safe_psql\('postgres',\s*'ALTER DATABASE conflict_db SET TABLESPACE[^;]*;", ""),
+        (r"command_like\(\s*\[ 'pg_controldata'[^;]*;", ""),
+    ],
     # pgstat.stat, which the test copies, overwrites and damages.
     "recovery/029_stats_restart": [(r"# backup stats files\n.*?(?=## checks related to stats persistency)", "$node->start;\n")],
 }
@@ -118,6 +138,7 @@ DIFFERS: dict[str, dict[str, str]] = {
         "reindex toast index concurrently with tablespace stderr /(?^:cannot move system relation)/": TABLESPACES,
     },
     "recovery/022_crash_temp_files": {"one temporary file": "a crash leaves nothing of the data folder"},
+    "recovery/031_recovery_conflict": {"4 recovery conflicts shown in pg_stat_database": "a replica's statistics go with its data folder"},
     "recovery/029_stats_restart": {
         "post restart: increased checkpoint count": SAVED,
         "post restart: increased wal record count": SAVED,
@@ -135,7 +156,7 @@ STOPPED = ("contrib/pg_stat_statements/010", "contrib/test_decoding/001", "recov
 SOCKETS = ("authentication/", "subscription/027_nosuperuser")
 # Seconds that a file may take.
 LIMIT_S = 300
-LONGER = {"bin/pg_dump/002_pg_dump": 900, **{f"modules/xid_wraparound/{name}": 900 for name in ("001_emergency_vacuum", "002_limits", "003_wraparounds")}}
+LONGER = {"recovery/027_stream_regress": 1800, "bin/pg_dump/002_pg_dump": 900, **{f"modules/xid_wraparound/{name}": 900 for name in ("001_emergency_vacuum", "002_limits", "003_wraparounds")}}
 
 
 @dataclass(frozen=True)

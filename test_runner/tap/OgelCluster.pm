@@ -1,5 +1,7 @@
 # Has PostgreSQL::Test::Cluster run OgelBase: each node is a storage of its own (`ogel up --no-compute`) and a compute on it.
 #
+# A standby that streams from a backup is a replica on its primary's storage; the backup is the primary's settings.
+#
 # Loaded with -MOgelCluster before a test file. It replaces what begins and ends a server's life; everything else is PostgreSQL's own.
 #
 #   BASEDIR/storage/    the storage, made by `ogel`
@@ -36,7 +38,7 @@ my %fixed = map { $_ => 1 } qw(
   fsync full_page_writes wal_init_zero wal_recycle wal_log_hints synchronous_commit max_slot_wal_keep_size wal_sender_timeout
   restart_after_crash archive_mode logging_collector log_destination synchronous_standby_names listen_addresses port
   unix_socket_directories unix_socket_permissions dynamic_library_path data_directory config_file hba_file ident_file
-  external_pid_file primary_conninfo restore_command recovery_target_timeline);
+  external_pid_file primary_conninfo primary_slot_name restore_command recovery_target_timeline);
 # The supervisor's slot, connection and worker take one of each.
 my %shared = map { $_ => 1 } qw(max_replication_slots max_wal_senders max_worker_processes);
 
@@ -102,11 +104,11 @@ sub wait_for_end
 sub run_compute
 {
 	my ($node) = @_;
-	my $storage = JSON::PP::decode_json(PostgreSQL::Test::Utils::slurp_file("$node->{_basedir}/storage/ogel.json"));
+	my $storage = JSON::PP::decode_json(PostgreSQL::Test::Utils::slurp_file(($node->{ogel_primary} // $node)->{_basedir} . '/storage/ogel.json'));
 	$node->{ogel_http} //= PostgreSQL::Test::Cluster::get_free_port();
 	my %set = ((map { split /=/ } split ' ', $ENV{OGEL_SETTINGS} // ''), settings($node), cluster_name => $node->name);
 	my @command = (
-		program('compute'), 'run',
+		program('compute'), 'run', ($node->{ogel_primary} ? '--follow' : ()),
 		'--data-dir' => compute_dir($node),
 		'--tenant' => $storage->{tenant},
 		'--timeline' => $storage->{branches}[0]{timeline},
@@ -169,7 +171,7 @@ use warnings FATAL => 'all';
 no warnings 'redefine';
 
 my %own;
-BEGIN { %own = map { $_ => __PACKAGE__->can($_) } qw(append_conf adjust_conf); }
+BEGIN { %own = map { $_ => __PACKAGE__->can($_) } qw(append_conf adjust_conf wait_for_catchup); }
 
 sub data_dir
 {
@@ -287,7 +289,39 @@ sub teardown_node
 	return;
 }
 
-for my $name (qw(backup backup_fs_cold init_from_backup promote enable_streaming enable_restoring enable_archiving set_standby_mode set_recovery_mode logrotate))
+sub backup
+{
+	my ($self, $name) = @_;
+	$self->{ogel_backups}{$name} = PostgreSQL::Test::Utils::slurp_file($self->basedir . '/pgdata/postgresql.conf');
+	return;
+}
+
+sub init_from_backup
+{
+	my ($self, $primary, $name, %params) = @_;
+	die "refused: a copy that does not stream from its primary\n" if !$params{has_streaming} || $primary->{ogel_primary};
+	mkdir $_ for $self->backup_dir, $self->archive_dir;
+	mkdir $self->data_dir, 0700 or die "mkdir: $!";
+	$self->append_conf('postgresql.conf', $primary->{ogel_backups}{$name});
+	$self->{ogel_primary} = $primary;
+	# Roles and databases are the primary's.
+	$self->{ogel_started} = 1;
+	return;
+}
+
+# The primary does not know its replicas: they are asked themselves.
+sub wait_for_catchup
+{
+	my ($self, $standby, $mode, $target) = @_;
+	return $own{wait_for_catchup}->(@_) unless ref $standby && $standby->{ogel_primary};
+	# What commits did not wait for reaches the quorum with the next one that does.
+	$self->safe_psql('postgres', "SELECT pg_logical_emit_message(true, 'tap', '')") unless defined $target;
+	$target //= $self->lsn('flush');
+	$standby->poll_query_until('postgres', "SELECT pg_last_wal_replay_lsn() >= '$target'") or die "the replica has not reached $target\n";
+	return;
+}
+
+for my $name (qw(backup_fs_cold promote enable_streaming enable_restoring enable_archiving set_standby_mode set_recovery_mode logrotate))
 {
 	no strict 'refs';
 	*$name = sub { die "refused: a compute has no $name\n" };

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from cluster import Cluster, pgbench, pgbench_invariants, wait_until
-from page_proxy import Cut, PageProxy, error_response
+from page_proxy import Cut, PageProxy, crc32c, error_response
 
 ROWS = 20000
 SUM = "SELECT count(*), sum(i) FROM t"
@@ -47,23 +47,6 @@ def sqlstate(work: Callable[[], object]) -> str:
 # What to do with an answer so that it must not be believed.
 def noise(frame: bytes) -> bytes:
     return os.urandom(len(frame))
-
-
-def crc32c(data: bytes) -> int:
-    """CRC-32C, table-driven."""
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc = CRC_TABLE[(crc ^ byte) & 0xFF] ^ (crc >> 8)
-    return crc ^ 0xFFFFFFFF
-
-
-def crc_entry(value: int) -> int:
-    for _ in range(8):
-        value = value >> 1 ^ (0x82F63B78 if value & 1 else 0)
-    return value
-
-
-CRC_TABLE = [crc_entry(value) for value in range(256)]
 
 
 # With a right checksum: what a server that has gone wrong could say.

@@ -6,11 +6,14 @@ import argparse
 import sys
 import time
 from collections import Counter
+from contextlib import nullcontext
+from functools import partial
 
 from cluster import RELEASE
 from twin import __doc__ as essay
 from twin.changes import run_changes
 from twin.pair import Difference
+from twin.followed import BUFFERS, FollowedLife, followers
 from twin.restless import RestlessLife
 from twin.schedule import Counts, Life
 from twin.servers import Ours, Stock, both
@@ -25,21 +28,23 @@ def report(seed: int, counts: Counts, seconds: float) -> str:
             f"{counts.kills} kills, {counts.restarts} restarts, {counts.pageserver_kills} of the pageserver, {seconds:.1f} s")
 
 
-def run(seeds: list[int], statements: int, sabotage: str | None = None, restless: bool = False) -> list[str]:
-    """Returns what went wrong, one text for each seed that failed."""
+def run(seeds: list[int], statements: int, sabotage: str | None = None, restless: bool = False, buffers: str | None = None) -> list[str]:
+    """Returns what went wrong, one text for each seed that failed. `buffers`: of a replica that follows our server, beside a standby of stock's."""
     failures, sqlstates = [], Counter()
-    with both() as (ours, stock):
+    again = f"twin-replica BUFFERS={buffers}" if buffers else "restless" if restless else "twin"
+    with both() as (ours, stock), followers(ours, stock, buffers) if buffers else nullcontext() as following:
+        kind = partial(FollowedLife, following) if following else RestlessLife if restless else Life
         for seed in seeds:
             started = time.monotonic()
             transcript = RELEASE.parent / f"twin-{seed}.sql"
-            life = (RestlessLife if restless else Life)(ours, stock, seed, statements, transcript, sabotage)
+            life = kind(ours, stock, seed, statements, transcript, sabotage)
             try:
                 counts = life.live()
                 sqlstates.update(counts.sqlstates)
                 transcript.unlink()
                 print(report(seed, counts, time.monotonic() - started), flush=True)
             except Difference as difference:
-                failures.append(f"seed {seed}: {difference}\nstatements: {transcript}\nagain: make {'restless' if restless else 'twin'} SEED={seed} STATEMENTS={statements}")
+                failures.append(f"seed {seed}: {difference}\nstatements: {transcript}\nagain: make {again} SEED={seed} STATEMENTS={statements}")
                 print(failures[-1], flush=True)
                 clean_up(ours, stock)
         print("errors on both:", dict(sqlstates.most_common()))
@@ -61,12 +66,13 @@ def main() -> int:
     parser.add_argument("--statements", type=int, help=f"of each seed [default: {STATEMENTS}; with --proxy {TURNS}]")
     parser.add_argument("--restless", action="store_true", help="our pages leave memory at any moment, statements are cancelled, branches are made")
     parser.add_argument("--proxy", action="store_true", help="directly and through the proxy, where the client loses its server all the time")
+    parser.add_argument("--replica", choices=BUFFERS, help="a replica with these buffers follows our server, and a standby follows stock")
     args = parser.parse_args()
     seeds = [args.seed] if args.seed is not None else list(range(args.first, args.first + args.seeds))
     if args.proxy:
         failures = run_changes(seeds, args.statements or TURNS)
     else:
-        failures = run(seeds, args.statements or STATEMENTS, restless=args.restless)
+        failures = run(seeds, args.statements or STATEMENTS, restless=args.restless, buffers=args.replica)
     print(f"{len(seeds) - len(failures)} of {len(seeds)} seeds are the same on both")
     return 1 if failures else 0
 

@@ -60,15 +60,21 @@ class Stock:
 
     name = "stock"
 
-    def __init__(self) -> None:
+    def __init__(self, settings: dict[str, str] | None = None, follows: Stock | None = None) -> None:
+        """`follows`: it is a standby of that one."""
         self.dir = Path(tempfile.mkdtemp(prefix="ogel-twin-"))
         self.dir.chmod(0o755)
         self.data = self.dir / "data"
         self.data.mkdir(mode=0o700)
-        subprocess.run(["tar", "--zstd", "-xf", pg_manifest()["template"], "-C", str(self.data)], check=True)
-        settings = {**SETTINGS, **STOCK, "unix_socket_directories": str(self.data)}
+        if follows:
+            backup = [f"{pg_manifest()['stock']}/bin/pg_basebackup", "--no-sync", "--checkpoint=fast", "-R", "-h", str(follows.data), "-U", "postgres"]
+            subprocess.run([*backup, "-D", str(self.data)], check=True)
+            (self.data / ".s.PGSQL.5432.lock").unlink()
+        else:
+            subprocess.run(["tar", "--zstd", "-xf", pg_manifest()["template"], "-C", str(self.data)], check=True)
+        settings = {**SETTINGS, **STOCK, **(settings or {}), "unix_socket_directories": str(self.data)}
         (self.data / "postgresql.conf").write_text("".join(f"{name} = '{value}'\n" for name, value in settings.items()))
-        (self.data / "pg_hba.conf").write_text("local all all trust\n")
+        (self.data / "pg_hba.conf").write_text("local all all trust\nlocal replication all trust\n")
         (self.data / "pg_ident.conf").touch()
         if os.geteuid() == 0:
             user = os.environ.get("OGEL_RUN_USER", "ogel")
