@@ -7,7 +7,7 @@ use ogel_api::catalog::{Catalog, Change, Database, Role};
 use ogel_pgwire::{Client, WireError, sqlstate};
 use ogel_service::http::ApiError;
 
-use crate::session;
+use crate::{publishing, session};
 
 /// What the owner of a database expects to do beyond it: to see and change all data, to see what the server does, to end sessions, to subscribe.
 const OWNERS_ROLES: &str = "pg_read_all_data, pg_write_all_data, pg_monitor, pg_signal_backend, pg_checkpoint, pg_maintain, pg_create_subscription";
@@ -60,11 +60,15 @@ pub async fn change(socket: Option<&Path>, changes: &[Change], first: First) -> 
         for statement in statements {
             client.simple_query(&statement).await.map_err(refused)?;
         }
+        if matches!(change, Change::CreateRole { .. }) {
+            publishing::let_owners_replicate(&mut client).await.map_err(refused)?;
+        }
     }
     read_with(&mut client, first).await.map_err(refused)
 }
 
-async fn connect(socket: Option<&Path>) -> Result<Client, ApiError> {
+/// A session of the supervisor, in any database.
+pub async fn connect(socket: Option<&Path>) -> Result<Client, ApiError> {
     let socket = socket.ok_or_else(|| ApiError::unavailable("Postgres does not run yet", "ask again when it does"))?;
     session::connect(socket).await.map_err(refused)?.ok_or_else(|| {
         let closed = session::DATABASES.join(" nor ");
@@ -193,11 +197,13 @@ fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-fn literal(text: &str) -> String {
+/// A text as SQL writes it.
+pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-fn refused(error: WireError) -> ApiError {
+/// What PostgreSQL has said, as an answer over HTTP.
+pub fn refused(error: WireError) -> ApiError {
     let WireError::Server(message) = error else {
         return ApiError::unavailable(format!("Postgres does not answer: {error}"), "try again");
     };

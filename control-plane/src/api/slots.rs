@@ -1,0 +1,35 @@
+//! Replication slots of branches.
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use ogel_api::{slots::Slots, v2::Right};
+use ogel_service::http::described::{delete, get};
+
+use super::{Ids, Routes, Server, whole};
+use crate::problem::Problem;
+
+pub fn routes() -> Routes {
+    Routes::default()
+        .at(
+            "/projects/{project}/branches/{branch}/slots",
+            get("Its replication slots. A branch that sleeps is not woken.", list).needs(Right::Read),
+        )
+        .at(
+            "/projects/{project}/branches/{branch}/slots/{slot}",
+            delete("Drops a slot, and cuts its consumer off. Answers with those that are left.", drop_one)
+                .needs(Right::Write),
+        )
+}
+
+async fn list(State(plane): Server, Path((project, id)): Ids) -> Result<Json<Slots>, Problem> {
+    plane.slots(&project, &id).await.map(Json)
+}
+
+async fn drop_one(
+    State(plane): Server,
+    Path((project, id, slot)): Path<(String, String, String)>,
+) -> Result<Json<Slots>, Problem> {
+    whole(async move { plane.drop_slot(&project, &id, &slot).await }).await.map(Json)
+}

@@ -1,0 +1,83 @@
+//! Replication slots: what a host reads in a running PostgreSQL, and what the control plane shows of them.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The setting of PostgreSQL by which owners may publish: see `compute-ext/publish.c`.
+pub const OWNERS_PUBLISH: &str = "ogel.owners_publish";
+
+/// `settings` of a project in `/api/v2`.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ProjectSettings {
+    /// Its owners may publish changes. Switching this on restarts the computes that run; it cannot be switched off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub enable_logical_replication: Option<bool>,
+}
+
+/// Whether the consumer of a slot can go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum SlotState {
+    /// It can.
+    Ok,
+    /// It can, but the slot holds more than half of what it may.
+    Behind,
+    /// The WAL that it needs is not kept any more.
+    Lost,
+}
+
+/// A replication slot of a user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Slot {
+    /// Its name.
+    pub name: String,
+    /// Whose changes it has; none for a physical slot.
+    pub database: Option<String>,
+    /// What writes them; none for a physical slot.
+    pub plugin: Option<String>,
+    /// The `application_name`, or else the role, of whoever reads it or was last seen to.
+    pub consumer: Option<String>,
+    /// A server process reads it at this moment. None does while the database sleeps.
+    pub is_active: bool,
+    /// WAL that is kept for it.
+    pub held_bytes: u64,
+    /// Whether its consumer can go on.
+    pub state: SlotState,
+}
+
+/// `GET /v1/computes/ID/slots` of a host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct ComputeSlots {
+    /// By name.
+    pub slots: Vec<Slot>,
+    /// Most WAL that a slot may hold; none without a limit.
+    pub keep_bytes: Option<u64>,
+    /// Another text once a transaction that has written has ended.
+    pub writes: String,
+}
+
+/// `GET /ogel/v1/projects/P/branches/B/slots`
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct Slots {
+    /// By name.
+    pub slots: Vec<Slot>,
+    /// Most WAL that a slot may hold; none without a limit.
+    pub keep_bytes: Option<u64>,
+    /// When PostgreSQL has said so: just now, or before it fell asleep. None if it never has.
+    pub seen_at: Option<Timestamp>,
+}
+
+/// A slot that is lost, or will be unless its consumer comes.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SlotTrouble {
+    /// The project's id.
+    pub project: String,
+    /// `PROJECT/BRANCH`
+    pub name: String,
+    /// The slot.
+    pub slot: Slot,
+    /// What is wrong and what to do, in a sentence.
+    pub warning: String,
+}

@@ -1,0 +1,115 @@
+//! `ogel slot …` and `ogel project publish`.
+
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use clap::Subcommand;
+use ogel_api::slots::{Slot, SlotState, Slots};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::{
+    confirm,
+    place::{branch, segment},
+    print,
+    project::shown,
+};
+use crate::{
+    layout::Layout,
+    names::instead,
+    target::{self, Named, Project},
+};
+
+/// Options of `ogel slot`.
+#[derive(clap::Args)]
+#[command(after_help = "Consumers make their slots themselves, once `ogel project publish PROJECT` has allowed it.")]
+pub struct Args {
+    #[command(flatten)]
+    named: Named,
+    /// The branch [default: the default branch]
+    #[arg(long, short, global = true, value_name = "BRANCH")]
+    branch: Option<String>,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand)]
+enum Verb {
+    /// Show all slots, who reads them, and how much WAL they hold; wakes nothing
+    #[command(visible_alias = "ls")]
+    List,
+    /// Drop a slot for good: its consumer is cut off, and has to copy anew
+    #[command(visible_aliases = ["delete", "rm"])]
+    Drop {
+        /// Its name
+        name: String,
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// Carries out `ogel slot`.
+pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    let project = target::project(layout, args.named.project.as_deref()).await?;
+    let branch = shown(&branch(&project.api, &project.id, args.branch.as_deref()).await?, "id");
+    let path = format!("/ogel/v1/projects/{}/branches/{branch}/slots", project.id);
+    let listed = project.api.get(&path).await?;
+    let slots: Slots = serde_json::from_value(listed.clone()).context("the answer is not understood")?;
+    match &args.verb {
+        Verb::List => print(json, &listed, |_| table(&slots)),
+        Verb::Drop { name, yes } => {
+            if slots.seen_at.is_some() && !slots.slots.iter().any(|slot| slot.name == *name) {
+                let list = format!("ogel slot list -p {}", project.typed());
+                bail!(
+                    "there is no slot {name:?}{}",
+                    instead(name, slots.slots.iter().map(|slot| slot.name.as_str()), &list)
+                );
+            }
+            if !yes && confirm::can_ask() {
+                confirm::ask(&format!("slot {name} of {} for good", project.name))?;
+            }
+            let left = project.api.ask(Method::DELETE, &format!("{path}/{}", segment(name)), None).await?;
+            print(json, &left, |_| format!("slot {name} is gone"));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Carries out `ogel project publish`.
+pub async fn publish(project: Project, json: bool) -> anyhow::Result<()> {
+    let wanted = json!({ "project": { "settings": { "enable_logical_replication": true } } });
+    let answer = project.api.ask(Method::PATCH, &format!("/projects/{}", project.id), Some(&wanted)).await?;
+    // An older one ignores fields that it does not know.
+    if answer["project"]["settings"]["enable_logical_replication"] != Value::Bool(true) {
+        bail!("the control plane is too old for this, and nothing was changed: update it");
+    }
+    print(json, &answer, |_| format!("{} publishes: its owners can make publications and logical slots", project.name));
+    Ok(())
+}
+
+fn table(all: &Slots) -> String {
+    if all.slots.is_empty() {
+        return "no slots".into();
+    }
+    let head = ["slot", "database", "plugin", "consumer", "holds", "state"].map(String::from);
+    let rows: Vec<[String; 6]> = [head].into_iter().chain(all.slots.iter().map(row)).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default();
+    let line = |row: &[String; 6]| {
+        let cells: Vec<String> = row.iter().enumerate().map(|(at, cell)| format!("{cell:<0$}", width(at))).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    let bound = all.keep_bytes.map(|bytes| format!("\nA slot that holds more than {} MiB is lost.", bytes >> 20));
+    rows.iter().map(line).chain(bound).collect::<Vec<_>>().join("\n")
+}
+
+fn row(slot: &Slot) -> [String; 6] {
+    let text = |text: &Option<String>| text.as_ref().map_or("-".into(), |text| text.escape_debug().to_string());
+    let state = match slot.state {
+        SlotState::Ok => "ok",
+        SlotState::Behind => "behind",
+        SlotState::Lost => "lost",
+    };
+    let held = format!("{} MiB", slot.held_bytes >> 20);
+    [slot.name.clone(), text(&slot.database), text(&slot.plugin), text(&slot.consumer), held, state.into()]
+}
