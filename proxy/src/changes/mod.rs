@@ -1,19 +1,51 @@
 //! Streams of changes: clients that connect for replication.
+//!
+//! While a database sleeps nothing is written, so a consumer misses nothing when the proxy keeps its connection and lets go of the server. After any
+//! wake, also at another host, the proxy logs in again, repeats `START_REPLICATION` from where the stream was, and passes on what follows. The consumer
+//! sees one stream, or an error: never a gap (hazard H72).
+//!
+//! - [`feed`]: the state machine of a connection, made of [`progress`] for a logical stream and [`setup`] for the session around it.
+//! - [`frames`], [`command`], [`messages`]: what it reads and writes.
+//! - [`absence`]: when a stream looks again at a database that does not fall asleep.
+//! - [`keeper`]: the only part with sockets and a clock.
+//!
+//! Which commands a role may give is decided in the server (`compute-ext/publish_guard.c`), which can be reached without a proxy.
+
+mod absence;
+mod command;
+mod feed;
+mod frames;
+mod keeper;
+mod messages;
+#[cfg(test)]
+mod model;
+mod progress;
+mod setup;
+
+use ogel_pgwire::sqlstate;
 
 use crate::{login::Failure, session::Session};
+use keeper::Keeper;
+
+const HOW_TO_PUBLISH: &str =
+    "`ogel project publish PROJECT` gives REPLICATION to the owners of a project, who can pass it on.";
 
 impl Session<'_> {
-    /// A stream of changes has a server of its own: its pauses mean nothing.
+    /// Serves a connection for replication to its end. It shares its server with nobody.
     pub async fn stream_changes(&mut self) -> Result<(), Failure> {
         let pool = self.proxy.pools.of_one();
         let known = self.identity.target.take_place();
-        let mut server = self.identity.server(self.proxy, &pool, known, true, Some(&mut self.stream)).await?;
+        let server = match self.identity.server(self.proxy, &pool, known, true, Some(&mut self.stream)).await {
+            Err(Failure::Refused(message))
+                if message.sqlstate == sqlstate::INSUFFICIENT_PRIVILEGE && message.message.contains("WAL sender") =>
+            {
+                return Err(message.with_hint(HOW_TO_PUBLISH).into());
+            }
+            server => server?,
+        };
         let key = self.proxy.cancels.add(server.welcome.process(), self.takes_long_key);
         key.leads_to(&server.address, server.welcome.key.clone());
         self.greet(&server.welcome.clone(), true, "", &key.bytes).await?;
-        let mark = self.proxy.activity.join(&self.identity.target.endpoint, &self.identity.key.parameters);
-        let (_, sent) = tokio::io::copy_bidirectional(&mut self.stream, &mut server.stream).await?;
-        mark.hears(sent);
-        Ok(())
+        Keeper::new(self, server, key).run().await
     }
 }

@@ -1,0 +1,362 @@
+"""Projects as publishers: what owners may do, what slots keep, and streams that outlive sleep."""
+
+from __future__ import annotations
+
+import os
+import random
+import signal
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Protocol
+
+import psycopg
+import pytest
+import runbooks
+from cluster import RELEASE, ROOT, Cluster, OgelError, pg_manifest, wait_until
+from consumers import Publisher, Recvlogical, Subscriber, debezium
+from test_hosts import another_host
+
+DENIED = "42501"
+
+
+class Consumer(Protocol):
+    def ids(self) -> list[int]: ...
+
+
+@pytest.fixture(scope="module")
+def shared() -> Iterator[Cluster]:
+    cluster = Cluster()
+    try:
+        yield cluster.up()
+    finally:
+        cluster.remove()
+
+
+def ask(connection: psycopg.Connection, query: str) -> str:
+    """The SQLSTATE of a simple query, which is all that a WAL sender takes; empty when it succeeds."""
+    result = connection.pgconn.exec_(query.encode())
+    return (result.error_field(psycopg.pq.DiagnosticField.SQLSTATE) or b"").decode()
+
+
+def all_have(ids: list[int], *consumers: Consumer) -> None:
+    """Exactly these, in this order. Nothing here wakes the publisher."""
+    wait_until(lambda: all(len(one.ids()) >= len(ids) for one in consumers), f"all have {len(ids)} rows")
+    for consumer in consumers:
+        assert consumer.ids() == ids, type(consumer).__name__
+
+
+def test_owners_get_logical_replication_and_nothing_else(shared: Cluster) -> None:
+    # The guard rests on a message for the log, which these settings would not let come.
+    shop = Publisher(shared, "guarded", publishes=False, log_min_messages="panic", wal_level="replica")
+    with pytest.raises(psycopg.OperationalError, match="ogel project publish"):
+        psycopg.connect(shop.url, replication="database")
+    shop.sql("CREATE ROLE guest LOGIN CREATEDB PASSWORD 'guest'")
+    with psycopg.connect(shop.direct(user="guest", password="guest"), autocommit=True) as guest:
+        guest.execute("CREATE DATABASE of_guest")
+    shared.ogel("project", "publish", "guarded")
+    shared.ogel("role", "create", "second", "-p", "guarded")
+    assert shop.sql("SHOW wal_level") == [("logical",)]
+    shop.sql("CREATE ROLE reader LOGIN REPLICATION PASSWORD 'reader'; GRANT CREATE ON DATABASE guarded TO reader")
+    replicating = shop.sql("SELECT rolname FROM pg_roles WHERE rolreplication AND NOT rolsuper ORDER BY 1")
+    assert replicating == [("guarded",), ("reader",), ("second",)]
+    off = {"project": {"settings": {"enable_logical_replication": False}}}
+    assert "cannot be switched off" in shop.api.refusal("PATCH", f"/projects/{shop.id}", off)
+
+    physical = [
+        "START_REPLICATION PHYSICAL 0/1000000",
+        "START_REPLICATION SLOT ogel 0/1000000",
+        "CREATE_REPLICATION_SLOT p PHYSICAL",
+        "READ_REPLICATION_SLOT ogel",
+        "BASE_BACKUP",
+        "UPLOAD_MANIFEST",
+    ]
+    for place, kind in [(shop.url, "database"), (shop.direct(), "database"), (shop.direct(), "true")]:
+        with psycopg.connect(place, replication=kind) as owner:
+            assert [ask(owner, command) for command in physical] == [DENIED] * len(physical)
+            assert (ask(owner, "IDENTIFY_SYSTEM"), ask(owner, "DROP_REPLICATION_SLOT ogel")) == ("", "55006")
+    with psycopg.connect(shop.direct(), replication="database") as owner:
+        for query, expected in [
+            ("SET log_replication_commands = off", DENIED),
+            ("SELECT pg_create_physical_replication_slot('p')", DENIED),
+            ("SELECT * FROM pg_copy_physical_replication_slot('ogel', 'p')", DENIED),
+            ("SELECT pg_copy_physical_replication_slot('ogel', 'p', true)", DENIED),
+            ("SELECT pg_replication_slot_advance('ogel', pg_current_wal_lsn())", "55006"),
+            ("CREATE_REPLICATION_SLOT l LOGICAL plpgsql", DENIED),
+            ("CREATE_REPLICATION_SLOT l LOGICAL pgoutput", ""),
+        ]:
+            assert ask(owner, query) == expected, query
+    assert list(shop.slots()) == ["l"]
+    with psycopg.connect(shop.direct(user="reader", password="reader")) as reader:
+        for what in ["ALL TABLES", "TABLES IN SCHEMA public"]:
+            assert ask(reader, f"CREATE PUBLICATION p FOR {what}") == DENIED
+
+
+PUBLICATIONS = [
+    "CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE a.x (id int, v int); CREATE TABLE b.y (id int, v int)",
+    "INSERT INTO a.x VALUES (1, 1); UPDATE a.x SET v = 2",
+    "CREATE PUBLICATION whole FOR ALL TABLES",
+    "UPDATE a.x SET v = 3",
+    "ALTER PUBLICATION whole ADD TABLES IN SCHEMA a",
+    "ALTER PUBLICATION whole SET TABLES IN SCHEMA a",
+    "DROP PUBLICATION whole",
+    "CREATE PUBLICATION part FOR TABLES IN SCHEMA a, a, TABLE b.y WHERE (v > 1)",
+    "UPDATE a.x SET v = 4",
+    "ALTER PUBLICATION part ADD TABLES IN SCHEMA a",
+    "ALTER PUBLICATION part ADD TABLES IN SCHEMA missing",
+    "ALTER PUBLICATION part ADD TABLES IN SCHEMA pg_catalog",
+    "ALTER PUBLICATION missing ADD TABLES IN SCHEMA a",
+    "ALTER PUBLICATION part SET TABLES IN SCHEMA b, CURRENT_SCHEMA",
+    "UPDATE a.x SET v = 5",
+    "ALTER PUBLICATION part ADD TABLE a.x (id)",
+    "ALTER PUBLICATION part DROP TABLES IN SCHEMA b",
+    "CREATE PUBLICATION narrow FOR TABLE b.y (id), TABLES IN SCHEMA a",
+    "CREATE PUBLICATION narrow FOR TABLE b.y (id)",
+    "ALTER PUBLICATION narrow ADD TABLES IN SCHEMA a",
+    "ALTER PUBLICATION narrow SET TABLES IN SCHEMA a",
+    "DROP SCHEMA a CASCADE",
+]
+
+
+def test_publications_of_an_owner_are_those_of_a_superuser(shared: Cluster) -> None:
+    """The superuser of `main` takes PostgreSQL's own way."""
+    shared.sql("CREATE TABLE t (id int PRIMARY KEY, note text)")
+    shop = Publisher(shared, "publications")
+
+    def story(connection: psycopg.Connection) -> list[Any]:
+        tables = "SELECT * FROM pg_publication_tables ORDER BY 1, 2, 3"
+        return [(query, ask(connection, query), connection.execute(tables).fetchall()) for query in PUBLICATIONS]
+
+    with shared.connect() as superuser, psycopg.connect(shop.url, autocommit=True) as owner:
+        assert story(owner) == story(superuser)
+        owner.execute(
+            """CREATE FUNCTION who() RETURNS bool IMMUTABLE LANGUAGE plpgsql
+                   AS $$ BEGIN RAISE 'run by %', current_user; END $$;
+               CREATE DOMAIN checked AS int CHECK (who())"""
+        )
+        with pytest.raises(psycopg.Error, match="run by publications"):
+            owner.execute("CREATE PUBLICATION p FOR TABLES IN SCHEMA b, TABLE t WHERE ('{1}'::checked[] IS NULL)")
+
+
+def test_a_slot_that_keeps_too_much_is_lost_in_the_open(shared: Cluster, tmp_path: Path) -> None:
+    shop = Publisher(shared, "bounded", True, **{"max_slot_wal_keep_size": "48MB", "ogel.state_save_interval": "1"})
+    with Recvlogical(shop, tmp_path, "feed"):
+        shop.wait_until_read("feed")
+        assert shop.slots()["feed"]["is_active"]
+
+    def write(megabytes: int) -> None:
+        shop.sql(
+            f"SELECT pg_logical_emit_message(true, 'x', repeat('x', 1 << 20)) FROM generate_series(1, {megabytes})"
+        )
+
+    def warning() -> str:
+        return " ".join(one["warning"] for one in shop.api.ask("GET", "/ogel/v1/troubles")["slots"])
+
+    write(26)
+    shop.api.ask("POST", f"{shop.path}/suspend")
+    (slot,) = shared.ogel("slot", "list", "-p", "bounded")["slots"]
+    assert (slot["consumer"], slot["state"], slot["held_bytes"] >> 20) == ("pg_recvlogical", "behind", 26)
+    assert 'its consumer "pg_recvlogical"' in warning() and "48 MiB" in warning()
+    assert shop.is_asleep(), "looking wakes nothing"
+    write(40)
+    wait_until(lambda: shop.slots()["feed"]["state"] == "lost", "the slot is lost while its compute runs")
+    assert "slot feed of bounded/main is lost" in shared.ogel("status")["health"]
+    shop.sql("INSERT INTO t VALUES (1)")
+    shop.api.ask("POST", f"{shop.path}/restart")
+    with Recvlogical(shop, tmp_path, "feed") as late:
+        assert "can no longer get changes" in late.error()
+    with pytest.raises(OgelError, match="feed"):
+        shared.ogel("slot", "drop", "fed", "-p", "bounded")
+    assert "no slot" in shop.api.refusal("DELETE", f"/ogel/v1/projects/{shop.id}/branches/{shop.branch}/slots/ogel")
+    assert shared.ogel("slot", "drop", "feed", "-p", "bounded")["slots"] == [] and warning() == ""
+
+
+def test_streams_outlive_sleep_stop_and_kill(shared: Cluster, tmp_path: Path) -> None:
+    shop = Publisher(shared, "sleeper", logical_decoding_work_mem="64kB", max_prepared_transactions="2")
+    shop.sql("INSERT INTO t VALUES (1); CREATE PUBLICATION everything FOR ALL TABLES")
+    shop.sleeps_after(1)
+    with Subscriber(shop, ", streaming = on") as stock, Recvlogical(shop, tmp_path, "text", "--two-phase") as text:
+        shop.wait_until_read("text")
+        shop.sql("BEGIN; INSERT INTO t VALUES (2); PREPARE TRANSACTION 'two'")
+        shop.wait_until_asleep()
+        assert (text.ids(), stock.ids()) == ([2], [1])
+        shop.sql("COMMIT PREPARED 'two'")
+        shop.sql("INSERT INTO t SELECT n, repeat('x', 200000 / n) FROM generate_series(3, 2000) AS n")
+        shop.api.ask("POST", f"{shop.path}/restart")
+        shop.sql("INSERT INTO t VALUES (2001)")
+        all_have(list(range(1, 2002)), stock)
+        all_have(list(range(2, 2002)), text)
+        kill(shop)
+        shop.sql("INSERT INTO t VALUES (2002)")
+        all_have(list(range(1, 2003)), stock)
+        all_have(list(range(2, 2003)), text)
+        assert text.text().count("COMMIT PREPARED 'two'") == 1
+
+
+def kill(shop: Publisher) -> None:
+    """Its PostgreSQL, while no stream is within a transaction; returns when the next one runs."""
+    shop.sleeps_after(-1)
+    shop.sql("SELECT")
+    rest = """SELECT bool_and(coalesce(sent_lsn = pg_current_wal_flush_lsn(), false))
+              FROM pg_replication_slots LEFT JOIN pg_stat_replication ON pid = active_pid
+              WHERE database IS NOT NULL"""
+    wait_until(lambda: shop.sql(rest) == [(True,)], "all is sent")
+    pid = shop.postmaster()
+    assert pid is not None
+    os.kill(pid, signal.SIGKILL)
+    wait_until(lambda: shop.postmaster() not in (None, pid), "another one runs")
+    shop.sleeps_after(1)
+
+
+@pytest.mark.heavy
+def test_what_is_written_past_the_proxy_is_delivered_before_the_sleep(shared: Cluster, tmp_path: Path) -> None:
+    shop = Publisher(shared, "direct")
+    shop.sql("ALTER TABLE t ADD at timestamptz DEFAULT '2030-01-01 00:00+00'")
+    with Recvlogical(shop, tmp_path, "text") as text, psycopg.connect(shop.direct(), autocommit=True) as job:
+        shop.wait_until_read("text")
+        job.execute("ALTER ROLE direct SET timezone = 'Asia/Tokyo'")
+        shop.sleeps_after(1)
+
+        others = "SELECT backend_type FROM pg_stat_activity WHERE usename = 'direct' AND pid <> pg_backend_pid()"
+        # It looks again after four seconds, and then not before the sleep.
+        for state in ([], [("walsender",)], []):
+            wait_until(lambda: job.execute(others).fetchall() == state, f"the others are {state}")  # noqa: B023
+        job.execute("INSERT INTO t VALUES (1)")
+        job.close()
+        shop.wait_until_asleep()
+        assert text.ids() == [1]
+        assert "'2030-01-01 00:00:00+00'" in text.text(), "the stream keeps the settings with which it began"
+        text.stop()
+        assert shop.is_asleep(), "a consumer that leaves wakes nothing"
+
+
+def test_a_stream_that_cannot_go_on_exactly_gets_an_error(shared: Cluster, tmp_path: Path) -> None:
+    shop = Publisher(shared, "broken")
+    shop.sql("CREATE ROLE reader LOGIN REPLICATION PASSWORD 'reader'")
+    as_reader = psycopg.conninfo.make_conninfo(shop.url, user=f"reader.{shop.endpoint}", password="reader")
+    with ExitStack() as stack:
+        names = ["dropped", "moved", "reset"]
+        readers = {name: stack.enter_context(Recvlogical(shop, tmp_path, name)) for name in names}
+        revoked = stack.enter_context(Recvlogical(shop, tmp_path, "revoked", url=as_reader))
+        job = stack.enter_context(psycopg.connect(shop.direct(), autocommit=True))
+        idle = stack.enter_context(psycopg.connect(shop.url, replication="database"))
+        tied = stack.enter_context(psycopg.connect(shop.url, replication="database", application_name="tied"))
+        assert (
+            ask(idle, "SET work_mem = '7MB'")
+            == ask(tied, "CREATE_REPLICATION_SLOT brief TEMPORARY LOGICAL pgoutput")
+            == ""
+        )
+        assert ask(tied, "IDENTIFY_SYSTEM") == ""
+        shop.wait_until_read(*names, "revoked")
+        shop.sleeps_after(1)
+        senders = "SELECT application_name FROM pg_stat_replication WHERE application_name NOT LIKE 'ogel%'"
+        wait_until(lambda: job.execute(senders).fetchall() == [("tied",)], "all let go that have no tie")
+        job.execute("ALTER ROLE reader NOREPLICATION; INSERT INTO t VALUES (1)")
+        job.execute(
+            "SELECT pg_drop_replication_slot('dropped'), pg_replication_slot_advance('moved', pg_current_wal_lsn())"
+        )
+        assert 'slot "dropped" does not exist' in readers["dropped"].error()
+        assert "by somebody else" in readers["moved"].error()
+        assert "permission denied" in revoked.error()
+        assert idle.pgconn.exec_(b"SHOW work_mem").get_value(0, 0) == b"7MB"
+        all_have([1], readers["reset"])
+        shop.sleeps_after(-1)
+        shared.ogel("branch", "reset", "main", "-p", "broken", "--to", shop.sql("SELECT now()::text")[0][0])
+        assert "reset or restored" in readers["reset"].error()
+
+
+def test_the_manual(shared: Cluster, tmp_path: Path) -> None:
+    path = f"{RELEASE}:{pg_manifest()['patched']}/bin:{os.environ['PATH']}"
+    steps = runbooks.blocks(ROOT / "docs/changes.md")["publish"]
+    env = {**os.environ, "PATH": path, "OGEL_DIR": str(shared.dir)}
+    done = subprocess.run(
+        ["bash", "-euo", "pipefail", "-c", steps], env=env, cwd=tmp_path, capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stderr
+    assert "table public.orders: INSERT: id[integer]:1" in done.stdout and "slot feed is gone" in done.stdout
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(7200)
+def test_three_consumers_live_through_a_hundred_sleeps(cluster: Cluster, tmp_path: Path) -> None:
+    """None of them connects a second time. SLEEPS and SEED choose another life."""
+    sleeps, seed = int(os.environ.get("SLEEPS") or 100), int(os.environ.get("SEED") or random.randrange(1 << 32))
+    print(f"SEED={seed}")
+    chance, ids = random.Random(seed), list[int]()
+    shop = Publisher(cluster, "shop", logical_decoding_work_mem="64kB")
+    alone = Publisher(cluster, "alone")
+    shop.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+    shop.sleeps_after(1)
+    alone.sleeps_after(1)
+    awake_s: dict[str, list[float]] = {"shop": [], "alone": []}
+
+    def write() -> None:
+        count = chance.choice([1, 1, 1, 5, 600])
+        shop.sql(f"INSERT INTO t SELECT n, repeat('x', 100) FROM generate_series({len(ids) + 1}, {len(ids) + count}) n")
+        ids.extend(range(len(ids) + 1, len(ids) + count + 1))
+
+    def wakes(project: Publisher) -> int:
+        query = f"SELECT id FROM operation WHERE project = '{project.id}' AND action = 'start_compute'"
+        return len(project.api.catalog(query))
+
+    with ExitStack() as stack:
+        stock = stack.enter_context(Subscriber(shop, ", streaming = parallel"))
+        consumers: list[Consumer] = [
+            stack.enter_context(Recvlogical(shop, tmp_path, "text")),
+            stock,
+            stack.enter_context(debezium(shop, tmp_path)),
+        ]
+        streaming = (
+            "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming' AND application_name NOT LIKE 'ogel%'"
+        )
+        wait_until(lambda: consumers[2].ids() == [] and shop.sql(streaming) == [(3,)], "all three stream", 300)
+        for project in (shop, alone):
+            project.wait_until_asleep()
+        for _ in range(2):
+            stock.wait_for_keepalive()
+        assert shop.is_asleep()
+        for number in range(sleeps):
+            before, began = wakes(shop), time.monotonic()
+            write() if chance.random() < 0.9 else shop.sql("SELECT")
+            if number % 10 == 3:
+                all_have(ids, *consumers)
+                kill(shop)
+                write()
+            elif number == sleeps // 2:
+                all_have(ids, *consumers)
+                move(shop, stack, tmp_path)
+                write()
+            shop.wait_until_asleep()
+            if number % 10 != 3 and number != sleeps // 2:
+                awake_s["shop"].append(time.monotonic() - began)
+                assert wakes(shop) == before + 1, "consumers wake nothing"
+            all_have(ids, *consumers)
+            if number % 20 == 0:
+                began = time.monotonic()
+                alone.sql("INSERT INTO t SELECT count(*) FROM t")
+                alone.wait_until_asleep()
+                awake_s["alone"].append(time.monotonic() - began)
+            print(f"sleep {number + 1}: {len(ids)} rows", flush=True)
+    for name, times in awake_s.items():
+        print(f"{name}: asleep {sorted(times)[len(times) // 2]:.1f} s after a write (median of {len(times)})")
+
+
+def move(shop: Publisher, stack: ExitStack, folder: Path) -> None:
+    """Its host hangs until it runs on another one."""
+
+    def hosts() -> dict[str, tuple[str, int]]:
+        listed = shop.api.ask("GET", "/ogel/v1/hosts")["hosts"]
+        return {host["address"]: (host["state"], host["computes"]) for host in listed}
+
+    shop.sleeps_after(-1)
+    shop.sql("SELECT")
+    (own,) = hosts()
+    other = stack.enter_context(another_host(shop.cluster, folder / "key"))
+    wait_until(lambda: other in hosts(), "the other host is known")
+    shop.cluster.chaos("stop", "host")
+    wait_until(lambda: hosts() == {own: ("lost", 0), other: ("answers", 1)}, "the compute runs elsewhere")
+    shop.cluster.chaos("resume", "host")
+    wait_until(lambda: hosts()[own][0] == "answers", "the host is back")
+    shop.sleeps_after(1)
