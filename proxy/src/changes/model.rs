@@ -47,7 +47,10 @@ enum Step {
         beyond: u64,
         wants_reply: bool,
     },
-    Sleep,
+    /// Meanwhile the consumer confirms all the time, or never.
+    Sleep {
+        confirms: bool,
+    },
     Stop,
     /// With the slot as it was saved last.
     Kill,
@@ -69,7 +72,7 @@ fn step() -> impl Strategy<Value = Step> {
         20 => prop_oneof![1..80_usize, Just(usize::MAX)].prop_map(Step::Carry),
         8 => (prop_oneof![4 => Just(0), 1 => 1..500_u64], any::<bool>())
             .prop_map(|(beyond, wants_reply)| Step::Confirm { beyond, wants_reply }),
-        8 => Just(Step::Sleep),
+        8 => any::<bool>().prop_map(|confirms| Step::Sleep { confirms }),
         2 => Just(Step::Stop),
         2 => Just(Step::Kill),
         12 => Just(Step::Wake),
@@ -223,7 +226,7 @@ impl World {
     }
 
     /// The database wants to sleep for a while, in which its sender reads a record at each tick. True if it can.
-    fn sleep(&mut self) -> Result<bool, Break> {
+    fn sleep(&mut self, confirms: bool) -> Result<bool, Break> {
         for _ in 0..self.wal.len() + 20 {
             self.now += TICK;
             let goes = self.feed.wind_down(PATIENCE, self.now);
@@ -234,6 +237,9 @@ impl World {
                 (self.sender, self.saved_slot) = (None, self.slot);
                 self.wal.push(Record::Silent);
                 return Ok(true);
+            }
+            if confirms {
+                self.take(&Step::Confirm { beyond: 0, wants_reply: false })?;
             }
             self.decode(1);
             self.wait_for_wal();
@@ -285,7 +291,9 @@ impl World {
                 );
                 assert!(!self.feed.needs_server(), "feedback wakes nothing");
             }
-            Step::Sleep if runs => assert!(self.sleep()? || !self.open.is_empty(), "nothing else keeps it awake"),
+            Step::Sleep { confirms } if runs => {
+                assert!(self.sleep(confirms)? || !self.open.is_empty(), "nothing else keeps it awake")
+            }
             Step::Stop if runs => self.stop()?,
             Step::Kill if runs => {
                 let is_half_sent =
@@ -321,7 +329,7 @@ proptest! {
     #[test]
     fn each_change_comes_once_and_in_order_or_an_error_does(steps in prop::collection::vec(step(), 0..80)) {
         let mut world = World::new();
-        let last = [Step::Wake, Step::Write(Record::End(0)), Step::Write(Record::End(1)), Step::Sleep];
+        let last = [Step::Wake, Step::Write(Record::End(0)), Step::Write(Record::End(1)), Step::Sleep { confirms: true }];
         let failed = steps.iter().chain(&last).find(|step| world.take(step).is_err());
         match failed {
             None => prop_assert_eq!(&world.got, &world.expected(u64::MAX)),
@@ -334,7 +342,7 @@ proptest! {
 fn a_confirmation_during_sleep_reaches_the_slot_when_its_consumer_leaves() {
     let mut world = World::new();
     let confirm = Step::Confirm { beyond: 0, wants_reply: false };
-    for step in [Step::Write(Record::Commit { is_long: false }), Step::Sleep, confirm] {
+    for step in [Step::Write(Record::Commit { is_long: false }), Step::Sleep { confirms: false }, confirm] {
         world.take(&step).expect("all is well");
     }
     assert_eq!(world.slot, RECORD_BYTES);

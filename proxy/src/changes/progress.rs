@@ -136,7 +136,7 @@ impl Progress {
     pub fn note_keepalive(&mut self, position: Lsn, wants_reply: bool, out: &mut Out, now: Duration) {
         if wants_reply {
             // A server that stops waits until all is confirmed, which some consumers never do. It takes this instead, and no slot moves.
-            self.asked_at = Some(position);
+            (self.asked_at, self.is_probed) = (Some(position), false);
             return Feedback { written: position, ..Feedback::default() }.put(&mut out.server, now);
         }
         (self.told, self.is_at_boundary) = (self.told.max(position), true);
@@ -174,8 +174,8 @@ impl Progress {
         let Some(confirmed) = self.confirmed else { return };
         confirmed.put(to_server, now);
         self.saved = confirmed.flushed;
-        // A server whose last commit is confirmed would not tell that it was the last.
-        if !self.is_at_boundary {
+        // A server whose last commit is confirmed would not tell that it was the last, nor answer a probe before this.
+        if !self.is_at_boundary || self.is_probed {
             self.probe(to_server, now);
         }
     }
