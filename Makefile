@@ -15,7 +15,7 @@ SEED ?=
 N ?= 2000
 FUZZ_SECONDS ?= 60
 
-.PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions test-export build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
+.PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions test-export test-changes build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
 	twin twin-proxy twin-replica mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
@@ -45,6 +45,9 @@ test-extensions: postgres ext build-rust ## The own suites of pgvector and PostG
 
 test-export: postgres-all ext build-rust ## Stock PostgreSQL boots exports of random moments of the regression suite: amcheck, the same dump (MOMENTS=10)
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
+
+test-changes: postgres-all ext build-rust ## pg_recvlogical, a stock subscriber and Debezium live through sleeps, kills and a move (SLEEPS=100, SEED=); needs Java 17
+	$(PYTHON) -m pytest test_runner/tests/test_publishing.py -m heavy -s $(PYTEST_ARGS)
 
 up: reachable say-what-comes build ## Set up and start a local cluster, print the connection string
 	@$(OGEL) $(OGEL_ARGS) up

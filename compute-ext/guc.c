@@ -17,6 +17,7 @@
 
 #include "guc.h"
 #include "page_address.h"
+#include "publish.h"
 #include "read_after.h"
 #include "session_report.h"
 #include "utils/guc.h"
@@ -245,6 +246,7 @@ guc_define(void)
 {
 	define_identity();
 	define_limits();
+	publish_define();
 	read_after_define();
 	session_report_define();
 	MarkGUCPrefixReserved("ogel");

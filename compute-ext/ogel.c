@@ -36,6 +36,7 @@
 #include "page_token.h"
 #include "postmaster/postmaster.h"
 #include "processor_share.h"
+#include "publish.h"
 #include "read_after.h"
 #include "read_after_replay.h"
 #include "relsize.h"
@@ -204,6 +205,7 @@ _PG_init(void)
 	explain_install();
 	host_limits_install();
 	index_prefetch_install();
+	publish_install();
 	read_after_install();
 	slot_state_install();
 	state_keeper_register();

@@ -30,6 +30,7 @@
 #include "pgstat.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
+#include "publish.h"
 #include "replication/slot.h"
 #include "slot_state.h"
 #include "state_keeper.h"
@@ -207,6 +208,7 @@ state_keeper_main(Datum arg)
 		}
 		if (!ShutdownRequestPending && GetCurrentTimestamp() >= due)
 		{
+			publish_bound_slots();
 			save_now_and_then();
 			saved_at = GetCurrentTimestamp();
 		}

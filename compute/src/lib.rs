@@ -43,6 +43,7 @@ pub mod pg_metrics;
 pub mod postgres;
 pub mod preflight;
 pub mod propose;
+pub mod publishing;
 pub mod room;
 pub mod session;
 pub mod slot_limit;

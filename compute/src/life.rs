@@ -225,6 +225,7 @@ impl Starter<'_> {
             return std::future::pending().await;
         }
         session.map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
+        crate::publishing::prepare(&socket, &self.config.pg_settings).await;
         if let Some((_, gate)) = self.clients {
             gate.open(postmaster)?;
         }

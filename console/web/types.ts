@@ -21,6 +21,7 @@ export interface Project {
   creation_source: string;
   history_retention_seconds: number;
   default_endpoint_settings: EndpointDefaults;
+  settings?: { enable_logical_replication?: boolean };
   created_at: Time;
   updated_at: Time;
 }

@@ -1,5 +1,7 @@
 //! Computes, by way of the hosts that run them.
 
+mod slots;
+
 use std::{
     collections::{BTreeMap, HashMap},
     sync::atomic::{AtomicBool, Ordering},

@@ -109,6 +109,8 @@ enum Command {
     Role(commands::catalog::RoleArgs),
     /// Make, list and delete databases of a project
     Database(commands::catalog::DatabaseArgs),
+    /// List and drop the replication slots of a project
+    Slot(commands::slot::Args),
     /// Make, list and revoke keys of the API
     Key(commands::api::KeyArgs),
     /// Print the variables that lead the clients of the Neon API here: eval "$(ogel env)"
@@ -256,6 +258,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Tier(args) => commands::tier::run(&layout, &args, json).await,
             Command::Role(args) => commands::catalog::role(&layout, &args, json).await,
             Command::Database(args) => commands::catalog::database(&layout, &args, json).await,
+            Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
             Command::Key(args) => commands::api::key(&layout, &args, json).await,
             Command::Env => commands::api::env(&layout, json).await,
             Command::Api(args) => commands::api::run(&layout, &args).await,

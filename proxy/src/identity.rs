@@ -85,7 +85,6 @@ impl Identity {
 
     /// Another server for a client that was let in before, at a compute that runs at this `place`. Nothing is woken, and the control plane hears of no use.
     /// The `ticket` of its last server counts where the password does no more. The server belongs to no pool that others use.
-    #[allow(dead_code, reason = "for streams of changes")]
     pub async fn server_again(&self, proxy: &Proxy, place: &Awake, ticket: Option<&Ticket>) -> Result<Server, Refusal> {
         let Some(Given::Slot(slot)) = proxy.pools.of_one().take(&self.key, false, Instant::now()).await else {
             unreachable!("a new pool has a place")

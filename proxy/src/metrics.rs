@@ -12,6 +12,8 @@ pub struct Metrics {
     pub clients: Gauge,
     /// Those of them that have no server, because they do nothing.
     pub parked: Gauge,
+    /// Streams of changes, and other connections for replication, that are kept without a server.
+    pub kept_streams: Gauge,
     /// Connections to computes.
     pub servers: Gauge,
     /// Clients that wait for one.
@@ -30,6 +32,11 @@ impl Metrics {
         let metrics = Self::default();
         registry.register("ogel_proxy_clients", "Clients that are logged in", metrics.clients.clone());
         registry.register("ogel_proxy_parked", "Clients that do nothing and have no server", metrics.parked.clone());
+        registry.register(
+            "ogel_proxy_kept_streams",
+            "Streams of changes without a server",
+            metrics.kept_streams.clone(),
+        );
         registry.register("ogel_proxy_servers", "Connections to computes", metrics.servers.clone());
         registry.register("ogel_proxy_waiting", "Clients that wait for a connection", metrics.waiting.clone());
         registry.register("ogel_proxy_logins", "Logins that succeeded", metrics.logins.clone());

@@ -62,11 +62,12 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/metrics", get("What it counts, as OpenMetrics text.", metrics::of_compute))
         .at("/v1/computes/{id}/used", get("What it has used so far.", used))
         .at("/v1/computes/{id}/log", get("The end of its log.", log))
+        .merge(super::slots::routes())
         .with_state(host)
 }
 
 /// The way into its PostgreSQL, which may be that of one of the machine's own branches.
-fn socket(host: &Host, id: &str) -> Result<Socket, ApiError> {
+pub(super) fn socket(host: &Host, id: &str) -> Result<Socket, ApiError> {
     let socket = match host.find_own(id) {
         Some(own) => own.socket(),
         None => Socket::of(&host.folder(id), host.running(id)?.sql_port()),

@@ -32,6 +32,7 @@ mod metrics;
 mod processors;
 mod registration;
 mod settings;
+mod slots;
 mod socket;
 mod start_point;
 mod used;

@@ -11,6 +11,7 @@ import { FixedDelete, FixedMemory, FixedName, FixedSleep } from "./settings/fixe
 import { Access } from "./settings/limits";
 import { Name } from "./settings/name";
 import { Postgres } from "./settings/postgres";
+import { Publishing, Slots, publishes } from "./settings/publishing";
 import { Sleep } from "./settings/sleep";
 import { Memory } from "./settings/memory";
 
@@ -34,6 +35,7 @@ export default function Settings({ project: id }: Params) {
               </>
             )}
           </Loaded>
+          <Publishing project={project} />
           <OnBranch project={id}>
             {(branch, choice) => (
               <>
@@ -45,6 +47,7 @@ export default function Settings({ project: id }: Params) {
                   {choice}
                 </div>
                 <Compute key={branch.id} project={project} branch={branch} />
+                {publishes(project) && <Slots project={id} branch={branch.id} />}
               </>
             )}
           </OnBranch>

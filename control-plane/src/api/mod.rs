@@ -17,6 +17,7 @@ mod own;
 mod projects;
 mod replicas;
 mod series;
+mod slots;
 mod sql;
 mod tiers;
 mod usage;
@@ -63,6 +64,7 @@ pub fn routes(plane: Arc<Plane>) -> described::Routes {
         .merge(overview::routes())
         .merge(replicas::routes())
         .merge(series::routes())
+        .merge(slots::routes())
         .merge(sql::routes())
         .merge(tiers::routes())
         .merge(usage::routes());

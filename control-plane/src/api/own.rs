@@ -31,7 +31,10 @@ pub fn routes() -> Routes {
         .at("/endpoints/{endpoint}/wake", post("Wakes a compute; answers when clients can connect.", wake))
         .at("/drills", get("Restore drills.", list_drills).post("Begins one.", begin_drill))
         .at("/timelines", get("Which project and branch each timeline of the storage is.", list_timelines))
-        .at("/troubles", get("Computes that do not start.", list_troubles).needs(Right::Read))
+        .at(
+            "/troubles",
+            get("Computes that do not start, and slots that are lost or near that.", list_troubles).needs(Right::Read),
+        )
         .at("/projects/{project}/why", get("Why its computes run or sleep.", why).needs(Right::Read))
         .at(
             "/projects/{project}/limits",
@@ -105,7 +108,7 @@ async fn list_timelines(State(plane): Server) -> Result<Json<TimelineNames>, Pro
 async fn list_troubles(State(plane): Server) -> Result<Json<Troubles>, Problem> {
     let mut troubles = plane.store.with(troubles::all).await?;
     troubles.retain(|one| access::sees(&one.project));
-    Ok(Json(Troubles { troubles }))
+    Ok(Json(Troubles { troubles, slots: plane.slot_troubles().await? }))
 }
 
 async fn login(State(plane): Server, Sent(login): Sent<Login>) -> Result<Json<Target>, Problem> {

@@ -172,6 +172,10 @@ async fn update(
     if let Some(defaults) = &changes.default_endpoint_settings {
         plane.check_settings(&defaults.pg_settings).await?;
     }
+    if let Some(is_wanted) = changes.settings.enable_logical_replication {
+        let (asked, id) = (plane.clone(), id.clone());
+        whole(async move { asked.let_publish(&id, is_wanted).await }).await?;
+    }
     let _turn = if plane.is_local(&id) { Some(plane.turn(&id).await) } else { None };
     if changes.name.as_ref().is_some_and(|name| name != "main") {
         plane.check_not_local(&id, "it keeps its name")?;

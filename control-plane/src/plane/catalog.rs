@@ -66,7 +66,7 @@ pub fn named_here(tx: &Transaction<'_>, branch: &str, names: &[String]) -> Resul
 
 impl Plane {
     /// The compute of a branch that takes writes, awake.
-    async fn writer(&self, project: &str, id: &str) -> Result<(Branch, Endpoint), Problem> {
+    pub(super) async fn writer(&self, project: &str, id: &str) -> Result<(Branch, Endpoint), Problem> {
         let (project_id, id) = (project.to_owned(), id.to_owned());
         let (branch, endpoint) = self
             .store

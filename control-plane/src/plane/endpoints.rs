@@ -64,6 +64,9 @@ fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) -> B
     let mut all = texts(&project.defaults.pg_settings);
     all.extend(texts(inherited));
     all.extend(texts(&endpoint.settings.pg_settings));
+    if project.publishes {
+        super::publishing::add_settings(&mut all);
+    }
     if endpoint.shows_a_moment() {
         all.extend(READ_ONLY.map(|(name, value)| (name.to_owned(), value.to_owned())));
     }
@@ -187,6 +190,7 @@ impl Plane {
         let (project_id, asked) = (project.to_owned(), id.to_owned());
         let (found, branch) = self.store.with(move |tx| endpoint(tx, &project_id, &asked)).await?;
         self.refresh(project, &branch.id).await?;
+        self.look_at_slots(&found, true).await?;
         let reason = "somebody has suspended it";
         if self.hosts.is_door(id) {
             return self.stop((self.order_door(project, &found, DoorAction::Sleep, reason).await?, branch)).await;

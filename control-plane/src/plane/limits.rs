@@ -110,6 +110,7 @@ mod tests {
             defaults: EndpointDefaults::default(),
             limits: Limits::default(),
             bare_names: BareNames::Single,
+            publishes: false,
             created_at: now,
             updated_at: now,
         };

@@ -188,6 +188,7 @@ fn enter(
         defaults: EndpointDefaults::default(),
         limits: Limits::default(),
         bare_names: BareNames::Single,
+        publishes: false,
         created_at: now,
         updated_at: now,
     };

@@ -14,6 +14,7 @@
 //! - `deleted`: what is hidden, and can be taken back.
 //! - `limits`: how much of it. [`access`]: by whom.
 //! - `logins`, `sleep`: for a proxy.
+//! - `publishing`: projects whose owners publish changes, and their slots.
 //! - `troubles`: computes that do not start.
 //! - `host_power`: machines that are stopped.
 //! - `tidy`: what has to be done by itself.
@@ -37,6 +38,7 @@ mod meters;
 mod moments;
 mod passwords;
 mod projects;
+mod publishing;
 mod replicas;
 mod sleep;
 mod states;
@@ -142,6 +144,8 @@ pub struct Plane {
     /// Of what is used.
     pub prices: PriceList,
     troubled: Mutex<troubles::Troubled>,
+    /// Computes that publish changes and are awake.
+    publishers: publishing::Publishers,
     /// Computes that `tidy` is starting.
     starting: Mutex<HashSet<String>>,
     /// Held while those are woken whose users are expected.
@@ -199,6 +203,7 @@ impl Plane {
             state_changes: states::StateChanges::default(),
             meters: Mutex::default(),
             prices,
+            publishers: publishing::Publishers::default(),
             troubled: Mutex::new(troubled.into_iter().map(|one| one.endpoint).collect()),
             starting: Mutex::default(),
             waking: Arc::default(),

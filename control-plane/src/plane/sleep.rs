@@ -308,6 +308,9 @@ impl Plane {
         let Some((endpoint, _)) = self.whose(id).await?.filter(|(endpoint, _)| endpoint.is_awake) else {
             return Ok(());
         };
+        if self.awaits_streams(&endpoint).await? {
+            return Ok(());
+        }
         // While it sleeps, nobody else knows its roles and databases.
         self.refresh(&project, &endpoint.branch).await?;
         let reason = {

@@ -82,6 +82,7 @@ impl Plane {
         let (since_us, timeline) = (endpoint.since.as_microsecond(), endpoint.timeline.unwrap_or(branch.timeline));
         let address = endpoint.address.filter(|_| endpoint.is_awake);
         let is_sleepy = address.is_some() && self.state_changes.due.lock().contains(&endpoint.id);
+        let is_sleepy = is_sleepy && !self.publishers.is_recalling(&endpoint.id);
         let tag = format!("{since_us} {timeline} {} {is_sleepy}", address.as_deref().unwrap_or("asleep"));
         let place = address.map(|address| self.awake_at(&endpoint.id, address, timeline));
         EndpointState { tag, since_us, place, is_sleepy, is_gone: false }

@@ -255,6 +255,7 @@ impl World {
             defaults: EndpointDefaults::default(),
             limits: Limits::default(),
             bare_names: BareNames::Single,
+            publishes: false,
             created_at: now,
             updated_at: now,
         };

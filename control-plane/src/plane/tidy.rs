@@ -172,7 +172,7 @@ impl Plane {
         let asleep = awake.iter().filter(|endpoint| !runs(&endpoint.id) && self.hosts.is_surely_down(&endpoint.id));
         let asleep = asleep.filter(|endpoint| !resting.iter().any(|one| one.endpoint == endpoint.id));
         self.start_all(asleep.map(|endpoint| endpoint.id.clone()).collect(), settled);
-        let followed = self.follow_habits(&awake, &running).await;
+        let followed = self.watch_slots().await.and(self.follow_habits(&awake, &running).await);
         counted.and(stopped.into_iter().collect::<Result<(), _>>()).and(followed)
     }
 

@@ -172,6 +172,7 @@ mod tests {
             defaults: EndpointDefaults::default(),
             limits: Default::default(),
             bare_names: Default::default(),
+            publishes: false,
             created_at: now,
             updated_at: now,
         };

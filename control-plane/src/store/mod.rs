@@ -17,6 +17,7 @@ pub mod names;
 mod records;
 pub mod restore;
 pub mod shorten;
+pub mod slots;
 pub mod stored;
 mod tail;
 pub mod timelines;
@@ -51,7 +52,7 @@ pub use records::{
 };
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 14] = [
+const MIGRATIONS: [&str; 15] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -66,6 +67,7 @@ const MIGRATIONS: [&str; 14] = [
     include_str!("migrations/0013.sql"),
     include_str!("migrations/0014.sql"),
     include_str!("migrations/0015.sql"),
+    include_str!("migrations/0016.sql"),
 ];
 /// Of 4 KiB each: less room is not worth the work.
 const LEAST_FREE_PAGES: u32 = 4096;

@@ -22,6 +22,8 @@ pub struct Project {
     pub defaults: EndpointDefaults,
     pub limits: Limits,
     pub bare_names: BareNames,
+    /// Its owners may publish changes.
+    pub publishes: bool,
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
 }
@@ -228,6 +230,7 @@ impl Record for Project {
             defaults: row.get::<_, Json<_>>("defaults")?.0,
             limits: row.get::<_, Json<_>>("limits")?.0,
             bare_names: row.get::<_, Json<_>>("bare_names")?.0,
+            publishes: row.get("publishes")?,
             created_at: time(row, "created_at")?,
             updated_at: time(row, "updated_at")?,
         })
@@ -238,9 +241,9 @@ impl Project {
     /// Enters it, or its changes.
     pub fn save(&self, tx: &Transaction<'_>) -> Result<(), Problem> {
         tx.prepare_cached(
-            "INSERT INTO project (id, tenant, name, history_retention_s, defaults, created_at, updated_at, limits, bare_names) \
-             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)
-             ON CONFLICT (id) DO UPDATE SET name = ?3, history_retention_s = ?4, defaults = ?5, updated_at = ?7, limits = ?8, bare_names = ?9",
+            "INSERT INTO project (id, tenant, name, history_retention_s, defaults, created_at, updated_at, limits, bare_names, publishes) \
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
+             ON CONFLICT (id) DO UPDATE SET name = ?3, history_retention_s = ?4, defaults = ?5, updated_at = ?7, limits = ?8, bare_names = ?9, publishes = ?10",
         )?
         .execute(params![
             self.id,
@@ -252,6 +255,7 @@ impl Project {
             Time(self.updated_at),
             Json(&self.limits),
             Json(self.bare_names),
+            self.publishes,
         ])?;
         Ok(())
     }

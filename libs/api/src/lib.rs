@@ -13,6 +13,7 @@
 //! - [`postgres`]: whether a server runs the newest release.
 //! - [`proxy`]: what a proxy asks the control plane.
 //! - [`replicas`]: endpoints that only read.
+//! - [`slots`]: replication slots of projects that publish.
 //! - [`storage`]: safekeepers and the pageserver.
 //! - [`v2`]: the control plane's `/api/v2`, which the clients of the Neon API speak.
 //! - `client` (a feature): requests to the services.
@@ -33,6 +34,7 @@ pub mod process;
 pub mod proxy;
 pub mod replicas;
 pub mod series;
+pub mod slots;
 pub mod usage;
 pub mod v2;
 

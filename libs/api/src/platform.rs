@@ -68,6 +68,9 @@ pub struct Troubled {
 pub struct Troubles {
     /// Those that have not for the longest time come first.
     pub troubles: Vec<Troubled>,
+    /// Replication slots that are lost, or near that.
+    #[serde(default)]
+    pub slots: Vec<crate::slots::SlotTrouble>,
 }
 
 /// How long a compute stays awake, or asleep, if nobody comes.

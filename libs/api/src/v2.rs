@@ -49,6 +49,8 @@ pub struct Project {
     /// A field of ours.
     #[serde(default)]
     pub bare_names: BareNames,
+    #[serde(default)]
+    pub settings: crate::slots::ProjectSettings,
     pub data_storage_bytes_hour: i64,
     pub active_time: i64,
     #[serde(flatten)]
@@ -288,6 +290,7 @@ pub struct NewProject {
     /// A field of ours: no second project of this name is made. Who asks again after a lost answer is told so.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_one: bool,
+    pub settings: crate::slots::ProjectSettings,
 }
 
 /// The first branch of a project.
@@ -320,6 +323,7 @@ pub struct ProjectChanges {
     pub default_endpoint_settings: Option<EndpointDefaults>,
     /// A field of ours.
     pub bare_names: Option<BareNames>,
+    pub settings: crate::slots::ProjectSettings,
 }
 
 /// `POST /projects/P/branches`

@@ -30,6 +30,7 @@ pub mod restore;
 pub mod safekeeper;
 pub mod second_store;
 pub mod service;
+pub mod slot;
 pub mod snapshot;
 pub mod status;
 pub mod store;

@@ -9,7 +9,7 @@ _ogel_with_names() {
 	_ogel "$@"
 	[[ $word == -* ]] && return
 	case "${before# }" in
-	*-p | use | "project url" | "project why" | "project drill" | "project limits" | "project delete" | tier\ *) what=projects ;;
+	*-p | use | "project url" | "project why" | "project publish" | "project drill" | "project limits" | "project delete" | tier\ *) what=projects ;;
 	psql | connect | exec | url | why | rm | *--from | compute\ * | "branch delete" | "branch rm" | "branch rename" | "branch reset") what=branches ;;
 	"replica create" | "replica list" | "replica ls") what=branches ;;
 	"psql --replica" | "replica url" | "replica restart" | "replica delete" | "replica rm") what=replicas ;;

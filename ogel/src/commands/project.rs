@@ -59,6 +59,11 @@ enum Verb {
         /// Its name or id
         project: String,
     },
+    /// Let the owners of a project publish changes by logical replication, for good; computes that run are restarted
+    Publish {
+        /// Its name or id
+        project: String,
+    },
     /// Try whether a project can be had back as it was: a copy of that moment is made, read to its end, and thrown away
     Drill(drill::Args),
     /// Show or set what a project may have
@@ -139,6 +144,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             print(json, &json!({ "connection_string": url }), |_| url.clone());
         }
         Verb::Why { project } => why(Project::find(api, project).await?, json).await?,
+        Verb::Publish { project } => super::slot::publish(Project::find(api, project).await?, json).await?,
         Verb::Drill(args) => return drill::run(&api, args, json).await,
         Verb::Limits { project, branches, awake, clients, from, hours, cost, stops } => {
             let change = |limits: &mut Limits| {

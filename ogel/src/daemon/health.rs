@@ -38,6 +38,8 @@ impl Health {
         let unstarted: Vec<String> = status["troubles"].as_array().into_iter().flatten().map(does_not_start).collect();
         let uncopied = status["second_store"]["troubles"].as_array().into_iter().flatten();
         let uncopied: Vec<String> = uncopied.filter_map(|trouble| trouble.as_str().map(str::to_owned)).collect();
+        let slots = status["slot_troubles"].as_array().into_iter().flatten();
+        let slots: Vec<String> = slots.filter_map(|slot| slot["warning"].as_str().map(str::to_owned)).collect();
         let consequence = if is_lost {
             Some(format!(
                 "{} of {safekeepers} safekeepers have lost their data, so nothing can be committed",
@@ -61,11 +63,14 @@ impl Health {
             Some("a database ends when its disk is full".to_owned())
         } else if !uncopied.is_empty() || is_troubled(COPIER) {
             Some("the second store may not have the data when it is needed".to_owned())
+        } else if !slots.is_empty() {
+            Some("a consumer may not get all changes".to_owned())
         } else {
             None
         };
         let mut problems: Vec<String> =
             problems.into_iter().map(|(_, problem)| problem).chain(unstarted).chain(low_disk).chain(uncopied).collect();
+        problems.extend(slots);
         if is_lost {
             // No majority knows the log any more: what the pageserver has of it is all that there is.
             problems.retain(|problem| !problem.contains("safekeeper replace"));

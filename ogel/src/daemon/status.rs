@@ -82,10 +82,11 @@ impl Daemon {
             "branches": self.branch_list(cluster, doors).await, "free_bytes": disk_space::free_bytes(self.layout.root()).ok(),
         });
         status["postgres"] = serde_json::to_value(self.newer.get_or_init(|| self.ask_for_newer()).await)?;
-        status["troubles"] = match &cluster.platform {
+        let told = match &cluster.platform {
             Some(platform) => self.troubles(platform).await,
             None => Value::Null,
         };
+        (status["troubles"], status["slot_troubles"]) = (told["troubles"].clone(), told["slots"].clone());
         let health = Health::of(&status);
         status["healthy"] = health.is_good().into();
         status["health"] = health.text().into();
@@ -100,14 +101,14 @@ impl Daemon {
         Newer::than(version_in(&said)?)
     }
 
-    /// Databases of projects that do not start, as the control plane tells it.
+    /// Databases of projects that do not start, and slots in trouble, as the control plane tells it.
     async fn troubles(&self, platform: &Platform) -> Value {
         let Ok(http) = Http::new(&TokenSource::File(self.layout.data(CONTROL_PLANE).join("api.key"))) else {
             return Value::Null;
         };
         let address = local(platform.control_plane_port);
         let told = http.ask_within::<Value>(&address, "/ogel/v1/troubles", &[], ANSWER_TIMEOUT).await;
-        told.map_or(Value::Null, |mut told| told["troubles"].take())
+        told.unwrap_or_default()
     }
 
     /// Whether the control plane has forgotten the key that the proxy shows. A key that it knows does not open this page, which is another answer.

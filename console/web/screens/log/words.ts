@@ -23,6 +23,8 @@ export function told(entry: LogEntry, found?: Branch): Told {
       return { deed: "Put", branch: named, rest: "to sleep" };
     case "apply_config":
       return { deed: "Changed roles or databases of", branch: named };
+    case "drop_slot":
+      return { deed: "Dropped a replication slot of", branch: named };
     case "create_branch":
       return { deed: found ? MEANT[meaning(entry, found)] : "Created or restored", branch: named };
     case "delete_branch":

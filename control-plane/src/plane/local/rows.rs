@@ -99,6 +99,7 @@ fn enter_project(tx: &Transaction<'_>, database: &local::Database) -> Result<Pro
         defaults: EndpointDefaults::default(),
         limits: Limits::default(),
         bare_names: BareNames::Single,
+        publishes: false,
         created_at: database.branches.iter().filter_map(|one| one.made_at).min().unwrap_or(now),
         updated_at: now,
     });

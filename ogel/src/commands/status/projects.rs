@@ -69,7 +69,7 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
         Err(error) if Refused::is(&error, StatusCode::FORBIDDEN) => Vec::new(),
         known => known?.hosts,
     };
-    let troubles = ask::<Troubles>(api, "troubles").await?.troubles;
+    let Troubles { troubles, slots } = ask(api, "troubles").await?;
     let mut complaints: Vec<String> = troubles
         .iter()
         .map(|one| {
@@ -79,6 +79,7 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
             )
         })
         .collect();
+    complaints.extend(slots.into_iter().map(|slot| slot.warning));
     let lost = hosts.iter().filter(|host| host.state != HostState::Answers && host.computes > 0);
     complaints.extend(
         lost.map(|host| format!("the host {} does not answer, and {} computes ran there", host.address, host.computes)),
