@@ -1,8 +1,9 @@
-"""Replicas (`make bench-replica`): from the start to the first answer, lag beside a stock standby's, and what they cost their writer.
+"""Replicas (`make bench-replica`): their start, their lag beside a stock standby's, and what they cost a writer.
 
-Lag is the time from the answer to a commit until a query on the replica sees it, while pgbench runs at a fixed rate. The stock standby streams
-asynchronously from a stock primary with the same settings. Replicas, writer and load share this machine: where it has fewer cores than they
-need, the writer's processor time for a transaction tells more than its rate.
+Lag is the time from the answer to a commit until a query on the replica sees it, while pgbench runs at a fixed rate.
+The stock standby streams asynchronously from a stock primary with the same settings. Replicas, writer and load share
+this machine: where it has fewer cores than they need, the writer's processor time for a transaction tells more than
+its rate.
 """
 
 from __future__ import annotations
@@ -18,7 +19,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import psycopg
-
 from bench_commit import SETTINGS, StockTrio, compiled, mean_ratio, pgbench, tps
 from cluster import Cluster, pg_manifest
 from replica import Replica
@@ -46,7 +46,10 @@ def first_answer_ms(replica: Replica) -> float:
 def starts(cluster: Cluster, rounds: int) -> None:
     def tell(what: str) -> None:
         times = [first_answer_ms(Replica(cluster)) for _ in range(rounds)]
-        print(f"start to first answer, writer {what}: median {statistics.median(times):.0f} ms, longest {max(times):.0f} ms (goal {START_GOAL_MS} ms)")
+        print(
+            f"start to first answer, writer {what}: median {statistics.median(times):.0f} ms, "
+            f"longest {max(times):.0f} ms (goal {START_GOAL_MS} ms)"
+        )
 
     # A host asks for one where more than 4 MB lie behind the last: this is about half of that.
     cluster.sql("CHECKPOINT")
@@ -58,7 +61,19 @@ def starts(cluster: Cluster, rounds: int) -> None:
 
 
 def lags_ms(writer_url: str, reader_url: str, rate: int, seconds: int) -> list[float]:
-    load = [str(Path(pg_manifest()["stock"]) / "bin/pgbench"), "-n", "-M", "prepared", "-c", "4", "-R", str(rate), "-T", str(seconds), writer_url]
+    load = [
+        str(Path(pg_manifest()["stock"]) / "bin/pgbench"),
+        "-n",
+        "-M",
+        "prepared",
+        "-c",
+        "4",
+        "-R",
+        str(rate),
+        "-T",
+        str(seconds),
+        writer_url,
+    ]
     lags = []
     with psycopg.connect(writer_url, autocommit=True) as writer, psycopg.connect(reader_url, autocommit=True) as reader:
         with subprocess.Popen(load, stdout=subprocess.PIPE, text=True) as process:
@@ -75,7 +90,10 @@ def lags_ms(writer_url: str, reader_url: str, rate: int, seconds: int) -> list[f
 
 
 def tell_lag(who: str, lags: list[float]) -> None:
-    print(f"lag of {who}: median {statistics.median(lags):.1f} ms, 99 in 100 below {lags[len(lags) * 99 // 100]:.1f} ms, longest {lags[-1]:.1f} ms")
+    print(
+        f"lag of {who}: median {statistics.median(lags):.1f} ms, "
+        f"99 in 100 below {lags[len(lags) * 99 // 100]:.1f} ms, longest {lags[-1]:.1f} ms"
+    )
 
 
 def fill(url: str, scale: int) -> None:
@@ -113,8 +131,15 @@ def cost(cluster: Cluster, rounds: int, seconds: int) -> None:
                 rates[replicas].append(tps(cluster.url(), 4, seconds, cluster.dir / "compute-main", costs[replicas]))
     for replicas, used in costs.items():
         each = (used.total() - used[""]) / used[""]
-        print(f"writer with {replicas} replicas: {statistics.median(rates[replicas]):.0f} transactions a second, {each:.0f} µs of its processor each")
-    print("rate with 2 as a part of that with 0: {:.2f} ({:.2f} to {:.2f}; goal 1)".format(*mean_ratio(rates[2], rates[0])))
+        print(
+            f"writer with {replicas} replicas: {statistics.median(rates[replicas]):.0f} transactions a second, "
+            f"{each:.0f} µs of its processor each"
+        )
+    print(
+        "rate with 2 as a part of that with 0: {:.2f} ({:.2f} to {:.2f}; goal 1)".format(
+            *mean_ratio(rates[2], rates[0])
+        )
+    )
 
 
 def main() -> int:
