@@ -29,7 +29,7 @@ use ogel_service::{
     http::ApiError,
 };
 use parking_lot::Mutex;
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
 use crate::problem::Problem;
 
@@ -249,6 +249,16 @@ impl Hosts {
         self.placement.lock().started(id, &host, self.now());
         self.lags.lock().extend(lag_of(&compute));
         Ok(compute)
+    }
+
+    /// Has a writer make a checkpoint for a replica that will start on another host, if that is worth it. On one host, the host sees to that. Without
+    /// it the start takes longer, so nothing fails here.
+    pub async fn make_start_point(&self, writer: &str, replica: &str) {
+        let Ok((host, path)) = self.place(writer, "/start_point") else { return };
+        if self.host_of(replica).is_ok_and(|other| other != host) {
+            let made = self.http.tell::<IgnoredAny>(&host, &path, &());
+            let _it_may_be_older_or_busy = tokio::time::timeout(ANSWER_TIMEOUT, made).await;
+        }
     }
 
     /// Refuses PostgreSQL settings with which no compute would start. Where no host can tell, the start will.

@@ -211,7 +211,7 @@ impl fmt::Debug for Stored {
 fn encode_lags(encoder: &mut DescriptorEncoder<'_>, replicas: &[Replica]) -> fmt::Result {
     let gauges = [
         ("ogel_replica_lag_bytes", "Committed WAL that a replica has not replayed", true),
-        ("ogel_replica_lag_seconds", "Age of the oldest commit that a replica has not replayed", false),
+        ("ogel_replica_lag_seconds", "How long the oldest WAL has been waiting that a replica has not replayed", false),
     ];
     for (name, help, in_bytes) in gauges {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

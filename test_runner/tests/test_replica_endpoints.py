@@ -9,12 +9,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 import psycopg
 import pytest
 import runbooks
 from api import Api
 from cluster import RELEASE, ROOT, Cluster, wait_until
+from test_hosts import another_host
 
 
 @pytest.fixture(scope="module")
@@ -211,3 +213,38 @@ def test_it_outlives_its_host_and_the_cluster(make_cluster: Callable[..., Cluste
     wait_until(lambda: shop.lag(), "it runs although nobody has connected")
     shop.write(4)
     shop.api.wait_until_whole()
+
+
+@pytest.mark.heavy
+def test_it_moves_when_its_host_is_lost(make_cluster: Callable[..., Cluster], tmp_path: Path):
+    cluster = make_cluster().up()
+    shop = Shop.make(cluster, "shop")
+
+    def computes() -> dict[str, int]:
+        return {host["address"]: host["computes"] for host in shop.api.ask("GET", "/ogel/v1/hosts")["hosts"]}
+
+    with another_host(cluster, tmp_path / "key") as other:
+        wait_until(lambda: other in computes(), "the other host is known")
+        cluster.chaos("stop", "host")
+        try:
+            wait_until(lambda: computes()[other] == 2, "writer and replica run elsewhere")
+            shop.write(2)
+        finally:
+            cluster.chaos("resume", "host")
+
+
+@pytest.mark.heavy
+def test_it_sleeps_in_a_restored_cluster(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+):
+    store = f"file://{tmp_path / 'objects'}"
+    monkeypatch.setenv("OGEL_REMOTE", store)
+    old = make_cluster().up()
+    password = urlsplit(Shop.make(old, "shop").url).password
+    old.ogel("down")
+    monkeypatch.delenv("OGEL_REMOTE")
+    new = make_cluster()
+    new.ogel("restore", store)
+    (replica,) = new.up().ogel("replica", "list", "-p", "shop")["replicas"]
+    assert (replica["kind"], replica["is_awake"]) == ("follow", False)
+    assert ask(replica["connection_string"], "SELECT a FROM t", password=password) == 1

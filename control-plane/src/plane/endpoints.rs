@@ -63,6 +63,9 @@ pub(super) fn texts(settings: &PgSettings) -> BTreeMap<String, String> {
 fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) -> BTreeMap<String, String> {
     let mut all = texts(&project.defaults.pg_settings);
     all.extend(texts(inherited));
+    if endpoint.follows {
+        all.retain(|name, _| replicas::takes_over(name));
+    }
     all.extend(texts(&endpoint.settings.pg_settings));
     if project.publishes {
         super::publishing::add_settings(&mut all);
@@ -132,6 +135,7 @@ impl Plane {
             endpoint.timeline = Some(made.timeline);
             making = Some(made);
         }
+        self.shorten_replay(&endpoint).await?;
         let timeline = endpoint.timeline.unwrap_or(branch.timeline);
         let endpoint = self.run(&project, endpoint, timeline, reason).await?;
         if endpoint.follows {

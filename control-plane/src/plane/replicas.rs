@@ -44,6 +44,11 @@ pub(super) fn check_kind(options: &NewEndpointOptions) -> Result<(), Problem> {
     }
 }
 
+/// Whether a replica that follows takes over a setting of its project or its writer. The others do nothing on a writer, and a replica refuses them.
+pub(super) fn takes_over(name: &str) -> bool {
+    name != "hot_standby_feedback" && !name.starts_with("recovery_target")
+}
+
 fn writer_of(tx: &Transaction<'_>, branch: &str) -> Result<Option<Endpoint>, Problem> {
     Endpoint::one(tx, "SELECT * FROM endpoint WHERE branch = ? AND NOT is_read_only", [branch])
 }
@@ -119,6 +124,19 @@ impl Plane {
         let branch = endpoint.branch.clone();
         let writer = self.store.with(move |tx| writer_of(tx, &branch)).await?;
         Ok(writer.map(|writer| writer.settings.pg_settings).unwrap_or_default())
+    }
+
+    /// Before a replica that follows starts: it replays all WAL since the last checkpoint, so a writer that runs makes one if that is much.
+    pub(super) async fn shorten_replay(&self, endpoint: &Endpoint) -> Result<(), Problem> {
+        if !endpoint.follows {
+            return Ok(());
+        }
+        let branch = endpoint.branch.clone();
+        if let Some(writer) = self.store.with(move |tx| writer_of(tx, &branch)).await?.filter(|writer| writer.is_awake)
+        {
+            self.hosts.make_start_point(&writer.id, &endpoint.id).await;
+        }
+        Ok(())
     }
 
     /// Starts an endpoint that was just entered. Who names no kind of replica gets a moment from a host that cannot follow yet, as before the update

@@ -46,7 +46,8 @@ async fn one_that_follows_has_the_timeline_and_the_settings_of_its_writer() {
     let (world, project) = shop().await;
     let mut writer = world.endpoint("ep").await;
     let set = |pairs: &[(&str, &str)]| pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
-    writer.settings.pg_settings = set(&[("shared_preload_libraries", "vector"), ("work_mem", "1MB")]);
+    writer.settings.pg_settings =
+        set(&[("shared_preload_libraries", "vector"), ("work_mem", "1MB"), ("hot_standby_feedback", "on")]);
     world.plane.store.with(move |tx| writer.save(tx)).await.expect("saved");
     let mut options = replica(None);
     options.settings.pg_settings = set(&[("work_mem", "9MB")]);
