@@ -1,4 +1,4 @@
-"""Replicas as users meet them: made by `ogel` and the API, asleep and awake by themselves, through all that happens to their branch."""
+"""Replicas as users meet them: by `ogel` and the API, asleep and awake, whatever happens to their branch."""
 
 from __future__ import annotations
 
@@ -98,6 +98,7 @@ def test_a_branch_of_the_local_database_is_not_woken_for_its_replica(cluster: Cl
     # Only the replica can tell of this.
     cluster.sql("ALTER ROLE postgres PASSWORD 'set-by-sql'", branch="dev")
     cluster.ogel("compute", "stop", "dev")
+    wait_until(lambda: api.ask("GET", endpoints)["endpoints"][0]["current_state"] == "idle", "the stop is known")
     assert ask(made["connection_string"], "SELECT pg_is_in_recovery()", password="set-by-sql")
     with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
         connect(made["connection_string"])
@@ -206,7 +207,7 @@ def test_it_outlives_its_host_and_the_cluster(make_cluster: Callable[..., Cluste
     shop = Shop.make(cluster, "shop")
     for value, node in enumerate(["host", "control-plane"], 2):
         cluster.chaos("kill", node)
-        wait_until(lambda: cluster.run("status").returncode == 0, f"the {node} is back")
+        cluster.chaos("resume", node)
         shop.write(value)
     cluster.ogel("down")
     cluster.up()
