@@ -27,6 +27,7 @@
 
 #include "access/xact.h"
 #include "lib/stringinfo.h"
+#include "listen_session.h"
 #include "literals.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
@@ -262,4 +263,5 @@ session_report_define(void)
 							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
 							 NULL, assign_reports, NULL);
 	session_defaults_define();
+	listen_session_define();
 }

@@ -19,7 +19,7 @@
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "executor/executor.h"
+#include "listen_session.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
 #include "replication/origin.h"
@@ -35,7 +35,6 @@
 #include "utils/portal.h"
 #include "utils/syscache.h"
 
-static bool has_listened = false;
 static bool has_locked = false;
 static bool has_made_slot = false;
 static const char *temporary = NULL;	/* a tie to what is in its temporary
@@ -58,25 +57,6 @@ has_cursors(void)
 		pfree(name);
 	}
 	return false;
-}
-
-/* PostgreSQL shows them by this function only. */
-static bool
-listens(void)
-{
-	LOCAL_FCINFO(call, 0);
-	FmgrInfo	function;
-	ReturnSetInfo result = {.type = T_ReturnSetInfo,.allowedModes = SFRM_ValuePerCall};
-
-	if (!has_listened)
-		return false;
-	fmgr_info(F_PG_LISTENING_CHANNELS, &function);
-	result.econtext = CreateStandaloneExprContext();
-	InitFunctionCallInfoData(*call, &function, 0, InvalidOid, NULL, (Node *) &result);
-	(void) FunctionCallInvoke(call);
-	has_listened = result.isDone != ExprEndResult;
-	FreeExprContext(result.econtext, true);
-	return has_listened;
 }
 
 static bool
@@ -130,15 +110,14 @@ session_tie(void)
 		return temporary;
 	if (has_cursors())
 		return "an open cursor";
-	if (listens())
-		return "LISTEN";
 	if (holds_locks())
 		return "an advisory lock";
 	if (replorigin_session_origin != InvalidRepOriginId)
 		return "a replication origin";
 	if (has_slots())
 		return "a temporary replication slot";
-	return NULL;
+	/* Last: the proxy can end this one, and takes it for the only one. */
+	return listen_session_tie();
 }
 
 static const char *
@@ -243,7 +222,7 @@ session_ties_see_statement(const Node *statement)
 				look_for_temporary = true;
 			return true;
 		case T_ListenStmt:
-			has_listened = true;
+			listen_session_note();
 			return true;
 		case T_LoadStmt:
 			lasting = "a loaded library";

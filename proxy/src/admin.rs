@@ -69,7 +69,11 @@ fn pools(proxy: &Proxy) -> Rows {
 fn clients(proxy: &Proxy) -> Rows {
     let row = |seen: Arc<Seen>| {
         let (database, role) = seen.key.names();
-        let state = if seen.is_active.load(Ordering::Relaxed) { "active" } else { "idle" };
+        let state = match (seen.is_active.load(Ordering::Relaxed), seen.listens.load(Ordering::Relaxed)) {
+            (true, _) => "active",
+            (false, true) => "listening",
+            (false, false) => "idle",
+        };
         let since = seen.began.elapsed().as_secs().to_string();
         vec![database, role, seen.endpoint.clone(), state.into(), seen.peer.to_string(), since]
     };
@@ -83,7 +87,10 @@ fn servers(proxy: &Proxy) -> Rows {
         let (database, role) = server.key.names();
         vec![database, role, endpoint, server.state.into(), server.for_s.to_string()]
     });
-    (&["database", "user", "endpoint", "state", "idle_s"], rows.collect())
+    let feeds = proxy.feeds.connected().into_iter();
+    let feeds =
+        feeds.map(|(endpoint, database)| vec![database, String::new(), endpoint, "listening".into(), "0".into()]);
+    (&["database", "user", "endpoint", "state", "idle_s"], rows.chain(feeds).collect())
 }
 
 fn answer(proxy: &Proxy, query: &str) -> Result<Rows, ServerMessage> {

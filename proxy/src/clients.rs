@@ -19,6 +19,8 @@ pub struct Seen {
     pub began: Instant,
     /// Set while it has a server.
     pub is_active: AtomicBool,
+    /// Set when it has left its last server as a listener.
+    pub listens: AtomicBool,
 }
 
 /// The clients that are logged in, by number.
@@ -34,8 +36,8 @@ pub struct Entry<'a> {
 
 impl Clients {
     pub fn enter(&self, endpoint: &str, key: &Arc<Key>, peer: SocketAddr) -> Entry<'_> {
-        let (began, is_active) = (Instant::now(), AtomicBool::new(false));
-        let seen = Arc::new(Seen { endpoint: endpoint.to_owned(), key: key.clone(), peer, began, is_active });
+        let (began, is_active, listens) = (Instant::now(), AtomicBool::new(false), AtomicBool::new(false));
+        let seen = Arc::new(Seen { endpoint: endpoint.to_owned(), key: key.clone(), peer, began, is_active, listens });
         let (last, all) = &mut *self.0.lock();
         *last += 1;
         all.insert(*last, seen.clone());

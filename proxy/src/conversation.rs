@@ -12,13 +12,14 @@
 //! Statements keep the names that the client gave them, since a server has one client at a time. So `DEALLOCATE` and `EXECUTE` find them.
 //!
 //! This file has the state, and what can be asked of it. [`from_client`] and [`from_server`] change it by what is said, [`statements`](mod@statements)
-//! keeps what is prepared, and [`moving`] takes it to another server.
+//! keeps what is prepared, [`moving`] takes it to another server, and [`listening`] does so with `LISTEN`.
 
 mod asked;
 mod checks;
 mod copies;
 mod from_client;
 mod from_server;
+mod listening;
 mod meaning;
 mod moving;
 mod reading;
@@ -37,6 +38,7 @@ use bytes::BytesMut;
 use ogel_pgwire::{ServerMessage, put_server_message, sqlstate};
 
 use asked::{Asked, Awaited, Owed};
+pub use listening::{Listening, Position, Source, Told};
 use meaning::Settings;
 pub use reading::Passed;
 use reading::Reading;
@@ -111,6 +113,8 @@ pub struct Conversation {
     /// One that a statement needs without other sessions.
     database_to_empty: Option<Vec<u8>>,
     failure: Option<String>,
+    /// How far the session has heard notifications, when the proxy has asked.
+    told: Option<Box<Told>>,
     /// What the server has said of its end while the client needed nothing of it.
     farewell: Vec<u8>,
     /// With which settings the session has begun, and what its server has made of them.
@@ -182,6 +186,7 @@ impl Conversation {
             has_new_settings: false,
             database_to_empty: None,
             failure: None,
+            told: None,
             farewell: Vec::new(),
             defaults: Defaults::default(),
             found_defaults: Defaults::default(),
@@ -260,7 +265,12 @@ impl Conversation {
 
     /// Whether the client could go on elsewhere: nothing is under way, and nothing ties it to the server.
     pub fn is_free(&self) -> bool {
-        self.is_answered() && self.is_complete() && self.state == b'I' && !self.skips_to_sync && self.tie().is_none()
+        self.is_idle() && self.tie().is_none()
+    }
+
+    /// Whether nothing is under way.
+    fn is_idle(&self) -> bool {
+        self.is_answered() && self.is_complete() && self.state == b'I' && !self.skips_to_sync
     }
 
     /// Whether the client may miss something elsewhere: the last numbers of sequences, or a statement that it has prepared by SQL, whose tables may be

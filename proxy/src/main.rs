@@ -25,6 +25,7 @@
 //! - [`states`]: which computes are awake, for those who keep something while they sleep.
 //! - [`changes`]: clients that connect for replication.
 //! - [`own_writes`]: a client reads on a replica what it has written.
+//! - [`listeners`]: `LISTEN` without a server, also while the database sleeps.
 //! - [`activity`]: who is used.
 //! - [`admin`], [`clients`]: for people who look.
 //! - [`http_sql`]: SQL for those who speak HTTP.
@@ -50,6 +51,7 @@ mod greeting;
 mod http_sql;
 mod identity;
 mod key;
+mod listeners;
 mod login;
 mod metrics;
 mod notices;

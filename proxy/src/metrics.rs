@@ -6,7 +6,7 @@ use ogel_service::metrics::{
 };
 
 /// All of it.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub struct Metrics {
     /// Clients that are logged in.
     pub clients: Gauge,
@@ -14,6 +14,12 @@ pub struct Metrics {
     pub parked: Gauge,
     /// Streams of changes, and other connections for replication, that are kept without a server.
     pub kept_streams: Gauge,
+    /// Those of them that listen.
+    pub listeners: Gauge,
+    /// Connections by which they do.
+    pub feeds: Gauge,
+    /// Listeners that were disconnected, because they may have missed notifications.
+    pub listeners_cut: Counter,
     /// Connections to computes.
     pub servers: Gauge,
     /// Clients that wait for one.
@@ -36,6 +42,13 @@ impl Metrics {
             "ogel_proxy_kept_streams",
             "Streams of changes without a server",
             metrics.kept_streams.clone(),
+        );
+        registry.register("ogel_proxy_listeners", "Clients that listen without a server", metrics.listeners.clone());
+        registry.register("ogel_proxy_feeds", "Connections that listeners share", metrics.feeds.clone());
+        registry.register(
+            "ogel_proxy_listeners_cut",
+            "Listeners that were disconnected because they may have missed notifications",
+            metrics.listeners_cut.clone(),
         );
         registry.register("ogel_proxy_servers", "Connections to computes", metrics.servers.clone());
         registry.register("ogel_proxy_waiting", "Clients that wait for a connection", metrics.waiting.clone());

@@ -3,7 +3,7 @@
 use std::{
     io,
     pin::pin,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -17,7 +17,7 @@ use tokio::{
         tcp::{ReadHalf, WriteHalf},
     },
     sync::Notify,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout_at},
 };
 
 use crate::{
@@ -31,6 +31,9 @@ use crate::{
 const BUFFER_BYTES: usize = 8 << 10;
 const LARGEST_BUFFER_BYTES: usize = 64 << 10;
 
+/// A client that listens keeps its server for so long after its last word.
+const LISTENS_AFTER: Duration = Duration::from_secs(1);
+
 /// Why a relay has ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum End {
@@ -40,6 +43,8 @@ pub enum End {
     Free,
     /// It does nothing, and the database shall sleep, or has stopped.
     Idle,
+    /// Nothing but `LISTEN` binds it to the server, and it does nothing, or somebody else needs the server.
+    Listens,
 }
 
 /// Who may need the server.
@@ -51,6 +56,8 @@ pub struct Others<'a> {
     pub idle_after: Option<Duration>,
     /// Told whenever the client says something, or is told something.
     pub mark: &'a Mark,
+    /// The client listens, and could not do so without its server: that is tried again then.
+    pub retry_at: Option<Instant>,
 }
 
 fn grow(buffer: &mut Vec<u8>, filled: usize) {
@@ -71,6 +78,8 @@ struct Relay<'a> {
     answered: Notify,
     /// Why the server does not hear. What it has said before can still be read.
     deafness: Mutex<Option<io::Error>>,
+    /// At the last look only `LISTEN` bound the client.
+    listens: AtomicBool,
 }
 
 /// The direction to the server.
@@ -110,6 +119,7 @@ pub async fn pass(
         under_way: AtomicUsize::new(0),
         answered: Notify::new(),
         deafness: Mutex::new(None),
+        listens: AtomicBool::new(false),
     };
     // A client that has said nothing must not keep what others have left there until it does.
     let closings = talk.lock().closings(first.is_empty());
@@ -134,8 +144,8 @@ pub async fn pass(
             }
         }
         end = &mut down => end,
-        () = relay.idle() => Ok(End::Idle),
-        () = relay.wanted() => Ok(End::Free),
+        end = relay.idle() => Ok(end),
+        end = relay.wanted() => Ok(end),
     }
 }
 
@@ -211,7 +221,13 @@ impl Relay<'_> {
         let mut bytes = vec![0; BUFFER_BYTES];
         loop {
             // One whose machine has vanished ends with an error, after a while.
-            let read = server.read(&mut bytes).await;
+            let read = match self.listens.load(Ordering::Relaxed) {
+                false => server.read(&mut bytes).await,
+                true => match self.read_while_listening(&mut server, &mut bytes).await {
+                    Some(read) => read,
+                    None => return Ok(End::Listens),
+                },
+            };
             let count = *read.as_ref().unwrap_or(&0);
             if count == 0 && self.talk.lock().is_free() {
                 return Ok(End::Idle);
@@ -236,6 +252,34 @@ impl Relay<'_> {
             }
             grow(&mut bytes, count);
         }
+    }
+
+    /// What the server says next; none when a client that only listens has had it for long enough.
+    async fn read_while_listening(&self, server: &mut ReadHalf<'_>, bytes: &mut [u8]) -> Option<io::Result<usize>> {
+        loop {
+            let Some(until) = self.listens_until() else {
+                self.listens.store(false, Ordering::Relaxed);
+                return Some(server.read(bytes).await);
+            };
+            // Notifications may never pause.
+            if until <= Instant::now() {
+                return None;
+            }
+            if let Ok(read) = timeout_at(until, server.read(bytes)).await {
+                return Some(read);
+            }
+        }
+    }
+
+    /// Until when a client keeps its server that only listens, if nobody else needs it. One that may miss something elsewhere keeps it as long as
+    /// it would without `LISTEN`.
+    fn listens_until(&self) -> Option<Instant> {
+        let talk = self.talk.lock();
+        if self.under_way.load(Ordering::Relaxed) > 0 || !talk.only_listens() {
+            return None;
+        }
+        let after = if talk.may_miss() { self.others.idle_after } else { Some(LISTENS_AFTER) };
+        self.others.retry_at.or_else(|| Some(*self.heard.lock() + after?))
     }
 
     /// Returns what the client is to hear of it.
@@ -268,16 +312,33 @@ impl Relay<'_> {
             }
             // The server wants something that nobody will send, or has answered all that it can.
             (false, true) if talk.waits_for_client() || talk.is_answered() => Some(End::Gone),
+            (false, false) if talk.only_listens() => {
+                self.listens.store(true, Ordering::Relaxed);
+                if self.others.retry_at.is_some() {
+                    return None;
+                }
+                if self.others.pool.is_wanted(talk.may_miss()) {
+                    return Some(End::Listens);
+                }
+                self.others.holder.rests(talk.may_miss());
+                None
+            }
             _ => None,
         }
     }
 
-    fn is_free(&self) -> bool {
-        self.under_way.load(Ordering::Relaxed) == 0 && self.talk.lock().is_free()
+    /// How the relay can end now, if at all: as `when_free` for a client that nothing binds.
+    fn possible_end(&self, when_free: End) -> Option<End> {
+        let talk = self.talk.lock();
+        match self.under_way.load(Ordering::Relaxed) {
+            0 if talk.is_free() => Some(when_free),
+            0 if talk.only_listens() => Some(End::Listens),
+            _ => None,
+        }
     }
 
     /// Ends when the client has done nothing for long, and can do without its server.
-    async fn idle(&self) {
+    async fn idle(&self) -> End {
         let Some(after) = self.others.idle_after else { return std::future::pending().await };
         loop {
             let due = *self.heard.lock() + after;
@@ -285,8 +346,8 @@ impl Relay<'_> {
             if *self.heard.lock() + after > due {
                 continue;
             }
-            if self.is_free() {
-                return;
+            if let Some(end) = self.possible_end(End::Idle) {
+                return end;
             }
             // It waits for a long statement, or has something that only this server has.
             *self.heard.lock() = Instant::now();
@@ -294,11 +355,11 @@ impl Relay<'_> {
     }
 
     /// Ends when somebody else needs the server, and the client can do without it.
-    async fn wanted(&self) {
+    async fn wanted(&self) -> End {
         loop {
             self.others.holder.wanted.notified().await;
-            if self.is_free() {
-                return;
+            if let Some(end) = self.possible_end(End::Free) {
+                return end;
             }
         }
     }

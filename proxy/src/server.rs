@@ -1,6 +1,6 @@
 //! The compute's end of a session: logging in there as the client.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ogel_api::{
@@ -31,11 +31,11 @@ const LONGEST_MESSAGE: usize = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// As long as PostgreSQL itself waits, once it has taken the connection.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-const VERSION_3: u32 = 3 << 16;
+pub const VERSION_3: u32 = 3 << 16;
 /// One that serves another timeline refuses, as one that is just starting does.
 const EXPECTED_TIMELINE: &str = "ogel.expected_timeline";
 /// Lets a session in again whatever has become of its role: see `compute-ext/session_ticket.c`.
-const TICKET: &str = "ogel.ticket";
+pub const TICKET: &str = "ogel.ticket";
 const TICKET_SETTING: &[u8] = b"ogel.ticket\0";
 /// Has the server tell what a session has.
 const REPORTS: (&str, &str) = ("ogel.reports_session", "on");
@@ -179,31 +179,36 @@ pub async fn open(
     })
 }
 
-async fn connect(address: &str, is_door: bool) -> io::Result<TcpStream> {
-    if !is_door {
-        return TcpStream::connect(address).await;
-    }
-    let socket = TcpSocket::new_v4()?;
-    socket.bind((ASKED_FROM, 0).into())?;
-    socket.connect(address.parse().map_err(io::Error::other)?).await
+/// Connects to a compute; to a door, `from` that address of this machine.
+pub async fn connect(place: &Awake, from: Ipv4Addr) -> Result<TcpStream, Refusal> {
+    let connected = async {
+        if !place.is_door {
+            return TcpStream::connect(&place.address).await;
+        }
+        let socket = TcpSocket::new_v4()?;
+        socket.bind((from, 0).into())?;
+        socket.connect(place.address.parse().map_err(io::Error::other)?).await
+    };
+    let connected = timeout(CONNECT_TIMEOUT, connected).await;
+    let stream = connected.map_err(|_| WireError::TimedOut("connecting to the database"))??;
+    prepare_upstream(&stream)?;
+    Ok(stream)
 }
 
 async fn log_in_at(
-    Awake { address, timeline, is_door, .. }: &Awake,
+    place: &Awake,
     parameters: &BTreeMap<String, String>,
     keys: &Keys,
     ticket: Option<&Ticket>,
 ) -> Result<(TcpStream, Welcome), Refusal> {
-    let connected = timeout(CONNECT_TIMEOUT, connect(address, *is_door)).await;
-    let mut stream = connected.map_err(|_| WireError::TimedOut("connecting to the database"))??;
-    prepare_upstream(&stream)?;
+    let mut stream = connect(place, ASKED_FROM).await?;
     let mut out = BytesMut::new();
     put_untagged(&mut out, |body| {
         body.put_u32(VERSION_3);
         let parameters = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         parameters.chain([REPORTS]).flat_map(|(name, value)| [name, value]).for_each(|text| put_text(body, text));
         // A branch takes the passwords of its parent: nobody else would notice.
-        if let Some(timeline) = timeline {
+        if let Some(timeline) = place.timeline {
             put_text(body, EXPECTED_TIMELINE);
             put_text(body, &timeline.to_string());
         }
@@ -223,7 +228,8 @@ async fn log_in_at(
     Ok((stream, welcome))
 }
 
-async fn next(stream: &mut TcpStream) -> Result<Frame, Refusal> {
+/// The server's next message, unless that is an error.
+pub async fn next(stream: &mut TcpStream) -> Result<Frame, Refusal> {
     let frame = read_message(stream, LONGEST_MESSAGE).await?.ok_or(WireError::Closed)?;
     if frame.tag != b'E' {
         return Ok(frame);
@@ -235,7 +241,8 @@ async fn next(stream: &mut TcpStream) -> Result<Frame, Refusal> {
     }
 }
 
-async fn log_in(stream: &mut TcpStream, keys: &Keys) -> Result<(), Refusal> {
+/// Proves to have these keys, and has the server prove the same.
+pub async fn log_in(stream: &mut TcpStream, keys: &Keys) -> Result<(), Refusal> {
     let login = Login::new(keys, hex::encode(random::<16>()));
     let (mut expected, mut is_proven) = (None, false);
     let strange = |during| Refusal::from(WireError::Malformed(during));

@@ -9,7 +9,10 @@ use std::{
 use bytes::BufMut;
 use ogel_pgwire::{ServerMessage, put_message, put_text, sqlstate};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    time::Instant,
+};
 
 use crate::{
     activity::Mark,
@@ -18,6 +21,7 @@ use crate::{
     conversation::{Conversation, Refusing},
     greeting::Stream,
     identity::Identity,
+    listeners::{Line, Listener},
     login::Failure,
     notices::not_now,
     own_writes::OwnWrites,
@@ -35,6 +39,8 @@ const TERMINATE: u8 = b'X';
 const FIRST_BYTES: usize = 1 << 10;
 /// Of what a server says while it takes over a session, and of what a client says that gets none.
 const ANSWER_BYTES: usize = 8 << 10;
+/// Between two tries to let a client listen without its server: at first, and at most.
+const LISTEN_AGAIN_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 
 /// A client that is logged in.
 pub struct Session<'a> {
@@ -52,6 +58,8 @@ struct Kept<'a> {
     talk: Mutex<Conversation>,
     mark: Arc<Mark>,
     cancel_key: CancelKey<'a>,
+    /// Of a client that has listened without a server, or has tried to.
+    listener: Option<Box<Listener>>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -69,7 +77,7 @@ impl<'a> Session<'a> {
         }
         let pool = self.proxy.pools.of(&self.identity.target.endpoint);
         let _member = pool.join();
-        let (mut server, kept) = Box::pin(self.begin(&pool)).await?;
+        let (mut server, mut kept) = Box::pin(self.begin(&pool)).await?;
         let (mut is_new, mut said) = (server.is_none(), Vec::new());
         loop {
             if server.is_none() && self.park(&mut said, &kept).await? == Client::Gone {
@@ -79,7 +87,7 @@ impl<'a> Session<'a> {
             match taken {
                 Ok(server) => {
                     is_new = false;
-                    if Box::pin(self.relay(server, mem::take(&mut said), &pool, &kept)).await? == Client::Gone {
+                    if Box::pin(self.relay(server, mem::take(&mut said), &pool, &mut kept)).await? == Client::Gone {
                         return Ok(());
                     }
                 }
@@ -107,14 +115,21 @@ impl<'a> Session<'a> {
         let mark = self.proxy.activity.join(&self.identity.target.endpoint, &login.parameters);
         let talk = Conversation::new(welcome.reports, welcome.process()).greeted(&welcome.head);
         let talk = Mutex::new(talk.begun_with(welcome.defaults.clone()).named(name).beside(pool.taken()));
-        Ok((server, Kept { talk, mark, cancel_key }))
+        Ok((server, Kept { talk, mark, cancel_key, listener: None }))
     }
 
     /// Waits without a server until the client has `said` something, unless it has already.
-    async fn park(&mut self, said: &mut Vec<u8>, kept: &Kept<'_>) -> std::io::Result<Client> {
+    async fn park(&mut self, said: &mut Vec<u8>, kept: &Kept<'_>) -> Result<Client, Failure> {
         if said.is_empty() {
             self.proxy.metrics.parked.inc();
-            let spoken = self.wait(said, FIRST_BYTES).await;
+            let spoken = match &kept.listener {
+                None => self.wait(said, FIRST_BYTES).await.map_err(Failure::from),
+                Some(listener) => {
+                    said.resize(FIRST_BYTES, 0);
+                    let count = Box::pin(listener.until_spoken(&mut self.stream, said, &kept.mark)).await;
+                    count.map(|count| said.truncate(count))
+                }
+            };
             self.proxy.metrics.parked.dec();
             spoken?;
         }
@@ -131,20 +146,37 @@ impl<'a> Session<'a> {
         mut server: Server,
         first: Vec<u8>,
         pool: &Arc<Pool>,
-        kept: &Kept<'_>,
+        kept: &mut Kept<'_>,
     ) -> Result<Client, Failure> {
-        let Kept { talk, mark, cancel_key } = kept;
+        let Kept { talk, mark, cancel_key, listener } = kept;
         let idle_after = self.identity.target.idle_after_s.map(Duration::from_secs);
         talk.lock().set_process(server.welcome.process());
         OwnWrites::follow(talk.lock().own_writes(), &self.proxy.branches, &self.identity, &server);
+        if let Some(listener) = listener {
+            let line = Line { client: &mut self.stream, server: &mut server.stream, talk, mark };
+            Box::pin(listener.move_to_server(line)).await?;
+        }
         cancel_key.leads_to(&server.address, server.welcome.key.clone());
         let holder = pool.hold(self.identity.key.clone());
         self.seen.is_active.store(true, Ordering::Relaxed);
-        let others = Others { pool, holder: &holder, idle_after, mark };
-        let end = relay::pass(&mut self.stream, &mut server.stream, talk, first, others).await;
+        let (mut first, mut retry_at, mut pause) = (first, None, LISTEN_AGAIN_PAUSES.0);
+        let end = loop {
+            let others = Others { pool, holder: &holder, idle_after, mark, retry_at };
+            let end = relay::pass(&mut self.stream, &mut server.stream, talk, mem::take(&mut first), others).await?;
+            if end != End::Listens {
+                *listener = None;
+                break end;
+            }
+            holder.works();
+            let line = Line { client: &mut self.stream, server: &mut server.stream, talk, mark };
+            if Box::pin(Listener::move_to_feed(listener, self.proxy, &self.identity, line)).await? {
+                break end;
+            }
+            (retry_at, pause) = (Some(Instant::now() + pause), (pause * 2).min(LISTEN_AGAIN_PAUSES.1));
+        };
         self.seen.is_active.store(false, Ordering::Relaxed);
+        self.seen.listens.store(listener.is_some(), Ordering::Relaxed);
         drop(holder);
-        let end = end?;
         if end == End::Gone {
             return Ok(Client::Gone);
         }

@@ -20,6 +20,7 @@ use crate::{
     clients::Clients,
     config::Config,
     directory::{Directory, Missing},
+    listeners::Feeds,
     login::random,
     metrics::Metrics,
     notices::not_now,
@@ -44,6 +45,8 @@ pub struct Proxy {
     pub activity: Activity,
     /// Which computes are awake.
     pub states: States,
+    /// Notifications for clients that have no server.
+    pub feeds: Feeds,
     pub seen: Clients,
     key: TokenSource,
     /// Servers that clients share.
@@ -79,6 +82,7 @@ impl Proxy {
             metrics: Metrics::new(registry),
             activity: Activity::default(),
             states: States::default(),
+            feeds: Feeds::default(),
             seen: Clients::default(),
             key,
             pools: Pools::new(config.pool_size.get(), Duration::from_secs(config.pool_wait_s)),

@@ -6,6 +6,7 @@ use super::{
     Conversation,
     asked::{Asked, Awaited},
     checks,
+    listening::{POSITION, Told},
     reading::{Passed, Way},
     report::{EMPTY_DATABASE, ENDED_STATEMENT, REPORT, Report, until_nul},
     room::MOST_OF_ONE,
@@ -135,6 +136,8 @@ impl Conversation {
             }
         } else if let Some(name) = self.server.kept.strip_prefix(EMPTY_DATABASE) {
             self.database_to_empty = until_nul(name).map(<[u8]>::to_vec);
+        } else if let Some(value) = self.server.kept.strip_prefix(POSITION) {
+            self.told = Told::parse(value).map(Box::new);
         } else if !self.hear_position() && !matches!(self.asked.front(), Some(Asked::Ours { .. })) {
             if self.reads_by.hear(&self.server.kept) {
                 self.read_anew();

@@ -43,7 +43,7 @@ async fn a_slow_client_gets_its_whole_answer_before_somebody_else_gets_the_serve
     compute.write_all(&answer).await.expect("written");
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark };
+    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None };
     let read = async {
         while !talk.lock().is_free() {
             yield_now().await;
@@ -70,7 +70,7 @@ async fn outlive(last_words: &[u8], breaks: bool, asked: &[u8]) -> (End, Vec<u8>
     let talk = Mutex::new(Conversation::new(true, [0; 4]));
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark };
+    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None };
     compute.write_all(last_words).await.expect("written");
     if breaks {
         compute.set_zero_linger().expect("it is a socket");
@@ -160,7 +160,7 @@ async fn leave_behind(said: &[u8], piece: usize, leave: Leave) -> (Option<model:
     let talk = Mutex::new(Conversation::new(true, [0; 4]));
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark };
+    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None };
     let answers = async move {
         let (mut process, mut bytes) = (model::Server::default(), [0; 1 << 10]);
         while let Ok(count @ 1..) = compute.read(&mut bytes).await {

@@ -1,0 +1,239 @@
+//! The task that hears all notifications of a database, from one compute to the next, as long as a client needs it.
+
+use std::{
+    collections::HashMap,
+    ops::Deref,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ogel_api::proxy::Awake;
+use ogel_pgwire::WireError;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    task::AbortHandle,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Loss,
+    backlog::Backlog,
+    comeback::{Comeback, REPLACED, Step},
+    wire::{Connection, Said},
+};
+use crate::{
+    conversation::Source, identity::Identity, metrics::Metrics, server::Refusal, shared::Proxy, states::Followed,
+};
+
+/// So much is kept for slow listeners of a database. Then the feed pauses until half of it is left, and the compute keeps the rest.
+const MOST_BYTES: usize = 8 << 20;
+/// It pauses for so long at most: all listeners of the database wait meanwhile.
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Between two looks during that pause, and between the first tries to connect.
+const SHORTEST_STEP: Duration = Duration::from_millis(10);
+const LONGEST_STEP: Duration = Duration::from_secs(2);
+
+const DROPPED: Loss = "the database was dropped";
+
+/// What the task shares with the listeners.
+pub struct Feed {
+    pub source: Source,
+    /// With what wakes each listener.
+    pub backlog: Mutex<Backlog<Arc<Notify>>>,
+    /// Told whenever the feed has come further, or has given up.
+    pub moved: Notify,
+    pub metrics: Metrics,
+    endpoint: String,
+    /// Of the database, as its first listener has called it.
+    name: String,
+    /// The highest in which a client has had a server.
+    needed_term: AtomicU64,
+    needed: Notify,
+    is_connected: AtomicBool,
+}
+
+/// Ends the task when the last client drops it.
+pub struct Running {
+    feed: Arc<Feed>,
+    task: AbortHandle,
+}
+
+impl Deref for Running {
+    type Target = Feed;
+
+    fn deref(&self) -> &Feed {
+        &self.feed
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// All feeds of the proxy, by endpoint and database.
+#[derive(Default)]
+pub struct Feeds(Mutex<HashMap<(String, Source), Weak<Running>>>);
+
+impl Feeds {
+    /// The feed of a client's database. One is begun where there is none, or one that has given up.
+    pub fn of(proxy: &Proxy, identity: &Identity, source: Source) -> Arc<Running> {
+        let (mut all, key) = (proxy.feeds.0.lock(), (identity.target.endpoint.clone(), source));
+        if let Some(running) = all.get(&key).and_then(Weak::upgrade).filter(|one| !one.backlog.lock().is_lost()) {
+            return running;
+        }
+        let feed = Arc::new(Feed {
+            source: key.1.clone(),
+            backlog: Mutex::new(Backlog::new()),
+            moved: Notify::new(),
+            metrics: proxy.metrics.clone(),
+            endpoint: key.0.clone(),
+            name: identity.key.names().0,
+            needed_term: AtomicU64::new(0),
+            needed: Notify::new(),
+            is_connected: AtomicBool::new(false),
+        });
+        let task = tokio::spawn(feed.clone().run(proxy.states.follow(&key.0))).abort_handle();
+        let running = Arc::new(Running { feed, task });
+        all.retain(|_, one| one.strong_count() > 0);
+        all.insert(key, Arc::downgrade(&running));
+        running
+    }
+
+    /// Endpoint and database of each feed that has a connection.
+    pub fn connected(&self) -> Vec<(String, String)> {
+        let all = self.0.lock();
+        let connected = all.values().filter_map(Weak::upgrade).filter(|one| one.is_connected.load(Ordering::Relaxed));
+        connected.map(|one| (one.endpoint.clone(), one.name.clone())).collect()
+    }
+}
+
+/// Counts a feed as connected.
+struct Connected<'a>(&'a Feed);
+
+impl<'a> Connected<'a> {
+    fn new(feed: &'a Feed) -> Self {
+        feed.metrics.feeds.inc();
+        feed.is_connected.store(true, Ordering::Relaxed);
+        Self(feed)
+    }
+}
+
+impl Drop for Connected<'_> {
+    fn drop(&mut self) {
+        self.0.metrics.feeds.dec();
+        self.0.is_connected.store(false, Ordering::Relaxed);
+    }
+}
+
+/// How a connection has ended.
+enum End {
+    /// It never began.
+    Refused(String),
+    Broken(WireError),
+    Stopped,
+    Lost(Loss),
+}
+
+impl Feed {
+    /// A client has a server of this term: that compute runs, whatever the control plane has said so far.
+    pub fn note_needed(&self, term: u64) {
+        if self.needed_term.fetch_max(term, Ordering::Relaxed) < term {
+            self.needed.notify_one();
+        }
+    }
+
+    async fn run(self: Arc<Self>, states: Followed) {
+        let loss = self.follow(states).await;
+        tracing::info!(endpoint = self.endpoint, database = self.name, reason = loss, "listeners are disconnected");
+        self.backlog.lock().lose(loss, |waker| waker.notify_one());
+        self.moved.notify_waiters();
+    }
+
+    /// Connects whenever the compute runs, until something may have been missed.
+    async fn follow(&self, mut states: Followed) -> Loss {
+        let (mut comeback, mut since, mut step) = (Comeback::First, Instant::now(), SHORTEST_STEP);
+        loop {
+            let state = states.borrow_and_update().clone();
+            let is_needed = self.needed_term.load(Ordering::Relaxed) > self.backlog.lock().heard().term;
+            let place = match comeback.next(state.as_ref(), &self.source.timeline, is_needed, since.elapsed()) {
+                Step::GiveUp(loss) => return loss,
+                Step::Connect(place) => Some(place.clone()),
+                Step::Wait => None,
+            };
+            if let Some(place) = place {
+                match self.hear(&place).await {
+                    End::Lost(loss) => return loss,
+                    End::Refused(reason) => tracing::debug!(endpoint = self.endpoint, reason, "a feed is refused"),
+                    End::Stopped => {
+                        comeback = Comeback::stopped(states.borrow().as_ref());
+                        (since, step) = (Instant::now(), SHORTEST_STEP);
+                    }
+                    End::Broken(error) => {
+                        tracing::info!(endpoint = self.endpoint, %error, "a feed has broken; connecting again");
+                        (comeback, since, step) = (Comeback::Broken(place), Instant::now(), SHORTEST_STEP);
+                    }
+                }
+            }
+            step = tokio::select! {
+                Ok(()) = states.changed() => SHORTEST_STEP,
+                () = self.needed.notified() => SHORTEST_STEP,
+                () = sleep(step) => (step * 2).min(LONGEST_STEP),
+            };
+        }
+    }
+
+    /// One connection, to its end.
+    async fn hear(&self, place: &Awake) -> End {
+        let heard = self.backlog.lock().heard();
+        let mut connection = match Connection::open(place, self.source.database, heard).await {
+            Ok(connection) => connection,
+            Err(Refusal::NotNow(reason)) => return End::Refused(reason),
+            Err(Refusal::Refused(message)) => return End::Refused(message.message),
+        };
+        let begun = match connection.next().await {
+            Ok(Said::Begin(_, timeline)) if timeline != self.source.timeline => Err(REPLACED),
+            Ok(Said::Begin(start, _)) => self.backlog.lock().begin(start),
+            _ => return End::Refused("the compute sends no feed".into()),
+        };
+        if let Err(loss) = begun {
+            return End::Lost(loss);
+        }
+        let _connected = Connected::new(self);
+        loop {
+            self.moved.notify_waiters();
+            self.make_room().await;
+            let said = connection.next().await;
+            let mut backlog = self.backlog.lock();
+            match said {
+                Ok(Said::Notification(offset, body)) => backlog.hear(offset, body, |waker| waker.notify_one()),
+                Ok(Said::Progress(offset)) => backlog.advance(offset),
+                Ok(Said::Roles(roles)) => backlog.note_roles(roles, |waker| waker.notify_one()),
+                Ok(Said::End) => {
+                    backlog.complete();
+                    return End::Stopped;
+                }
+                Ok(Said::Gone) => return End::Lost(DROPPED),
+                Ok(Said::Begin(..)) => return End::Broken(WireError::Malformed("a feed begins twice")),
+                Err(error) => return End::Broken(error),
+            }
+        }
+    }
+
+    /// One transaction may notify more than is kept: listeners that read get the time for that.
+    async fn make_room(&self) {
+        if self.backlog.lock().bytes() <= MOST_BYTES {
+            return;
+        }
+        let began = Instant::now();
+        while self.backlog.lock().bytes() > MOST_BYTES / 2 && began.elapsed() < LONGEST_PAUSE {
+            sleep(SHORTEST_STEP).await;
+        }
+        self.backlog.lock().shed(MOST_BYTES / 2, |waker| waker.notify_one());
+    }
+}
