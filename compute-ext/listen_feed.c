@@ -86,7 +86,7 @@ static volatile sig_atomic_t is_terminated = false;
 
 /* Only the postmaster's signal means that all sessions end, too. */
 static void
-on_terminate(int number, siginfo_t *info, void *context)
+on_terminate(int number, siginfo_t * info, void *context)
 {
 	int			before = errno;
 

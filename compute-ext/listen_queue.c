@@ -91,7 +91,10 @@ position_of(Place place)
 static Place
 place_of(ListenPosition position)
 {
-	return (Place) {.page = position / BLCKSZ,.offset = position % BLCKSZ};
+	return (Place)
+	{
+		.page = position / BLCKSZ,.offset = position % BLCKSZ
+	};
 }
 
 /* Where the list names this listener, or would.  The caller has the lock. */

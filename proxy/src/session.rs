@@ -37,6 +37,8 @@ const QUERY_CANCELED: &str = "57014";
 const TERMINATE: u8 = b'X';
 /// Of what a client says first after a pause; the rest follows.
 const FIRST_BYTES: usize = 1 << 10;
+/// The same of listeners: thousands wait, and seldom speak.
+const FIRST_BYTES_OF_LISTENERS: usize = 128;
 /// Of what a server says while it takes over a session, and of what a client says that gets none.
 const ANSWER_BYTES: usize = 8 << 10;
 /// Between two tries to let a client listen without its server: at first, and at most.
@@ -125,7 +127,7 @@ impl<'a> Session<'a> {
             let spoken = match &kept.listener {
                 None => self.wait(said, FIRST_BYTES).await.map_err(Failure::from),
                 Some(listener) => {
-                    said.resize(FIRST_BYTES, 0);
+                    said.resize(FIRST_BYTES_OF_LISTENERS, 0);
                     let count = Box::pin(listener.until_spoken(&mut self.stream, said, &kept.mark)).await;
                     count.map(|count| said.truncate(count))
                 }

@@ -1,4 +1,4 @@
-"""LISTEN through the proxy: idle listeners hold no server, their database sleeps, and none misses a notification unawares."""
+"""LISTEN through the proxy: idle listeners hold no server, their database sleeps, and none misses anything unawares."""
 
 from __future__ import annotations
 
