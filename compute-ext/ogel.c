@@ -27,6 +27,7 @@
 #include "host_limits.h"
 #include "hot_pages.h"
 #include "index_prefetch.h"
+#include "listen_feed.h"
 #include "local_pages.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
@@ -211,6 +212,7 @@ _PG_init(void)
 	state_keeper_register();
 	supervisor_install();
 	session_ticket_install();
+	listen_feed_install();
 	processor_share_install();
 	if (ogel_follows)
 	{

@@ -106,8 +106,8 @@ is_signed(const char *ticket)
 }
 
 /* Takes it out of what the client has set: it is no setting. */
-static const char *
-take_ticket(Port *port)
+const char *
+session_take_option(Port *port, const char *name)
 {
 	List	   *options = port->guc_options;
 
@@ -115,7 +115,7 @@ take_ticket(Port *port)
 	{
 		const char *value = list_nth(options, i + 1);
 
-		if (strcmp(list_nth(options, i), TICKET) != 0)
+		if (strcmp(list_nth(options, i), name) != 0)
 			continue;
 		port->guc_options = list_delete_nth_cell(list_delete_nth_cell(options, i), i);
 		return value;
@@ -137,7 +137,7 @@ process_started(void)
 		next_init_hook();
 	if (MyProcPort == NULL)
 		return;
-	ticket = take_ticket(MyProcPort);
+	ticket = session_take_option(MyProcPort, TICKET);
 	if (ticket == NULL || ticket_secret() == NULL || !is_signed(ticket))
 		return;
 	shown = ticket;
@@ -156,11 +156,11 @@ refuse(const Port *port, const char *why)
 }
 
 /* The password of a ticket is the platform's secret with the ticket behind it. */
-static void
-ask_for_secret(Port *port)
+void
+session_ask_for_secret(Port *port, const char *ticket)
 {
 	const char *problem = NULL;
-	char	   *password = psprintf("%s%s", ticket_secret(), shown);
+	char	   *password = psprintf("%s%s", ticket_secret(), ticket);
 	char	   *stored = scram_build_secret(PG_SHA256, SCRAM_SHA_256_KEY_LEN, TICKET, strlen(TICKET), 1, password, &problem);
 	int			status = CheckSASLAuth(&pg_be_scram_mech, port, stored, &problem);
 
@@ -198,7 +198,7 @@ authenticated(Port *port, int status)
 		port->raddr.addr.ss_family = own_family;
 		if (status == STATUS_OK)
 		{
-			ask_for_secret(port);
+			session_ask_for_secret(port, shown);
 			admit(port);
 		}
 		shown = NULL;

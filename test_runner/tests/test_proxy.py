@@ -173,7 +173,6 @@ def test_who_needs_the_server_keeps_it(shop: Project):
         for tie, free in [
             ("CREATE TEMP TABLE mine AS SELECT 1 AS a", "DISCARD TEMP"),
             ("SELECT pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)"),
-            ("LISTEN news", "UNLISTEN *"),
             ("BEGIN", "COMMIT"),
         ]:
             with shop.connect() as client:

@@ -58,7 +58,10 @@ TIES = [
     ("a temporary type", "CREATE DOMAIN pg_temp.positive AS int CHECK (value > 0)", "DROP DOMAIN positive"),
     ("a temporary object", 'CREATE COLLATION pg_temp.plain FROM "C"', "DROP COLLATION pg_temp.plain"),
     ("an open cursor", "DECLARE c CURSOR WITH HOLD FOR SELECT 1", "CLOSE c"),
-    ("LISTEN", "LISTEN news", "UNLISTEN *"),
+    ("LISTEN in another encoding", "SET client_encoding = latin1; LISTEN news", "UNLISTEN *; RESET client_encoding"),
+    ("LISTEN on many channels", "".join(f"LISTEN c{number};" for number in range(1001)), "UNLISTEN *"),
+    # The proxy takes LISTEN for the only tie when it is told.
+    ("an advisory lock", "LISTEN news; SELECT pg_advisory_lock(1)", "DISCARD ALL"),
     ("an advisory lock", "SELECT pg_advisory_lock(1)", "SELECT pg_advisory_unlock(1)"),
     (
         "an advisory lock",

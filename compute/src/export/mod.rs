@@ -64,7 +64,10 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
         Ok(report) => Ok(report),
         Err(error) => match folder.abandon() {
             Ok(()) => bail!("{error:#}; nothing is left in {}", config.folder.display()),
-            Err(left) => bail!("{error:#}; {} is no database: look at what is left there, and remove it ({left})", config.folder.display()),
+            Err(left) => bail!(
+                "{error:#}; {} is no database: look at what is left there, and remove it ({left})",
+                config.folder.display()
+            ),
         },
     }
 }

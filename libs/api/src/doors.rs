@@ -12,6 +12,8 @@ use crate::process::State;
 /// Whoever connects to a door from this address is asked for a password, unlike all others. A proxy does: its clients come from anywhere, and
 /// PostgreSQL has the last word on them.
 pub const ASKED_FROM: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+/// A proxy's feed of notifications comes to a door from this address, and does not keep it awake.
+pub const FEEDS_FROM: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 3);
 
 /// `PUT /v1/doors`: all that there shall be. Others are closed, their computes ended, and the folders of those deleted.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]

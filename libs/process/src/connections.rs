@@ -6,6 +6,10 @@ use std::{fs, io};
 const LISTEN: &str = "0A";
 /// Both sides can speak.
 const ESTABLISHED: &str = "01";
+/// The other side says nothing more.
+const CLOSE_WAIT: &str = "08";
+/// `ogel_api::doors::FEEDS_FROM`: a proxy that only hears notifications comes from there, and closes its half. It is no client.
+const FEEDS_FROM: [u8; 4] = [127, 0, 0, 3];
 
 /// All sockets at one moment.
 pub struct Connections {
@@ -23,6 +27,8 @@ pub struct Clients {
 
 struct Socket<'a> {
     port: u16,
+    /// The address of the other side, in hexadecimal digits.
+    peer: &'a str,
     state: &'a str,
     /// Whether a process has it open. In a queue, nobody has.
     is_open: bool,
@@ -43,7 +49,10 @@ impl Connections {
     /// Those whom a server on this port has, or will have.
     pub fn clients_of(&self, port: u16) -> Clients {
         let mut clients = Clients::default();
-        for socket in self.sockets().filter(|socket| socket.port == port && socket.state != LISTEN) {
+        let feeds_from = format!("{:08X}", u32::from_ne_bytes(FEEDS_FROM));
+        let is_feed = |socket: &Socket<'_>| socket.state == CLOSE_WAIT && socket.peer == feeds_from;
+        for socket in self.sockets().filter(|socket| socket.port == port && socket.state != LISTEN && !is_feed(socket))
+        {
             if socket.is_open {
                 clients.accepted += 1;
             } else if socket.state == ESTABLISHED {
@@ -63,8 +72,8 @@ impl Connections {
 fn parse(line: &str) -> Option<Socket<'_>> {
     let mut fields = line.split_whitespace().skip(1);
     let port = u16::from_str_radix(fields.next()?.rsplit(':').next()?, 16).ok()?;
-    let state = fields.nth(1)?;
-    Some(Socket { port, state, is_open: fields.nth(5)? != "0" })
+    let (peer, state) = (fields.next()?.split(':').next()?, fields.next()?);
+    Some(Socket { port, peer, state, is_open: fields.nth(5)? != "0" })
 }
 
 #[cfg(test)]
