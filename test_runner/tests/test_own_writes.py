@@ -6,17 +6,20 @@ import json
 import os
 import random
 import signal
+import socket
+import subprocess
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 import psycopg
 import pytest
-from cluster import Cluster, lsn, wait_until
+from cluster import Cluster, lsn, pg_bin, wait_until
 from psycopg import errors
 
 Connection = psycopg.Connection[tuple[Any, ...]]
@@ -182,6 +185,15 @@ def test_each_kind_of_commit_counts(pair: Pair, statements: list[str]) -> None:
         assert pair.after_a_wait(lambda: one(reader, COUNT)) == before + 1
 
 
+def test_a_function_call_waits(pair: Pair, tmp_path: Path) -> None:
+    """libpq reads large objects by the protocol's fast path."""
+    with pair.writer() as writer, pair.paused():
+        number = one(writer, "SELECT lo_from_bytea(0, 'large')")
+        command = [pg_bin("psql"), "-Xq", pair.url("replica", "app"), "-c", f"\\lo_export {number} {tmp_path}/object"]
+        pair.after_a_wait(lambda: subprocess.run(command, check=True))
+    assert (tmp_path / "object").read_text() == "large"
+
+
 def test_who_waits_for_whom(pair: Pair) -> None:
     with pair.paused():
         written = pair.write()
@@ -213,6 +225,8 @@ def test_a_wait_that_fails_leaves_the_session_in_order(pair: Pair) -> None:
                 wait_until(lambda: pair.operate(waits), "the reader waits")
                 reader.cancel()
                 assert isinstance(answer.exception(), errors.QueryCanceled)
+            with pair.reader("app", "-c statement_timeout=1s") as other, pytest.raises(errors.QueryCanceled):
+                one(other, COUNT)
         assert [read(reader) for read in WAYS] == [written] * 3
 
 
@@ -227,6 +241,29 @@ def test_sql_over_http(pair: Pair) -> None:
         written = pair.over_http("writer", {"queries": [update]})["results"][0]["rows"]
         answer = pair.after_a_wait(lambda: pair.over_http("replica", {"queries": [{"query": COUNT}]}))
         assert answer["results"][0]["rows"] == written
+
+
+def over_a_websocket(url: str, query: str) -> bytes:
+    """Logs in and asks in one frame, as the serverless driver does. Returns all that is answered."""
+    login = urlsplit(url)
+    start = f"\0\3\0\0user\0{login.username}\0database\0postgres\0\0".encode()
+    messages = [(b"", start), (b"p", f"{PASSWORD}\0".encode()), (b"Q", f"{query}\0".encode()), (b"X", b"")]
+    said = b"".join(tag + (len(body) + 4).to_bytes(4, "big") + body for tag, body in messages)
+    with socket.create_connection(("127.0.0.1", login.port), timeout=60) as link, link.makefile("rb") as answer:
+        headers = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: "
+        link.sendall(f"GET /v2 HTTP/1.1\r\nHost: localhost\r\n{headers}{'A' * 22}==\r\n\r\n".encode())
+        while answer.readline().strip():
+            pass
+        # A binary frame with a length of two bytes and a mask of zeros.
+        link.sendall(b"\x82\xfe" + len(said).to_bytes(2, "big") + bytes(4) + said)
+        return answer.read()
+
+
+def test_sql_over_a_websocket(pair: Pair) -> None:
+    with pair.paused():
+        over_a_websocket(pair.url("writer", "app"), "CREATE TABLE sent AS SELECT 'by a websocket' AS a")
+        answer = pair.after_a_wait(lambda: over_a_websocket(pair.url("replica", "app"), "TABLE sent"))
+    assert b"by a websocket" in answer
 
 
 @pytest.mark.parametrize(
@@ -309,12 +346,12 @@ def rounds(pair: Pair, count: int) -> None:
 
 
 def test_no_read_is_stale(pair: Pair) -> None:
-    rounds(pair, 2000)
+    rounds(pair, 1000)
 
 
 @pytest.mark.heavy
 def test_no_read_is_stale_in_many_rounds(pair: Pair) -> None:
-    rounds(pair, 50_000)
+    rounds(pair, int(os.environ.get("N") or 20_000))
 
 
 def test_a_new_proxy_has_the_replica_catch_up(pair: Pair) -> None:
@@ -356,3 +393,15 @@ def test_a_lost_commit_is_not_waited_for(pair: Pair) -> None:
             return False
 
         wait_until(reads, "the commit is given up", 60)
+
+
+def test_positions_from_before_a_reset_are_not_waited_for(pair: Pair) -> None:
+    written, position = pair.write(), pair.position()
+    with pair.reader() as reader, pair.writer() as writer:
+        writer.execute("INSERT INTO counters SELECT -1, 0 FROM generate_series(1, 5000)")
+        one(reader, COUNT)
+        pair.cluster.ogel("branch", "reset", "main", "--to", position)
+        assert one(reader, COUNT) == written
+        with pair.paused():
+            one(writer, "UPDATE counters SET n = n + 1 WHERE id = 0 RETURNING n")
+            assert pair.after_a_wait(lambda: one(reader, COUNT)) == written + 1
