@@ -331,7 +331,7 @@ def test_an_owner_gets_the_function_by_an_update(pair: Pair) -> None:
 
 def rounds(pair: Pair, count: int) -> None:
     """Four clients write and read at once, and share two servers on each side."""
-    seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
+    seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
     print(f"SEED={seed}")
 
     def client(number: int) -> list[int]:
