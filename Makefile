@@ -16,7 +16,7 @@ N ?= 2000
 FUZZ_SECONDS ?= 60
 
 .PHONY: help say-what-comes reachable build package test-package test-upgrade test-older-program test-extensions test-export test-changes build-rust console console-check test-console postgres postgres-all ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
-	twin twin-proxy twin-replica mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
+	twin twin-proxy twin-replica test-own-writes mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -169,6 +169,9 @@ twin-proxy: postgres ext build-rust ## Conversations as drivers have them, direc
 
 twin-replica: postgres-all ext build-rust ## The same lives with a replica beside a stock standby, with 16 MB and with 1 GB of buffers (BUFFERS): N, FIRST, SEED, STATEMENTS as for twin
 	for buffers in $(or $(BUFFERS),16MB 1GB); do PYTHONPATH=test_runner $(PYTHON) -m twin --replica $$buffers $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),50,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS)) || exit 1; done
+
+test-own-writes: postgres ext build-rust ## 20,000 rounds of a write and a read on a replica, through the proxy: none is stale (N=, SEED=)
+	N=$(if $(filter file,$(origin N)),20000,$(N)) $(PYTHON) -m pytest test_runner/tests/test_own_writes.py -m heavy -s $(PYTEST_ARGS)
 
 mutate-replica: postgres ext build-rust ## Each rule of a replica's replay is taken out in turn, and a test must fail; RULES="H59 H62" chooses
 	$(PYTHON) test_runner/mutate_replica.py $(RULES)
