@@ -68,7 +68,7 @@ class Stock:
         self.data.mkdir(mode=0o700)
         if follows:
             backup = [f"{pg_manifest()['stock']}/bin/pg_basebackup", "--no-sync", "--checkpoint=fast", "-R", "-h", str(follows.data), "-U", "postgres"]
-            subprocess.run([*backup, "-D", str(self.data)], check=True)
+            subprocess.run([*backup, "-D", str(self.data)], check=True, capture_output=True)
             (self.data / ".s.PGSQL.5432.lock").unlink()
         else:
             subprocess.run(["tar", "--zstd", "-xf", pg_manifest()["template"], "-C", str(self.data)], check=True)
