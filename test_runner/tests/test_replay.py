@@ -1,6 +1,7 @@
 """A replica's replay skips records whose pages are not in memory, and no reader can tell (H57 to H64).
 
-The replica's pageserver answers each request with the oldest version that it allows. `make mutate-replica` takes out each rule, and sees one of these fail.
+The replica's pageserver answers each request with the oldest version that it allows. `make mutate-replica` takes out
+each rule, and sees one of these fail.
 """
 
 from __future__ import annotations
@@ -198,7 +199,10 @@ WIDE_KEY = " || ".join(f"md5((id + {number})::text)" for number in range(12))
     [
         (["DELETE FROM t WHERE id > 30", "VACUUM (INDEX_CLEANUP off, TRUNCATE off) t"], "SELECT count(*) FROM t"),
         (["INSERT INTO t VALUES (61)", "VACUUM t"], "SELECT count(*) FROM t WHERE id > 0"),
-        (["DELETE FROM t", "INSERT INTO t SELECT generate_series(1, 60)"], f"SELECT count(*) FROM t WHERE {WIDE_KEY} > ''"),
+        (
+            ["DELETE FROM t", "INSERT INTO t SELECT generate_series(1, 60)"],
+            f"SELECT count(*) FROM t WHERE {WIDE_KEY} > ''",
+        ),
     ],
     ids=["pruned", "all-visible", "index entries"],
 )
@@ -250,7 +254,9 @@ def test_no_page_comes_from_before_or_behind_replay_when_their_table_overflows(w
         timeline = writing.timeline_path()
         ahead = f"SELECT '{sides.written()}' <= %s::pg_lsn"
         wait_until(
-            lambda: sides.writer.execute(ahead, [writing.http("pageserver", timeline)["last_record_lsn"]]).fetchall()[0][0],
+            lambda: sides.writer.execute(ahead, [writing.http("pageserver", timeline)["last_record_lsn"]]).fetchall()[
+                0
+            ][0],
             "the pageserver is ahead of replay",
         )
         assert value(sides.reader, "SELECT sum(v) FROM t") == 16000
@@ -262,7 +268,8 @@ TRANSFER = """
 UPDATE own.t SET v = v + CASE id WHEN :a THEN 1 ELSE -1 END, k = (random() * 1e6)::int WHERE id IN (:a, :b) AND :a <> :b;
 """
 BOOKS = """
-SELECT (SELECT (count(*), sum(v)) FROM t), (SELECT (count(*), sum(v)) FROM (SELECT v FROM t ORDER BY k DESC) backwards),
+SELECT (SELECT (count(*), sum(v)) FROM t),
+       (SELECT (count(*), sum(v)) FROM (SELECT v FROM t ORDER BY k DESC) backwards),
        (SELECT (count(*), 0) FROM t WHERE k >= 0)"""
 
 

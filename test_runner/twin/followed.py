@@ -1,8 +1,9 @@
 """Lives with a replica beside our server, and a standby beside stock's (`make twin-replica`).
 
-Every few statements both followers replay all that was written. Then they are asked the same random questions, and must give the same answers and the
-same errors, whatever transactions are open on the writers. Our replica's pages leave memory at any moment, and it is killed and started anew, as are
-safekeepers. The schedule itself kills writer and pageserver.
+Every few statements both followers replay all that was written. Then they are asked the same random questions, and must
+give the same answers and the same errors, whatever transactions are open on the writers. Our replica's pages leave
+memory at any moment, and it is killed and started anew, as are safekeepers. The schedule itself kills writer and
+pageserver.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from random import Random
 
 from cluster import lsn, wait_until
 from replica import Replica
+
 from twin.pair import Difference, Pair, connect, difference
 from twin.queries import query
 from twin.schedule import Counts, Life
@@ -32,7 +34,8 @@ STANDBY = {"wal_retrieve_retry_interval": "50ms"}
 KEEP_WAL = "SELECT pg_create_physical_replication_slot('standby', true)"
 # The rows of each B-tree's table are found in it. Other checks of amcheck take locks that a standby refuses.
 SOUND = """
-SELECT c.relname, bt_index_check(c.oid, true)::text FROM pg_class c JOIN pg_am a ON a.oid = c.relam JOIN pg_index i ON i.indexrelid = c.oid
+SELECT c.relname, bt_index_check(c.oid, true)::text
+  FROM pg_class c JOIN pg_am a ON a.oid = c.relam JOIN pg_index i ON i.indexrelid = c.oid
  WHERE a.amname = 'btree' AND c.relkind = 'i' AND c.relpersistence = 'p' AND i.indisready AND i.indisvalid"""
 
 
@@ -62,7 +65,16 @@ def followers(ours: Ours, stock: Stock, buffers: str) -> Iterator[Followers]:
 class FollowedLife(Life):
     """See the module."""
 
-    def __init__(self, following: Followers, ours: Ours, stock: Stock, seed: int, statements: int, transcript: Path, sabotage: str | None = None):
+    def __init__(
+        self,
+        following: Followers,
+        ours: Ours,
+        stock: Stock,
+        seed: int,
+        statements: int,
+        transcript: Path,
+        sabotage: str | None = None,
+    ):
         super().__init__(ours, stock, seed, statements, transcript, sabotage)
         self.following = following
         # Of its own: the schedule is the one that `make twin` has for this seed.
@@ -113,16 +125,22 @@ class FollowedLife(Life):
         """What is not in memory is skipped from now on."""
         with self.following.replica.connect() as connection:
             used = "(SELECT bufferid AS b FROM pg_buffercache WHERE relfilenode IS NOT NULL) used"
-            connection.execute(f"SELECT count(pg_buffercache_evict(b)) FROM {used} WHERE random() < {self.unrest.choice((0.2, 0.6, 1))}")
+            share = self.unrest.choice((0.2, 0.6, 1))
+            connection.execute(f"SELECT count(pg_buffercache_evict(b)) FROM {used} WHERE random() < {share}")
 
     def some_questions(self) -> list[Statement]:
         """Few, so that many pages stay out of memory."""
         asked = [query(self.unrest, self.catalog, 0, lock=False) for _ in range(3)]
-        return [statement for statement in asked if statement] + [self.unrest.choice(self.all_rows() or [Statement("SELECT 1")])]
+        return [statement for statement in asked if statement] + [
+            self.unrest.choice(self.all_rows() or [Statement("SELECT 1")])
+        ]
 
     def all_rows(self) -> list[Statement]:
         rows = [(table.name, fold(table.columns)) for table in self.catalog.tables(0, "rpm")]
-        return [Statement(f"SELECT count(*), md5(string_agg(md5({row}), '' ORDER BY md5({row}))) FROM {name}") for name, row in rows]
+        return [
+            Statement(f"SELECT count(*), md5(string_agg(md5({row}), '' ORDER BY md5({row}))) FROM {name}")
+            for name, row in rows
+        ]
 
     def catch_up(self) -> Pair:
         """Sessions of both followers, once these have all that the writers have done."""
@@ -149,7 +167,9 @@ class FollowedLife(Life):
             ours, stock = (session.poll(120) for session in readers.both)
             if ours is None or stock is None or ours != stock:
                 shown = difference(ours, stock) if ours and stock else f"no answer: ours {ours}, stock {stock}"
-                raise Difference(f"on the followers, after statement {self.counts.statements}: {statement.sql}\n{shown}")
+                raise Difference(
+                    f"on the followers, after statement {self.counts.statements}: {statement.sql}\n{shown}"
+                )
             self.answers += bool(ours.rows)
 
     def end(self) -> None:
