@@ -79,6 +79,7 @@ impl Drop for Slot {
 }
 
 /// What a client is given.
+#[allow(clippy::large_enum_variant, reason = "a box would cost an allocation for each transaction")]
 pub enum Given {
     /// Somebody has left it.
     Server(Server),
