@@ -13,6 +13,10 @@ use ogel_ids::Lsn;
 const GRAIN: Duration = Duration::from_millis(10);
 /// With more of them, each two become one.
 const MAX_MARKS: usize = 4096;
+/// Replay takes longer for so much than until its position is asked for again.
+const MAX_AHEAD_BYTES: u64 = 128 << 20;
+/// Several such questions have had the same answer by then.
+const STANDS_STILL: Duration = Duration::from_secs(1);
 
 /// `replayed < marks[0].end < marks[1].end < … ≤ committed`.
 #[derive(Debug, Default)]
@@ -73,9 +77,34 @@ impl Backlog {
     }
 }
 
+/// Keeps WAL that replay is not ready for with the safekeepers, instead of on this disk.
+#[derive(Debug, Default)]
+pub struct Pace {
+    /// Where replay was seen last, and since when.
+    replay: Option<(Lsn, Instant)>,
+}
+
+impl Pace {
+    /// Whether Postgres, which has the WAL up to `sent`, is to get more. Replay that stands still may be waiting for the rest of a long record.
+    pub fn may_send(&mut self, sent: Lsn, replayed: Lsn, now: Instant) -> bool {
+        let same = self.replay.filter(|(before, _)| *before == replayed);
+        let (_, since) = *self.replay.insert(same.unwrap_or((replayed, now)));
+        sent.bytes_since(replayed) < MAX_AHEAD_BYTES || now.duration_since(since) > STANDS_STILL
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wal_waits_for_replay_only_while_that_moves() {
+        let (start, mut pace, far) = (Instant::now(), Pace::default(), Lsn(2 * MAX_AHEAD_BYTES));
+        assert!(pace.may_send(Lsn(800), Lsn(8), start));
+        assert!(!pace.may_send(far, Lsn(8), start));
+        assert!(pace.may_send(far, Lsn(8), start + 2 * STANDS_STILL));
+        assert!(!pace.may_send(far, Lsn(16), start + 3 * STANDS_STILL));
+    }
 
     #[test]
     fn the_age_is_that_of_the_oldest_wal_that_waits() {

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::{Context, bail};
@@ -17,6 +17,7 @@ use tokio::{
 
 use super::{
     Position,
+    backlog::Pace,
     source::{Piece, Source},
     start::Start,
 };
@@ -106,7 +107,7 @@ impl Relay<'_> {
         let relayed = async {
             let mut ticks = interval(ASK_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            let mut reached = from;
+            let (mut reached, mut pace) = (from, Pace::default());
             loop {
                 if let Some(record) = self.start.foreseen.as_ref().filter(|_| reached == self.start.lsn) {
                     out.send(reached, record.clone()).await?;
@@ -115,7 +116,7 @@ impl Relay<'_> {
                     biased;
                     frame = reader.read_frame() => self.hear(frame?.context("it has closed the connection")?.try_into()?)?,
                     _ = ticks.tick() => out.ask().await?,
-                    Some((begin, wal)) = pieces.recv() => {
+                    Some((begin, wal)) = pieces.recv(), if pace.may_send(out.sent, self.position.replayed(), Instant::now()) => {
                         reached = Lsn(begin.0 + wal.len() as u64);
                         out.send(begin, wal).await?;
                     }

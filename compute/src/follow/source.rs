@@ -25,8 +25,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_millis(400);
 /// It grows to this while no safekeeper brings anything: old WAL comes from the object store.
 const MAX_PATIENCE: Duration = Duration::from_secs(20);
-/// Before the next safekeeper is tried.
-const RETRY: Duration = Duration::from_millis(50);
+/// Before the next safekeeper is tried; it grows while none brings anything.
+const RETRY_MIN: Duration = Duration::from_millis(20);
+const RETRY_MAX: Duration = Duration::from_millis(500);
 /// A standby's status in which nothing is said: a safekeeper only wants to know that its reader is there.
 const EMPTY_STATUS_BYTES: usize = 33;
 
@@ -118,7 +119,7 @@ impl<'a> Source<'a> {
         let count = self.config.safekeepers.len();
         // Replicas spread over the safekeepers.
         let mut node = getrandom::u32().map_or(0, |random| random as usize % count);
-        let (mut at, mut patience, mut refusals) = (from, PATIENCE, 0);
+        let (mut at, mut patience, mut retry_after, mut refusals) = (from, PATIENCE, RETRY_MIN, 0);
         let mut news = self.heard.subscribe();
         loop {
             let Some((next, _)) = self.best(node) else {
@@ -135,7 +136,7 @@ impl<'a> Source<'a> {
                 }
             };
             if reading.at.get() > at {
-                (at, patience) = (reading.at.get(), PATIENCE);
+                (at, patience, retry_after) = (reading.at.get(), PATIENCE, RETRY_MIN);
             }
             refusals = if local_wal::is_gone(&error) { refusals + 1 } else { 0 };
             if refusals >= count {
@@ -143,7 +144,8 @@ impl<'a> Source<'a> {
             }
             let safekeeper = self.config.safekeepers[node].node_id;
             tracing::info!(%safekeeper, lsn = %at, reason = format!("{error:#}"), "left a safekeeper");
-            sleep(RETRY).await;
+            sleep(retry_after).await;
+            retry_after = (retry_after * 2).min(RETRY_MAX);
         }
     }
 
