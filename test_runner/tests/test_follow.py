@@ -107,6 +107,13 @@ def test_transactions_that_are_open_at_the_start_are_seen_when_they_commit(keepi
             assert (count(replica, "opened"), count(replica, "locked")) == (104, 0)
 
 
+def test_it_opens_with_all_that_was_committed(keeping: Cluster):
+    """PostgreSQL delays commits only once it may open: so one that opens early does not catch up unseen."""
+    keeping.sql("CREATE TABLE committed AS SELECT 1 AS a")
+    with Replica(keeping, {**SMALL, "recovery_min_apply_delay": "1h"}) as replica:
+        assert count(replica, "committed") == 1
+
+
 def test_it_opens_beside_a_transaction_with_many_savepoints(keeping: Cluster):
     """H66. From the newest checkpoint it would stay closed until that has ended."""
     keeping.sql("CREATE TABLE nested (a int)")
