@@ -100,7 +100,8 @@ impl World {
     }
 
     fn feed(&mut self, most: usize) {
-        for (channel, number) in self.queue.iter().skip(self.fed).take(most).filter(|_| !self.backlog.is_lost()) {
+        let most = if self.backlog.is_lost() { 0 } else { most };
+        for (channel, number) in self.queue.iter().skip(self.fed).take(most) {
             self.fed += 1;
             let body = [&[0, 0, 0, 1, b'a' + channel, 0][..], &number.to_be_bytes()].concat();
             self.backlog.hear(self.fed as u64, body.into(), wake);
