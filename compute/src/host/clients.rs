@@ -1,6 +1,11 @@
 //! How many clients are connected to each port of this machine.
 
-use std::{collections::HashMap, fs, sync::Arc, time::Instant};
+use std::{
+    collections::HashMap,
+    fs,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 
@@ -8,6 +13,8 @@ use parking_lot::Mutex;
 const ESTABLISHED: &str = "01";
 /// A count is used for so many times as long as it took: 20,000 connections take 40 ms, and whoever is woken needs the processor.
 const USED_TIMES: u32 = 100;
+/// On a busy machine a count takes seconds, and a client that has gone would keep its compute awake for minutes.
+const LONGEST_USE: Duration = Duration::from_secs(10);
 
 /// How many are connected to each port that anybody is connected to.
 pub type ByPort = Arc<HashMap<u16, u32>>;
@@ -34,7 +41,7 @@ impl Clients {
 
     fn keep(&self, counted: HashMap<u16, u32>, began: Instant, ended: Instant) -> ByPort {
         let counted = ByPort::new(counted);
-        *self.0.lock() = Some((counted.clone(), ended + ended.duration_since(began) * USED_TIMES));
+        *self.0.lock() = Some((counted.clone(), ended + (ended.duration_since(began) * USED_TIMES).min(LONGEST_USE)));
         counted
     }
 
