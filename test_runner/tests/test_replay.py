@@ -265,7 +265,8 @@ def test_no_page_comes_from_before_or_behind_replay_when_their_table_overflows(w
 TRANSFER = """
 \\set a random(1, 2000)
 \\set b random(1, 2000)
-UPDATE own.t SET v = v + CASE id WHEN :a THEN 1 ELSE -1 END, k = (random() * 1e6)::int WHERE id IN (:a, :b) AND :a <> :b;
+UPDATE own.t SET v = v + CASE id WHEN :a THEN 1 ELSE -1 END, k = (random() * 1e6)::int
+ WHERE id IN (:a, :b) AND :a <> :b;
 """
 BOOKS = """
 SELECT (SELECT (count(*), sum(v)) FROM t),
