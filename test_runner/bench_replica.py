@@ -1,14 +1,14 @@
 """Replicas (`make bench-replica`): their start, their lag beside a stock standby's, and what they cost a writer.
 
 Lag is the time from the answer to a commit until a query on the replica sees it, while pgbench runs at a fixed rate.
-The stock standby streams asynchronously from a stock primary with the same settings. Replicas, writer and load share
-this machine: where it has fewer cores than they need, the writer's processor time for a transaction tells more than
-its rate.
+The stock standby streams asynchronously from a stock primary with the same settings. For lag and cost, the writer
+has one half of the cores, with its storage and its load, and the replicas have the other half. Starts have all.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import statistics
 import subprocess
 import sys
@@ -26,6 +26,28 @@ from replica import Replica
 START_GOAL_MS = 200
 LAG_GOAL_MS = 100
 POLL_S = 0.0005
+CORES = sorted(os.sched_getaffinity(0))
+WRITER_CORES, REPLICA_CORES = CORES[: max(len(CORES) // 2, 1)], CORES[len(CORES) // 2 :]
+
+
+@contextmanager
+def on(cores: list[int]) -> Iterator[None]:
+    """What is started meanwhile runs there."""
+    before = os.sched_getaffinity(0)
+    os.sched_setaffinity(0, cores)
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, before)
+
+
+@contextmanager
+def apart(replica: Replica) -> Iterator[Replica]:
+    """A replica that runs on the replicas' cores."""
+    with ExitStack() as running:
+        with on(REPLICA_CORES):
+            running.enter_context(replica)
+        yield replica
 
 
 def first_answer_ms(replica: Replica) -> float:
@@ -57,7 +79,6 @@ def starts(cluster: Cluster, rounds: int) -> None:
     tell("awake")
     cluster.ogel("compute", "stop", "main")
     tell("asleep")
-    cluster.ogel("compute", "start", "main")
 
 
 def lags_ms(writer_url: str, reader_url: str, rate: int, seconds: int) -> list[float]:
@@ -112,7 +133,8 @@ def stock_pair(scale: int) -> Iterator[tuple[str, str]]:
         stock.serve(primary, 0)
         fill(stock.url(), scale)
         stock.run("pg_basebackup", "-D", standby, "-d", stock.url(), "-R", "-c", "fast", "--no-sync")
-        stock.serve(standby, 1)
+        with on(REPLICA_CORES):
+            stock.serve(standby, 1)
         yield stock.url(), f"postgresql://postgres@127.0.0.1:{stock.ports[1]}/postgres"
     finally:
         stock.stop()
@@ -127,7 +149,7 @@ def cost(cluster: Cluster, rounds: int, seconds: int) -> None:
             cluster.sql("CHECKPOINT")
             with ExitStack() as running:
                 for _ in range(replicas):
-                    running.enter_context(Replica(cluster))
+                    running.enter_context(apart(Replica(cluster)))
                 rates[replicas].append(tps(cluster.url(), 4, seconds, cluster.dir / "compute-main", costs[replicas]))
     for replicas, used in costs.items():
         each = (used.total() - used[""]) / used[""]
@@ -156,7 +178,10 @@ def main() -> int:
     try:
         fill(cluster.up().url(), args.scale)
         starts(cluster, args.rounds)
-        with Replica(cluster, {"shared_buffers": SETTINGS["shared_buffers"]}) as replica:
+        cluster.ogel("down")
+        os.sched_setaffinity(0, WRITER_CORES)
+        cluster.up()
+        with apart(Replica(cluster, {"shared_buffers": SETTINGS["shared_buffers"]})) as replica:
             # Replay skips what is not in memory: a replica that is read has more to do.
             replica.sql("SELECT count(*) FROM pgbench_accounts WHERE aid % 10 = 0")
             ours = lags_ms(cluster.url(), replica.conninfo(), args.rate, args.seconds)
