@@ -19,6 +19,7 @@
 #include "replication/slot.h"
 #include "replication/syncrep.h"
 #include "storage/spin.h"
+#include "storage/standby.h"
 #include "utils/guc.h"
 
 static bool owners_publish = false;
@@ -51,6 +52,19 @@ publish_bound_slots(void)
 		InvalidateObsoleteReplicationSlots(RS_INVAL_WAL_REMOVED,
 										   Min(last_segment - keep_segments, own_segment),
 										   InvalidOid, InvalidTransactionId);
+}
+
+/*
+ * At a start.  A logical slot lets go of WAL only at a record of the running
+ * transactions, and the background writer logs its first after 15 seconds.  In
+ * a server that is never awake for so long, a slot would grow until it is lost,
+ * although its consumer confirms everything.
+ */
+void
+publish_let_slots_move(void)
+{
+	if (owners_publish && ReplicationSlotsComputeLogicalRestartLSN() != InvalidXLogRecPtr)
+		(void) LogStandbySnapshot();
 }
 
 void

@@ -12,6 +12,7 @@
 extern void publish_define(void);
 extern void publish_install(void);
 extern void publish_bound_slots(void);
+extern void publish_let_slots_move(void);
 
 /* publish_guard.c */
 extern void publish_guard_install(void);

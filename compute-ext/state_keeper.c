@@ -186,6 +186,7 @@ state_keeper_main(Datum arg)
 	MemoryContextSwitchTo(context);
 	first_database_prepare();
 	slot_state_keep_lost();
+	publish_let_slots_move();
 	file_cache_resize();
 	saved_up_to = GetLastImportantRecPtr();
 	saved_at = GetCurrentTimestamp();
