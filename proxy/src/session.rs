@@ -74,7 +74,7 @@ impl<'a> Session<'a> {
     /// Serves the client to its end. A client that does nothing lets go of its server when somebody else needs it, or the database shall sleep, and has another one when it
     /// speaks again.
     pub async fn run(&mut self) -> Result<(), Failure> {
-        if self.identity.key.parameters.contains_key("replication") {
+        if self.is_for_replication() {
             return Box::pin(self.stream_changes()).await;
         }
         let pool = self.proxy.pools.of(&self.identity.target.endpoint);

@@ -31,6 +31,13 @@ const HOW_TO_PUBLISH: &str =
     "`ogel project publish PROJECT` gives REPLICATION to the owners of a project, who can pass it on.";
 
 impl Session<'_> {
+    /// Whether its server is a WAL sender. `replication=off` asks for an ordinary session, whose protocol a [`Keeper`] does not know.
+    pub fn is_for_replication(&self) -> bool {
+        let Some(value) = self.identity.key.parameters.get("replication") else { return false };
+        // PostgreSQL takes the beginning of each word, too. It refuses "" and "o".
+        !["false", "no", "off", "0"].iter().any(|no| no.starts_with(&value.to_ascii_lowercase()))
+    }
+
     /// Serves a connection for replication to its end. It shares its server with nobody.
     pub async fn stream_changes(&mut self) -> Result<(), Failure> {
         let pool = self.proxy.pools.of_one();
