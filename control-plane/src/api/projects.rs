@@ -172,6 +172,11 @@ async fn update(
     if let Some(defaults) = &changes.default_endpoint_settings {
         plane.check_settings(&defaults.pg_settings).await?;
     }
+    if let Some(name) = changes.name.as_ref().filter(|_| changes.settings.enable_logical_replication == Some(true)) {
+        // The switch cannot be taken back, so a request that is refused must not have set it.
+        let (id, name) = (id.clone(), name.clone());
+        plane.store.with(move |tx| check_may_rename(&plane::project(tx, &id)?.name, &name)).await?;
+    }
     if let Some(is_wanted) = changes.settings.enable_logical_replication {
         let (asked, id) = (plane.clone(), id.clone());
         whole(async move { asked.let_publish(&id, is_wanted).await }).await?;
@@ -194,11 +199,7 @@ async fn update(
     }
     let updated = plane.store.with(move |tx| {
         let mut project = plane::project(tx, &id)?;
-        if access::seen_projects().is_some() && changes.name.as_ref().is_some_and(|name| *name != project.name) {
-            return Err(Problem::forbidden(
-                "this key opens some projects only, and another one may be meant by that name: take a key for all",
-            ));
-        }
+        changes.name.iter().try_for_each(|name| check_may_rename(&project.name, name))?;
         project.name = changes.name.unwrap_or(project.name);
         project.history_retention_s = changes.history_retention_seconds.unwrap_or(project.history_retention_s);
         project.defaults = changes.default_endpoint_settings.unwrap_or(project.defaults);
@@ -209,6 +210,15 @@ async fn update(
     });
     let project = updated.await?;
     Ok(Json(ChangedProject { project: view::project(&plane, &project), operations: Vec::new() }))
+}
+
+fn check_may_rename(old: &str, new: &str) -> Result<(), Problem> {
+    if access::seen_projects().is_some() && old != new {
+        return Err(Problem::forbidden(
+            "this key opens some projects only, and another one may be meant by that name: take a key for all",
+        ));
+    }
+    Ok(())
 }
 
 async fn delete(
