@@ -18,6 +18,7 @@ import runbooks
 from cluster import RELEASE, ROOT, Cluster, OgelError, pg_manifest, wait_until
 from consumers import Publisher, Recvlogical, Subscriber, debezium
 from test_hosts import another_host
+from test_keys import make_key
 
 DENIED = "42501"
 
@@ -51,6 +52,9 @@ def all_have(ids: list[int], *consumers: Consumer) -> None:
 def test_owners_get_logical_replication_and_nothing_else(shared: Cluster) -> None:
     # The guard rests on a message for the log, which these settings would not let come.
     shop = Publisher(shared, "guarded", publishes=False, log_min_messages="panic", wal_level="replica")
+    key = make_key(shared, shop.api, "--right", "write", "-p", "guarded")
+    refused = {"project": {"name": "other", "settings": {"enable_logical_replication": True}}}
+    assert key.send("PATCH", f"/api/v2/projects/{shop.id}", refused)[0] == 403, "and it switches nothing on"
     with pytest.raises(psycopg.OperationalError, match="ogel project publish"):
         psycopg.connect(shop.url, replication="database")
     shop.sql("CREATE ROLE guest LOGIN CREATEDB PASSWORD 'guest'")
@@ -171,6 +175,31 @@ def test_a_slot_that_keeps_too_much_is_lost_in_the_open(shared: Cluster, tmp_pat
         shared.ogel("slot", "drop", "fed", "-p", "bounded")
     assert "no slot" in shop.api.refusal("DELETE", f"/ogel/v1/projects/{shop.id}/branches/{shop.branch}/slots/ogel")
     assert shared.ogel("slot", "drop", "feed", "-p", "bounded")["slots"] == [] and warning() == ""
+
+
+def test_a_slot_moves_on_in_a_short_wake(shared: Cluster, tmp_path: Path) -> None:
+    """By itself PostgreSQL writes the first record to which a slot can move 15 seconds after its start."""
+    shop = Publisher(shared, "brief")
+    with Recvlogical(shop, tmp_path, "feed") as feed:
+        shop.wait_until_read("feed")
+        ((before,),) = shop.sql("INSERT INTO t VALUES (1) RETURNING pg_current_wal_insert_lsn()")
+        all_have([1], feed)
+        shop.api.ask("POST", f"{shop.path}/restart")
+        shop.wait_until_read("feed")
+        ((after,),) = shop.sql("INSERT INTO t VALUES (2) RETURNING pg_current_wal_insert_lsn()")
+        moved = f"""SELECT restart_lsn < '{after}' FROM pg_replication_slots
+                    WHERE slot_name = 'feed' AND restart_lsn > '{before}'"""
+        found = wait_until(lambda: shop.sql(moved), "the slot lets go of what is confirmed")
+        assert found == [(True,)], "it has moved to the start, and has not waited for a later record"
+
+
+def test_replication_off_is_an_ordinary_session(shared: Cluster) -> None:
+    shop = Publisher(shared, "ordinary", publishes=False)
+    shop.sleeps_after(1)
+    with psycopg.connect(shop.url, replication="off", autocommit=True) as client:
+        assert client.execute("SELECT 1", prepare=True).fetchall() == [(1,)]
+        shop.wait_until_asleep()
+        assert client.execute("SELECT 1", prepare=True).fetchall() == [(1,)]
 
 
 def test_streams_outlive_sleep_stop_and_kill(shared: Cluster, tmp_path: Path) -> None:
