@@ -195,10 +195,9 @@ def test_a_slot_moves_on_in_a_short_wake(shared: Cluster, tmp_path: Path) -> Non
 
 def test_replication_off_is_an_ordinary_session(shared: Cluster) -> None:
     shop = Publisher(shared, "ordinary", publishes=False)
-    shop.sleeps_after(1)
     with psycopg.connect(shop.url, replication="off", autocommit=True) as client:
         assert client.execute("SELECT 1", prepare=True).fetchall() == [(1,)]
-        shop.wait_until_asleep()
+        shop.api.ask("POST", f"{shop.path}/suspend")
         assert client.execute("SELECT 1", prepare=True).fetchall() == [(1,)]
 
 
