@@ -70,6 +70,12 @@ replay_smgr_grow(RelFileLocator rlocator, ForkNumber forknum, BlockNumber nblock
 	/* in front of this record the page server refuses its pages */
 	if (before == RELSIZE_ABSENT)
 		lwlsn_set_all_pages(&key, lsn_insert_position());
+
+	/*
+	 * no record may name them, and a dropped relation may have had this
+	 * number (hazard H63)
+	 */
+	file_cache_drop(&key, before == RELSIZE_ABSENT ? 0 : before, nblocks);
 	relsize_replayed(&key, nblocks);
 }
 

@@ -119,6 +119,14 @@ MUTATIONS = [
         "false",
         "dropped_one",
     ),
+    Mutation(
+        "H63",
+        "added blocks stay in the file cache",
+        "replay_smgr.c",
+        "file_cache_drop(&key, before == RELSIZE_ABSENT ? 0 : before, nblocks);",
+        "",
+        "used_before",
+    ),
     Mutation("H64", "what overflows is forgotten", "lwlsn.c", "raise_floor(victim->lsn);", "", "overflows"),
     Mutation(
         "H64", "the newest version is read", "page_client.c", "if (RecoveryInProgress())", "if (false)", "overflows"

@@ -19,6 +19,7 @@ import pytest
 from cluster import Cluster, pg_bin, wait_until
 from page_proxy import PageProxy
 from replica import Replica
+from test_many_tables import oid_counter  # noqa: F401
 from twin.followed import FollowedLife, followers
 from twin.pair import Difference
 from twin.servers import both
@@ -236,6 +237,30 @@ def test_a_database_with_the_number_of_a_dropped_one_has_nothing_of_it(writing: 
                 assert again.execute("SELECT count(*), pg_relation_size('t') FROM t").fetchall() == [(count, size)]
             sides.write("DROP DATABASE again WITH (FORCE)")
         sides.write("DROP DATABASE model")
+
+
+def test_a_table_whose_number_was_used_before_has_no_old_rows(
+    writing: Cluster,
+    oid_counter: Path,  # noqa: F811
+) -> None:
+    """H63. The replica has forgotten the size of the first table, and COPY adds blocks that no record names."""
+    others = [f"other{number}" for number in range(20)]
+    before = "; ".join([f"CREATE TABLE t AS {rows(8000)}", *(f"CREATE TABLE {table} (id int)" for table in others)])
+    with following(writing, before, {"ogel.relsize_cache_size": "16"}) as sides:
+        number = value(sides.writer, "SELECT pg_relation_filenode('t')")
+        for table in ("t", *others):
+            sides.same(f"SELECT count(*) FROM {table}")
+        sides.write(
+            "DROP TABLE other0, t, other1",
+            f"CREATE FUNCTION set_next_oid(oid) RETURNS void LANGUAGE c STRICT AS '{oid_counter}'",
+            f"SELECT set_next_oid({number})",
+            "CREATE TABLE t (id int, v int, t text)",
+        )
+        assert value(sides.writer, "SELECT pg_relation_filenode('t')") == number
+        with sides.writer.cursor().copy("COPY t FROM STDIN") as copy:
+            copy.write(f"1\t1\t{'y' * 200}\n" * 5000)
+        sides.write()
+        assert sides.same("SELECT count(*), min(v) FROM t") == [(5000, 1)]
 
 
 def test_no_page_comes_from_before_or_behind_replay_when_their_table_overflows(writing: Cluster) -> None:
