@@ -24,6 +24,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("transaction_timeout", "0"),
     ("lock_timeout", "0"),
     ("default_transaction_read_only", "off"),
+    // A replica refuses each query of a serializable transaction.
+    ("default_transaction_isolation", "read committed"),
     // Its queries are not the users', and one of them may contain a password, which must neither be kept nor read as another one.
     ("pg_stat_statements.track", "none"),
     ("debug_print_parse", "off"),

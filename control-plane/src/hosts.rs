@@ -16,8 +16,8 @@ use ogel_api::{
     catalog::{Catalog, Change, Changes},
     client::http::Http,
     host::{
-        Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag, Settings,
-        TICKET_SECRET, Used,
+        Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag, OLDER_PAGESERVER,
+        Settings, TICKET_SECRET, Used,
     },
     local,
     postgres::Newer,
@@ -49,7 +49,7 @@ const MACHINE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a host has said of a replica counts for so long.
 const LAG_IS_KNOWN_FOR: Duration = Duration::from_secs(30);
-/// Code of the refusal of a host that cannot run replicas which follow.
+/// Code of the refusal of a host that cannot run replicas which follow, or whose pageserver cannot serve them.
 pub const OLDER_HOST: &str = "OLDER_HOST";
 
 /// The hosts.
@@ -454,6 +454,9 @@ fn lag_of(compute: &Compute) -> Option<(String, (Lag, Instant))> {
 
 /// Hosts refuse fields that they do not know, and name them.
 fn not_started(host: &str, error: ApiError) -> Problem {
+    if error.error.contains(OLDER_PAGESERVER) {
+        return Problem { code: OLDER_HOST, ..Problem::not_now(OLDER_PAGESERVER) };
+    }
     if !error.error.contains("unknown field `follows`") {
         return error.into();
     }

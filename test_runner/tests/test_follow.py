@@ -14,6 +14,7 @@ import psycopg
 import pytest
 from api import Api
 from cluster import Cluster, lsn, pg_bin, pgbench, wait_until
+from page_proxy import PageProxy
 from replica import Replica
 
 SMALL = {"shared_buffers": "1MB"}
@@ -282,6 +283,23 @@ def test_a_backend_that_crashes_ends_the_life(keeping: Cluster):
         os.kill(session.info.backend_pid, signal.SIGKILL)
         wait_for_new_life(replica, pid)
         assert [life.parent.name for life in replica.dir.glob("lives/*/pgdata")] == ["2"]
+
+
+def test_it_starts_where_transactions_are_serializable_by_default(keeping: Cluster):
+    """A standby refuses those, and the supervisor's own first query must not be one."""
+    with Replica(keeping, {**SMALL, "default_transaction_isolation": "serializable"}) as replica:
+        with pytest.raises(psycopg.errors.FeatureNotSupported, match="cannot use serializable mode"):
+            replica.sql("SELECT 1")
+        with replica.connect(options=r"-c default_transaction_isolation=repeatable\ read") as session:
+            assert session.execute("SELECT pg_is_in_recovery()").fetchone() == (True,)
+
+
+def test_it_does_not_wait_for_a_pageserver_that_knows_no_replicas(keeping: Cluster):
+    with PageProxy(keeping) as wire:
+        wire.refusal = ("42601", "command not understood")
+        command = Replica(keeping, SMALL, pageserver_port=wire.port).command()
+        ended = subprocess.run(command, capture_output=True, text=True, timeout=15)
+    assert ended.returncode != 0 and "pageserver is of an older version" in ended.stderr.splitlines()[-1]
 
 
 def test_a_host_runs_replicas_beside_their_writer_and_shortens_their_start(keeping: Cluster):

@@ -2,8 +2,10 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
+use ogel_api::host::OLDER_PAGESERVER;
 use ogel_ids::Term;
+use ogel_pgwire::{WireError, sqlstate};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -72,6 +74,10 @@ impl Supervisor {
     }
 }
 
+fn is_not_understood(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::SYNTAX_ERROR)
+}
+
 struct Follower<'a> {
     supervisor: &'a Supervisor,
     life: &'a Life,
@@ -122,6 +128,7 @@ impl Follower<'_> {
         let manifest = loop {
             match self.lease.begin(config, self.life, *run_user).await {
                 Ok(manifest) => break manifest,
+                Err(error) if is_not_understood(&error) => bail!(OLDER_PAGESERVER),
                 Err(error) => {
                     board.waiting(format!("no basebackup from pageserver {} yet: {error:#}", config.pageserver));
                 }

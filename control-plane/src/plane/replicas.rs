@@ -150,7 +150,10 @@ impl Plane {
         const REASON: &str = "it was made";
         match self.start(project, id, REASON).await {
             Err(problem) if problem.code == OLDER_HOST && options.replica_kind.is_none() => {
-                tracing::warn!(endpoint = id, "its host is of an older version: the replica shows a moment");
+                tracing::warn!(
+                    endpoint = id,
+                    "its host or the pageserver is of an older version: the replica shows a moment"
+                );
                 let changed = id.to_owned();
                 let update = "UPDATE endpoint SET follows = 0 WHERE id = ?";
                 self.store.with(move |tx| Ok(tx.execute(update, [changed])?)).await?;

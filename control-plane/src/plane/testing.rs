@@ -69,6 +69,8 @@ pub struct Machines {
     pub lags: Mutex<BTreeMap<String, Lag>>,
     /// It knows no replicas that follow.
     pub is_older: AtomicBool,
+    /// Its pageserver knows none.
+    pub has_older_pageserver: AtomicBool,
     /// It does not say what it runs.
     pub is_silent: AtomicBool,
 }
@@ -128,6 +130,10 @@ async fn host(
             let spec: ComputeSpec = serde_json::from_slice(&body).expect("a compute is described");
             if spec.follows && machines.is_older.load(Ordering::Relaxed) {
                 return Err(ApiError::bad_request("unknown field `follows`, expected one of `tenant`", "correct that"));
+            }
+            if spec.follows && machines.has_older_pageserver.load(Ordering::Relaxed) {
+                let said = format!("the compute does not start: {}", ogel_api::host::OLDER_PAGESERVER);
+                return Err(ApiError::unavailable(said, "correct that and try again"));
             }
             let compute = described(id, &spec);
             running.insert((*id).to_owned(), spec);

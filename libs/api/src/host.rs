@@ -11,6 +11,10 @@ use utoipa::ToSchema;
 /// they do not know.
 pub const TICKET_SECRET: &str = "ogel-ticket-secret";
 
+/// Why a replica does not start. The control plane looks for these words in what the host answers.
+pub const OLDER_PAGESERVER: &str =
+    "the pageserver is of an older version, which serves no replicas that follow: update it";
+
 /// A compute as it is wanted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -84,6 +84,15 @@ async fn an_older_host_gives_a_moment_only_to_those_who_name_no_kind() {
 }
 
 #[tokio::test]
+async fn an_older_pageserver_counts_as_an_older_host() {
+    let (world, project) = shop().await;
+    world.machines.has_older_pageserver.store(true, Ordering::Relaxed);
+    assert!(world.endpoint(&add(&world, &project, replica(None)).await).await.shows_a_moment());
+    let refused = world.plane.add_endpoint(&project, "main", &replica(Some(ReplicaKind::Follow))).await;
+    assert!(refused.err().expect("it cannot").message.contains("pageserver is of an older version"));
+}
+
+#[tokio::test]
 async fn one_that_was_out_of_reach_during_a_reset_is_moved() {
     let (world, project) = shop().await;
     let id = add(&world, &project, replica(None)).await;
