@@ -143,6 +143,15 @@ def test_replica_and_writer_sleep_by_themselves(cluster: Cluster):
     ask(shop.writer_url, "UPDATE t SET a = 2; ALTER ROLE CURRENT_USER PASSWORD 'set-by-sql'")
     path = f"/projects/{shop.id}/endpoints/"
     shop.api.ask("PATCH", path + shop.replica, {"endpoint": {"suspend_timeout_seconds": -1}})
+
+    def password_counts() -> bool:
+        try:
+            return bool(ask(shop.url, "SELECT true", password="set-by-sql"))
+        except psycopg.OperationalError as error:
+            assert "password authentication failed" in str(error)
+            return False
+
+    wait_until(password_counts, "the password that SQL has set counts, which takes up to a second", 10)
     shop.api.ask("PATCH", path + shop.writer, {"endpoint": {"suspend_timeout_seconds": 1}})
     with connect(shop.url, password="set-by-sql") as reader:
 
