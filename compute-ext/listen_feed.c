@@ -41,6 +41,7 @@
 #include "access/xlog.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
+#include "commands/async.h"
 #include "guc.h"
 #include "libpq/auth.h"
 #include "libpq/libpq.h"
@@ -261,9 +262,11 @@ feed(Oid database, uint64 heard_term, ListenPosition heard)
 	send_all();
 	while (!server_stops)
 	{
+		/* Waits for a page or for the proxy reset the latch, but not this. */
+		notifyInterruptPending = false;
 		send_committed(database);
 		if (!server_stops)
-			wait_for(0, HEARTBEAT_MS);
+			wait_for(0, notifyInterruptPending ? 0 : HEARTBEAT_MS);
 	}
 	/* Sessions are told to end, and some may commit first (hazard H74). */
 	while (has_sessions(database))

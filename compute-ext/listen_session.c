@@ -83,7 +83,9 @@ listen_session_tie(void)
 {
 	int			count = has_listened ? list_length(channels()) : 0;
 
-	has_listened = count > 0;
+	/* A LISTEN has its channel only at the commit. */
+	if (!IsTransactionOrTransactionBlock())
+		has_listened = count > 0;
 	if (count == 0)
 		return NULL;
 	if (count > MOST_CHANNELS)
@@ -119,7 +121,9 @@ at_xact_event(XactEvent event, void *arg)
 	static StringInfoData message;
 	static bool is_made = false;
 
-	if (event == XACT_EVENT_PRE_COMMIT && tells_position && whereToSendOutput == DestRemote)
+	/* Reading the queue commits too, in no query, and would never end. */
+	if (event == XACT_EVENT_PRE_COMMIT && tells_position && debug_query_string != NULL &&
+		whereToSendOutput == DestRemote)
 	{
 		initStringInfo(&names);
 		append_channels(&names);

@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import random
 import signal
-import socket
-import struct
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from typing import Any
+from urllib.parse import urlsplit
 
 import psycopg
 import pytest
 from cluster import Cluster, wait_until
 from listening import Listener, Shop, notify
+from raw_login import Refused, log_in
 
 ODD = 'Odd "name" \x01 ü'
 
@@ -120,6 +120,27 @@ def test_listeners_that_share_one_server_hear_what_a_direct_one_hears(shop: Shop
     raw.prepare(b"", b"SELECT 42")
     shop.until_shared(3)
     assert raw.exec_prepared(b"", []).get_value(0, 0) == b"42"
+
+
+def test_a_listen_counts_whose_transaction_begins_behind_another_in_one_query(shop: Shop) -> None:
+    with shop.connect() as connection, shop.connect() as other:
+        listener = Listener(connection)
+        connection.execute("SET work_mem = '5MB'; COMMIT; BEGIN; LISTEN news")
+        connection.execute("COMMIT")
+        stranger = Listener(other)
+        for payload in ["one", "two"]:
+            notify(other, payload)
+        assert stranger.heard == [], "it has got a server that still listens"
+        listener.expect(["one", "two"])
+
+
+def test_a_client_that_asks_for_its_position_itself_goes_on(listen: Listen) -> None:
+    listener = listen()
+    raw = listener.connection.pgconn
+    raw.send_query(b"SET ogel.tells_position = on; NOTIFY news, 'own'")
+    wait_until(lambda: listener.read() and not raw.is_busy() and raw.get_result() is None, "it is answered", 30)
+    listener.connection.execute("SELECT 1")
+    assert listener.heard == ["own"]
 
 
 def test_the_last_commit_before_a_stop_is_heard(shop: Shop, listen: Listen) -> None:
@@ -230,15 +251,17 @@ def test_a_client_that_does_not_read_is_cut_and_others_go_on(shop: Shop, listen:
 
 
 def test_only_proxies_get_a_feed(shop: Shop) -> None:
-    packet = struct.pack("!I", 3 << 16) + b"user\0shop\0ogel.notifications\x005 0 0\0\0"
-    with socket.create_connection(("127.0.0.1", shop.compute_port())) as direct:
-        direct.sendall(struct.pack("!I", len(packet) + 4) + packet)
-        assert b"SCRAM-SHA-256" in direct.recv(1000), "it asks for the platform's secret"
-    # A door has none, and the proxy's clients show passwords there.
-    door = ("127.0.0.1", int(shop.cluster.url().rsplit(":", 1)[1].split("/")[0]))
-    with socket.create_connection(door, source_address=("127.0.0.2", 0)) as asked:
-        asked.sendall(struct.pack("!I", len(packet) + 4) + packet)
-        assert b"SCRAM-SHA-256" in asked.recv(1000)
+    feed = {"ogel.notifications": "5 0 0"}
+    owner = {"user": "shop", "database": "shop"}
+    assert log_in(shop.compute_port(), shop.login["password"], owner)
+    for port, named in [(shop.compute_port(), {}), (shop.port, {"options": f"endpoint={shop.endpoint}"})]:
+        with pytest.raises(Refused, match="password authentication failed"):
+            log_in(port, shop.login["password"], owner | named | feed)
+    # A door has no secret, and the proxy's clients show passwords there.
+    shop.cluster.ogel("role", "password", "postgres", "--new")
+    url = urlsplit(shop.cluster.ogel("url", "--pooled")["connection_string"])
+    with pytest.raises(Refused, match="is for proxies only"):
+        log_in(url.port or 0, url.password or "", {"user": url.username or "", "database": "postgres"} | feed)
 
 
 def test_a_door_sleeps_under_its_listeners_and_a_reset_ends_them(shop: Shop) -> None:
