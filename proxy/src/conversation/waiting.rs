@@ -10,7 +10,7 @@ use ogel_ids::Lsn;
 use ogel_pgwire::put_message;
 
 use super::{Asked, Conversation, checks, reading::Passed, until_nul};
-use crate::own_writes::{OwnWrites, STATEMENT, reads_nothing};
+use crate::own_writes::{OwnWrites, STATEMENT, may_end_transaction, reads_nothing};
 
 /// A client's waits.
 #[derive(Debug, Default)]
@@ -67,14 +67,15 @@ impl Conversation {
         };
         // A transaction may end with this message. If its snapshot was taken, the server has not waited for it, and the next one must.
         let (is_harmless, is_simple) = (sql.is_some_and(reads_nothing), matches!(tag, b'Q' | b'F'));
-        let asked = self.waiting.asked.take_if(|_| is_harmless || is_simple).or(self.waiting.asked);
+        let may_end = is_harmless || is_simple || tag == b'B' && sql.is_none_or(may_end_transaction);
+        let asked = self.waiting.asked.take_if(|_| may_end).or(self.waiting.asked);
         if is_harmless {
             return None;
         }
         let (wait, newest) = self.waiting.own.as_ref()?.wait(asked)?;
         self.asked.push_back(Asked::StandIn(STATEMENT.into()));
         self.asked.push_back(Asked::Leftover);
-        self.waiting.asked = (!is_simple).then_some(newest);
+        self.waiting.asked = (!may_end).then_some(newest);
         // After messages that have had no Sync yet, the client has to send one itself.
         self.waiting.owes_sync = is_simple && !self.is_open;
         Some(wait)

@@ -33,7 +33,7 @@ use ogel_ids::{Lsn, TimelineId};
 use crate::{identity::Identity, server::Server};
 use branches::Branch;
 pub use branches::Branches;
-pub use words::{STATEMENT, reads_nothing};
+pub use words::{STATEMENT, may_end_transaction, reads_nothing};
 use words::{Told, is_standby, put_wait};
 
 /// What one client has to do with the writes of its branch.

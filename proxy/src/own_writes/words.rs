@@ -83,11 +83,19 @@ pub fn put_wait(messages: &mut BytesMut, Wait { own, all, must_catch_up }: &Wait
 pub fn reads_nothing(sql: &[u8]) -> bool {
     let sql = sql.trim_ascii();
     let sql = sql.strip_suffix(b";").unwrap_or(sql);
+    sql.len() <= LONGEST_READING_NOTHING && !sql.contains(&b';') && (sql.is_empty() || begins_as_reading_nothing(sql))
+}
+
+/// Whether a statement could be a COMMIT or a ROLLBACK. Behind a comment, anything could.
+pub fn may_end_transaction(sql: &[u8]) -> bool {
+    let sql = sql.trim_ascii_start();
+    matches!(sql.first(), Some(b'/' | b'-' | b';')) || begins_as_reading_nothing(sql)
+}
+
+fn begins_as_reading_nothing(sql: &[u8]) -> bool {
     let begins_with =
         |words: &&str| sql.get(..words.len()).is_some_and(|own| own.eq_ignore_ascii_case(words.as_bytes()));
-    sql.len() <= LONGEST_READING_NOTHING
-        && !sql.contains(&b';')
-        && (sql.is_empty() || READING_NOTHING.iter().any(begins_with))
+    READING_NOTHING.iter().any(begins_with)
 }
 
 #[cfg(test)]

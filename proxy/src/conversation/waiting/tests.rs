@@ -125,3 +125,12 @@ fn a_pipeline_that_stays_open_waits_for_newer_writes() {
     pair.commit("B0");
     assert_eq!(tags(&pair.say(&extended("TABLE t"), 1000)), "PCPBE");
 }
+
+/// In a transaction that has its only snapshot, the server passes over a wait.
+#[test]
+fn what_may_follow_the_end_of_a_transaction_has_its_own_wait() {
+    for end in ["/* checkout */ COMMIT", &format!("COMMIT /* {} */", "x".repeat(200))] {
+        let said = [end, "TABLE t"].map(extended).concat();
+        assert_eq!(tags(&Pair::new().say(&said, 1000)), ["PCPBE", "PCPBE"].concat());
+    }
+}
