@@ -7,7 +7,7 @@
  * is a tie, and stays one for proxies that know no better.  Where a feed
  * (listen_feed.c) would tell the client the same, the tie names that feed:
  *
- *	  LISTEN in database OID of timeline ID in term NUMBER for role OID
+ *	  LISTEN in database OID of timeline ID in term NUMBER for role OID on COUNT
  *
  * A transaction that commits with ogel.tells_position on is answered with the
  * setting ogel.position, before any further notification:
@@ -94,8 +94,8 @@ listen_session_tie(void)
 		return "LISTEN in another encoding";
 	if (!ogel_remote || is_read_only_copy())
 		return "LISTEN";
-	return psprintf("LISTEN in database %u of timeline %s in term %s for role %u",
-					MyDatabaseId, ogel_timeline, ogel_term, GetAuthenticatedUserId());
+	return psprintf("LISTEN in database %u of timeline %s in term %s for role %u on %d",
+					MyDatabaseId, ogel_timeline, ogel_term, GetAuthenticatedUserId(), count);
 }
 
 static void

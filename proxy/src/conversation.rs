@@ -83,7 +83,9 @@ pub struct Conversation {
     misread: usize,
     /// What the session's settings take of the room.
     settings_bytes: usize,
-    /// How many of them the server does not have.
+    /// And the channels to which it listens by a feed.
+    channel_bytes: usize,
+    /// How many statements the server does not have.
     missing: usize,
     /// Some are stale.
     has_stale: bool,
@@ -169,6 +171,7 @@ impl Conversation {
             reads_by: Settings::default(),
             misread: 0,
             settings_bytes: 0,
+            channel_bytes: 0,
             missing: 0,
             has_stale: false,
             awaits: None,

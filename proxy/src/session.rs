@@ -166,7 +166,9 @@ impl<'a> Session<'a> {
             let others = Others { pool, holder: &holder, idle_after, mark, retry_at };
             let end = relay::pass(&mut self.stream, &mut server.stream, talk, mem::take(&mut first), others).await?;
             if end != End::Listens {
-                *listener = None;
+                if listener.take().is_some() {
+                    talk.lock().keep_channels(0);
+                }
                 break end;
             }
             holder.works();

@@ -11,6 +11,8 @@ pub const POSITION: &[u8] = b"ogel.position\0";
 const TIE: &str = "LISTEN in database ";
 /// Has the server tell that at the commit. It needs a second statement, which makes a transaction of both.
 const TELL: &str = "SET LOCAL ogel.tells_position = on";
+/// What a channel of a client takes in the proxy at most: its name three times, and its place in a feed's index.
+const CHANNEL_BYTES: usize = 512;
 
 /// A place between two notifications of a timeline. Each start of a compute has a higher term, and a new queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +37,8 @@ pub struct Listening {
     pub term: u64,
     /// The OID of who has logged in.
     pub role: u32,
+    /// How many it listens to.
+    pub channels: usize,
 }
 
 /// What a server has told of a session that listens.
@@ -66,9 +70,19 @@ impl Conversation {
         let tie = str::from_utf8(super::tie(self.session.as_ref()?)).ok()?;
         let (database, rest) = tie.strip_prefix(TIE)?.split_once(" of timeline ")?;
         let (timeline, rest) = rest.split_once(" in term ")?;
-        let (term, role) = rest.split_once(" for role ")?;
+        let (term, rest) = rest.split_once(" for role ")?;
+        let (role, channels) = rest.split_once(" on ")?;
         let source = Source { database: database.parse().ok()?, timeline: timeline.to_owned() };
-        Some(Listening { source, term: term.parse().ok()?, role: role.parse().ok()? })
+        Some(Listening { source, term: term.parse().ok()?, role: role.parse().ok()?, channels: channels.parse().ok()? })
+    }
+
+    /// Takes room for so many channels instead of those before. A client that finds none keeps its server.
+    pub fn keep_channels(&mut self, count: usize) -> bool {
+        self.room.free(std::mem::take(&mut self.channel_bytes));
+        let bytes = count.saturating_mul(CHANNEL_BYTES);
+        let fits = self.room.take(bytes);
+        self.channel_bytes = if fits { bytes } else { 0 };
+        fits
     }
 
     /// The process number that the client takes for its own.
@@ -113,5 +127,21 @@ impl Conversation {
         }
         (self.has_unnamed, self.told) = (false, None);
         messages
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conversation::Taken;
+
+    #[test]
+    fn channels_take_the_room_of_their_compute() {
+        let taken = Taken::default();
+        let mut clients: Vec<_> = (0..200).map(|_| Conversation::new(true, [0; 4]).beside(taken.clone())).collect();
+        let kept: Vec<bool> = clients.iter_mut().map(|client| client.keep_channels(1000)).collect();
+        assert_eq!((kept[100], kept[199]), (true, false));
+        assert!(clients[0].keep_channels(1000), "instead of those before");
+        assert!(clients[0].keep_channels(0) && clients[199].keep_channels(1000));
     }
 }

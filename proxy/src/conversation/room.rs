@@ -1,4 +1,4 @@
-//! Room for what the proxy keeps of a session, so that another server can have it: texts of statements, and settings. A client that has more keeps its
+//! Room for what the proxy keeps of a session, so that another server can have it: texts of statements, settings, and channels. A client that has more keeps its
 //! server instead.
 
 use std::sync::{

@@ -1,10 +1,13 @@
-//! When a feed without a connection makes one, and when it gives up. No I/O.
+//! When a feed makes a connection, and when it gives up. No I/O.
 
 use std::time::Duration;
 
 use ogel_api::proxy::{Awake, EndpointState};
 
-use super::{Loss, backlog::UNHEARD_RUN};
+use super::{
+    Loss,
+    backlog::{RESTARTED, UNHEARD_RUN},
+};
 
 /// A connection that has broken is made again within this time, or the compute has gone with it.
 const MENDED_WITHIN: Duration = Duration::from_secs(3);
@@ -12,6 +15,8 @@ const MENDED_WITHIN: Duration = Duration::from_secs(3);
 const DOOR_KNOWN_WITHIN: Duration = Duration::from_secs(3);
 /// A compute that is awake is reached within this time. It keeps its first notifications for a minute.
 const REACHED_WITHIN: Duration = Duration::from_secs(30);
+/// The last words of a compute are read within this time after the next one has started.
+const LAST_WORDS_WITHIN: Duration = Duration::from_secs(10);
 
 pub const UNREACHABLE: Loss = "the proxy has lost its connection to the database";
 pub const REPLACED: Loss = "the branch has other data by now";
@@ -87,6 +92,20 @@ impl Comeback {
     }
 }
 
+/// Since when a feed's compute is known to run elsewhere. One whose machine is cut off from all but the proxy lives on, and says that nothing is new.
+#[derive(Default)]
+pub struct Elsewhere(Option<Duration>);
+
+impl Elsewhere {
+    /// Whether a connection to this place is still worth hearing (hazard H74).
+    pub fn check(&mut self, place: &Awake, state: Option<&EndpointState>, now: Duration) -> Result<(), Loss> {
+        if state.and_then(|state| state.place.as_ref()).is_some_and(|known| known.address != place.address) {
+            self.0.get_or_insert(now);
+        }
+        if self.0.is_some_and(|since| now - since > LAST_WORDS_WITHIN) { Err(RESTARTED) } else { Ok(()) }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,6 +145,16 @@ mod tests {
         assert!(matches!(comeback.next(Some(&stale), TIMELINE, true, Duration::from_secs(1)), Step::Connect(_)));
         assert_eq!(step(&mut comeback, Some(&stale), 4), "connect", "it has restarted");
         assert_eq!(step(&mut Comeback::stopped(Some(&stale)), Some(&state(3, Some(true))), 1), "connect");
+    }
+
+    #[test]
+    fn a_compute_that_lives_on_beside_the_next_is_given_up() {
+        let (here, mut moved) = (state(1, Some(false)), state(3, Some(false)));
+        moved.place.as_mut().expect("awake").address = "other:1".into();
+        let (place, mut elsewhere) = (here.place.clone().expect("awake"), Elsewhere::default());
+        let seen = [(Some(&here), 0), (None, 100), (Some(&moved), 200), (Some(&moved), 205), (None, 211)];
+        let checked = seen.map(|(state, at_s)| elsewhere.check(&place, state, Duration::from_secs(at_s)));
+        assert_eq!(checked, [Ok(()), Ok(()), Ok(()), Ok(()), Err(RESTARTED)]);
     }
 
     #[test]

@@ -22,7 +22,7 @@ use tokio::{
 use super::{
     Loss,
     backlog::Backlog,
-    comeback::{Comeback, REPLACED, Step},
+    comeback::{Comeback, Elsewhere, REPLACED, Step},
     wire::{Connection, Said},
 };
 use crate::{
@@ -167,7 +167,7 @@ impl Feed {
                 Step::Wait => None,
             };
             if let Some(place) = place {
-                match self.hear(&place).await {
+                match self.hear(&place, &states).await {
                     End::Lost(loss) => return loss,
                     End::Refused(reason) => tracing::debug!(endpoint = self.endpoint, reason, "a feed is refused"),
                     End::Stopped => {
@@ -189,7 +189,7 @@ impl Feed {
     }
 
     /// One connection, to its end.
-    async fn hear(&self, place: &Awake) -> End {
+    async fn hear(&self, place: &Awake, states: &Followed) -> End {
         let heard = self.backlog.lock().heard();
         let mut connection = match Connection::open(place, self.source.database, heard).await {
             Ok(connection) => connection,
@@ -204,8 +204,11 @@ impl Feed {
         if let Err(loss) = begun {
             return End::Lost(loss);
         }
-        let _connected = Connected::new(self);
+        let (_connected, mut elsewhere, began) = (Connected::new(self), Elsewhere::default(), Instant::now());
         loop {
+            if let Err(loss) = elsewhere.check(place, states.borrow().as_ref(), began.elapsed()) {
+                return End::Lost(loss);
+            }
             self.moved.notify_waiters();
             self.make_room().await;
             let said = connection.next().await;

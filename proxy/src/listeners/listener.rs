@@ -88,7 +88,10 @@ impl Listener {
         identity: &Identity,
         mut line: Line<'_>,
     ) -> Result<bool, Failure> {
-        let Some(Listening { source, term, role }) = line.talk.lock().listening() else { return Ok(false) };
+        let Some(Listening { source, term, role, channels }) = line.talk.lock().listening() else { return Ok(false) };
+        if !line.talk.lock().keep_channels(channels) {
+            return Ok(false);
+        }
         let feed = Feeds::of(proxy, identity, source);
         feed.note_needed(term);
         let (woken, process) = (Arc::new(Notify::new()), line.talk.lock().told_process());
