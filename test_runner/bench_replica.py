@@ -2,7 +2,7 @@
 
 Lag is the time from the answer to a commit until a query on the replica sees it, while pgbench runs at a fixed rate.
 The stock standby streams asynchronously from a stock primary with the same settings. For lag and cost, the writer
-has one half of the cores, with its storage and its load, and the replicas have the other half. Starts have all.
+has one half of the cores, and the replicas have the other half. Storage and load run where there is room.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import psycopg
@@ -39,6 +39,14 @@ def on(cores: list[int]) -> Iterator[None]:
         yield
     finally:
         os.sched_setaffinity(0, before)
+
+
+def confine(folder: Path, cores: list[int]) -> None:
+    """The PostgreSQL that runs below this folder stays on these cores, with the processes that it starts."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cwd").readlink().is_relative_to(folder):
+                os.sched_setaffinity(int(process.name), cores)
 
 
 @contextmanager
@@ -130,7 +138,8 @@ def stock_pair(scale: int) -> Iterator[tuple[str, str]]:
     try:
         primary, standby = stock.dir / "primary", stock.dir / "standby"
         stock.run("initdb", "-D", primary, "-U", "postgres", "-A", "trust", "-N")
-        stock.serve(primary, 0)
+        with on(WRITER_CORES):
+            stock.serve(primary, 0)
         fill(stock.url(), scale)
         stock.run("pg_basebackup", "-D", standby, "-d", stock.url(), "-R", "-c", "fast", "--no-sync")
         with on(REPLICA_CORES):
@@ -178,9 +187,8 @@ def main() -> int:
     try:
         fill(cluster.up().url(), args.scale)
         starts(cluster, args.rounds)
-        cluster.ogel("down")
-        os.sched_setaffinity(0, WRITER_CORES)
-        cluster.up()
+        cluster.ogel("compute", "start", "main")
+        confine(cluster.dir / "compute-main", WRITER_CORES)
         with apart(Replica(cluster, {"shared_buffers": SETTINGS["shared_buffers"]})) as replica:
             # Replay skips what is not in memory: a replica that is read has more to do.
             replica.sql("SELECT count(*) FROM pgbench_accounts WHERE aid % 10 = 0")
