@@ -11,7 +11,7 @@ ENTRIES = dict(re.findall(r"^### (H\d+)\. .*\n((?:(?!##).*\n)+)", (ROOT / "docs/
 
 
 def test_every_number_is_explained():
-    found = subprocess.run(["git", "grep", "-hIoP", r"\bH[1-9][0-9]?\b"], cwd=ROOT, capture_output=True, text=True, check=True)
+    found = subprocess.run(["git", "grep", "-hIoP", r"\bH[1-9][0-9]{0,2}\b"], cwd=ROOT, capture_output=True, text=True, check=True)
     assert set(found.stdout.split()) - set(ENTRIES) == set()
     assert list(ENTRIES) == [f"H{number}" for number in range(1, len(ENTRIES) + 1)]
 
