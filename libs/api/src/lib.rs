@@ -10,6 +10,7 @@
 //! - [`catalog`]: roles and databases of a running PostgreSQL.
 //! - [`metrics`]: what a compute counts.
 //! - [`overview`]: what people see first of many projects.
+//! - [`pageservers`]: which pageserver serves a project.
 //! - [`platform`]: the control plane's `/ogel/v1`.
 //! - [`postgres`]: whether a server runs the newest release.
 //! - [`proxy`]: what a proxy asks the control plane.
@@ -34,6 +35,7 @@ pub mod host;
 pub mod local;
 pub mod metrics;
 pub mod overview;
+pub mod pageservers;
 pub mod platform;
 pub mod postgres;
 pub mod process;

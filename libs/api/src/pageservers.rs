@@ -1,0 +1,174 @@
+//! The control plane's `/ogel/v1` for pageservers: which there are, and which one serves a project.
+//!
+//! | route | body | answer |
+//! |---|---|---|
+//! | `GET /pageservers` | | [`Pageservers`] |
+//! | `POST /pageservers/N/drain` | | [`Pageserver`]: its projects move away, and it gets no new ones |
+//! | `POST /pageservers/N/fill` | | [`Pageserver`]: it is not drained any more, and gets its share of the projects |
+//! | `DELETE /pageservers/N` | | [`Pageserver`]: one that is gone for good is forgotten |
+//! | `GET /projects/ID/pageserver` | | [`Served`] |
+//! | `PUT /projects/ID/pageserver` | [`NewMove`] | [`Served`]: the move has begun |
+
+use std::fmt;
+
+use jiff::Timestamp;
+use ogel_ids::{NodeId, TenantId};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What a pageserver does, as its control plane sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PageserverState {
+    /// It answers.
+    Well,
+    /// It does not answer the control plane, and keeps its projects.
+    Silent,
+    /// Hosts do not reach it either, so others serve its projects.
+    Lost,
+    /// Another pageserver has its number. It gets no project.
+    Twin,
+}
+
+impl fmt::Display for PageserverState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Well => "well",
+            Self::Silent => "silent",
+            Self::Lost => "lost",
+            Self::Twin => "twin",
+        })
+    }
+}
+
+/// A pageserver as its control plane sees it.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Pageserver {
+    /// Its `OGEL_NODE_ID`.
+    pub number: NodeId,
+    /// Where it has last answered HTTP: HOST:PORT.
+    pub address: String,
+    /// What it does.
+    pub state: PageserverState,
+    /// Its projects move away, and it gets no new ones.
+    pub is_draining: bool,
+    /// Projects move to it until it has its share.
+    pub is_filling: bool,
+    /// How many projects it serves.
+    pub projects: u64,
+    /// How many of them have a compute that runs.
+    pub awake_projects: u64,
+    /// Disk that it may use, as it has last said.
+    pub disk_bytes: u64,
+    /// The part of that which its projects need.
+    pub needed_bytes: u64,
+    /// For how long it has not answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_s: Option<u64>,
+    /// What is wrong with it, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
+}
+
+/// `GET /ogel/v1/pageservers`
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Pageservers {
+    /// By number.
+    pub pageservers: Vec<Pageserver>,
+    /// The moves that are under way, then the last ones that have ended; the newest first.
+    pub moves: Vec<Move>,
+}
+
+/// The step that a move is at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveStep {
+    /// The new pageserver fetches the layers that the old one has on its disk.
+    Warm,
+    /// The old one uploads what it has, and then nothing more.
+    Pause,
+    /// The new one takes the project.
+    Claim,
+    /// The new one ingests the WAL that the old one has.
+    CatchUp,
+    /// Computes get the new address.
+    Tell,
+    /// The old one closes the project.
+    LetGo,
+    /// The new one serves the project.
+    Done,
+    /// The move has ended early, and `error` says why.
+    GivenUp,
+}
+
+impl MoveStep {
+    /// Whether no step follows.
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Done | Self::GivenUp)
+    }
+}
+
+/// Why a project moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MoveReason {
+    /// Somebody has asked for this move.
+    Asked,
+    /// The old pageserver is drained.
+    Drain,
+    /// The new pageserver is filled.
+    Fill,
+    /// The old pageserver's disk is nearly full.
+    Full,
+    /// The old pageserver is lost.
+    Lost,
+}
+
+/// A project on its way from one pageserver to another.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Move {
+    /// The project's tenant.
+    pub tenant: TenantId,
+    /// The project's name, unless it is deleted or not finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+    /// The old pageserver.
+    pub from: NodeId,
+    /// The new one.
+    pub to: NodeId,
+    /// Why.
+    pub reason: MoveReason,
+    /// How far it has come.
+    pub step: MoveStep,
+    /// While it warms: what the new pageserver has yet to fetch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_bytes: Option<u64>,
+    /// When it began.
+    pub began_at: Timestamp,
+    /// When it ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Timestamp>,
+    /// Why its step is tried again, or why it was given up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// `PUT /ogel/v1/projects/ID/pageserver`
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewMove {
+    /// The pageserver that shall serve the project.
+    pub pageserver: NodeId,
+}
+
+/// `GET /ogel/v1/projects/ID/pageserver`
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Served {
+    /// The project's id.
+    pub project_id: String,
+    /// The pageserver that serves it.
+    pub pageserver: NodeId,
+    /// Its move that is under way, else the last one since the control plane has started.
+    #[serde(default, rename = "move", skip_serializing_if = "Option::is_none")]
+    pub last_move: Option<Move>,
+}
