@@ -6,12 +6,14 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 sys.path.insert(0, str(Path(__file__).resolve().parent))
 
 from harness.cluster import ALIVE, Cluster  # noqa: E402
+from harness.servers import Servers  # noqa: E402
 
 # Tests run side by side (`-n`): each worker's clusters have ports of their own, below those that the system hands out.
 if worker := os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw"):
@@ -40,6 +42,20 @@ def make_cluster() -> Iterator[Callable[..., Cluster]]:
     yield make
     for cluster in made:
         cluster.remove()
+
+
+@pytest.fixture
+def make_servers() -> Iterator[Callable[..., Servers]]:
+    """Makes clusters of plain programs that are not started yet."""
+    made: list[Servers] = []
+
+    def make(**options: Any) -> Servers:
+        made.append(Servers(**options))
+        return made[-1]
+
+    yield make
+    for servers in made:
+        servers.remove()
 
 
 @pytest.fixture

@@ -30,7 +30,7 @@ PG_MAJOR = int(os.environ.get("OGEL_PG_MAJOR") or PG_MAJORS[0])
 NO_CHECKSUMS = ["--no-data-checksums"] if PG_MAJOR >= 18 else []
 
 # Those whose logs a failed test shows.
-ALIVE: weakref.WeakSet[Cluster] = weakref.WeakSet()
+ALIVE: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class OgelError(Exception):
