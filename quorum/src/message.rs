@@ -165,6 +165,8 @@ pub struct AppendAnswer {
 /// How far the pageserver is; 0 = none heard of. remote_consistent ≤ disk_consistent ≤ last_record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PageserverFeedback {
+    /// Of the pageserver's claim on the tenant. 0: the pageserver, or a safekeeper on the way, is too old to tell it.
+    pub generation: Generation,
     /// Ingested.
     pub last_record_lsn: Lsn,
     /// Ingested and in fsynced layer files.
@@ -174,9 +176,18 @@ pub struct PageserverFeedback {
 }
 
 impl PageserverFeedback {
-    /// The furthest of both, field by field: every one of these positions only grows.
-    pub fn max(self, other: Self) -> Self {
+    /// What holds once `other` is heard. A newer owner may be far behind a dead one, so its positions replace, and
+    /// those of an older one do not count (H93). Within a generation positions only grow. Those without a generation
+    /// count as the present one's: were they ignored, writers would wait for ever behind an older program.
+    pub fn updated_by(self, other: Self) -> Self {
+        if other.generation > self.generation {
+            return other;
+        }
+        if other.generation < self.generation && other.generation != Generation(0) {
+            return self;
+        }
         Self {
+            generation: self.generation,
             last_record_lsn: self.last_record_lsn.max(other.last_record_lsn),
             disk_consistent_lsn: self.disk_consistent_lsn.max(other.disk_consistent_lsn),
             remote_consistent_lsn: self.remote_consistent_lsn.max(other.remote_consistent_lsn),

@@ -206,7 +206,9 @@ impl AcceptorMessage {
                 put_history(&mut out, &m.history);
             }
             AcceptorMessage::AppendAnswer(m) => {
-                out.put_u8(b'A');
+                // The shell clears the pageserver's generation for a proposer that has not asked for it.
+                let has_generation = m.pageserver.generation != Generation(0);
+                out.put_u8(if has_generation { b'B' } else { b'A' });
                 out.put_u32(m.generation.0);
                 for number in [m.term.0, m.last_log_term.0, m.flush_lsn.0, m.settled_lsn.0, m.commit_lsn.0] {
                     out.put_u64(number);
@@ -214,6 +216,9 @@ impl AcceptorMessage {
                 let p = &m.pageserver;
                 for lsn in [p.last_record_lsn, p.disk_consistent_lsn, p.remote_consistent_lsn] {
                     out.put_u64(lsn.0);
+                }
+                if has_generation {
+                    out.put_u32(p.generation.0);
                 }
             }
             AcceptorMessage::Refused(m) => {
@@ -262,7 +267,7 @@ impl AcceptorMessage {
                 commit_lsn: reader.lsn("commit_lsn")?,
                 history: reader.history()?,
             }),
-            b'A' => AcceptorMessage::AppendAnswer(AppendAnswer {
+            tag @ (b'A' | b'B') => AcceptorMessage::AppendAnswer(AppendAnswer {
                 generation: reader.generation()?,
                 term: reader.term()?,
                 last_log_term: reader.term()?,
@@ -273,6 +278,7 @@ impl AcceptorMessage {
                     last_record_lsn: reader.lsn("last_record_lsn")?,
                     disk_consistent_lsn: reader.lsn("disk_consistent_lsn")?,
                     remote_consistent_lsn: reader.lsn("remote_consistent_lsn")?,
+                    generation: Generation(if tag == b'B' { reader.u32("pageserver generation")? } else { 0 }),
                 },
             }),
             b'R' => AcceptorMessage::Refused(Refused { code: reader.refusal_code()?, text: reader.text()? }),

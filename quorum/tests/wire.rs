@@ -75,6 +75,7 @@ fn acceptor_messages() -> Vec<AcceptorMessage> {
             settled_lsn: Lsn(0x2108),
             commit_lsn: Lsn(0x2000),
             pageserver: PageserverFeedback {
+                generation: Generation(0),
                 last_record_lsn: Lsn(3),
                 disk_consistent_lsn: Lsn(2),
                 remote_consistent_lsn: Lsn(1),
@@ -111,6 +112,17 @@ fn the_layout_is_the_documented_one() {
         expected.extend(number.to_be_bytes());
     }
     assert_eq!(encoded, expected);
+}
+
+#[test]
+fn an_answer_with_the_pageservers_generation_has_a_tag_of_its_own() {
+    let AcceptorMessage::AppendAnswer(mut answer) = acceptor_messages()[2] else { panic!("the third is an answer") };
+    let without = AcceptorMessage::AppendAnswer(answer).encode();
+    answer.pageserver.generation = Generation(7);
+    let frame = AcceptorMessage::AppendAnswer(answer).encode();
+    assert_eq!(frame, [&b"B"[..], &without[1..], &7_u32.to_be_bytes()].concat());
+    assert_eq!(AcceptorMessage::decode(frame.clone()), Ok(AcceptorMessage::AppendAnswer(answer)));
+    assert!((0..frame.len()).all(|length| AcceptorMessage::decode(frame.slice(..length)).is_err()));
 }
 
 #[test]

@@ -347,7 +347,7 @@ impl Acceptor {
     }
 
     fn on_pageserver_feedback(&mut self, feedback: PageserverFeedback) {
-        let newest = self.pageserver.max(feedback);
+        let newest = self.pageserver.updated_by(feedback);
         if newest != self.pageserver {
             self.pageserver = newest;
             self.note_copies(Lsn::INVALID, newest.remote_consistent_lsn);

@@ -10,7 +10,7 @@ impl Proposer {
         if !self.see_term(answer.term) {
             return;
         }
-        let newest = self.pageserver.max(answer.pageserver);
+        let newest = self.pageserver.updated_by(answer.pageserver);
         if newest != self.pageserver {
             self.pageserver = newest;
             self.out.push(ProposerAction::PageserverFeedback(newest));

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use ogel_ids::Lsn;
+use ogel_ids::{Generation, Lsn};
 use ogel_pgwire::WireError;
 use quorum::{HistoryEntry, PageserverFeedback};
 
@@ -38,7 +38,13 @@ impl FromReader {
                 if remote_consistent_lsn > disk_consistent_lsn || disk_consistent_lsn > last_record_lsn {
                     return Err(WireError::Malformed("a pageserver's positions contradict each other"));
                 }
-                Ok(Self::Progress(PageserverFeedback { last_record_lsn, disk_consistent_lsn, remote_consistent_lsn }))
+                let generation = Generation(0);
+                Ok(Self::Progress(PageserverFeedback {
+                    generation,
+                    last_record_lsn,
+                    disk_consistent_lsn,
+                    remote_consistent_lsn,
+                }))
             }
             b'n' if data.remaining() == 8 => Ok(Self::Needed(Lsn(data.get_u64()))),
             b'r' | b'p' | b'n' => Err(WireError::Malformed("a reader's message has a wrong length")),
@@ -92,8 +98,12 @@ mod tests {
         (status[0], status[33]) = (b'r', 1);
         assert_eq!(parse(&status).unwrap(), FromReader::Status { reply_requested: true });
         let progress = |lsns: [u64; 3]| [&b"p"[..], &lsns.map(u64::to_be_bytes).concat()].concat();
-        let feedback =
-            PageserverFeedback { last_record_lsn: Lsn(3), disk_consistent_lsn: Lsn(2), remote_consistent_lsn: Lsn(1) };
+        let feedback = PageserverFeedback {
+            generation: Generation(0),
+            last_record_lsn: Lsn(3),
+            disk_consistent_lsn: Lsn(2),
+            remote_consistent_lsn: Lsn(1),
+        };
         assert_eq!(parse(&progress([3, 2, 1])).unwrap(), FromReader::Progress(feedback));
         assert_eq!(parse(&[&b"n"[..], &7_u64.to_be_bytes()].concat()).unwrap(), FromReader::Needed(Lsn(7)));
         for wrong in [&b""[..], b"r", b"p123", b"n1", &progress([1, 2, 3]), &status[..33]] {
