@@ -275,7 +275,7 @@ impl Hosts {
             (host, stays)
         };
         let sql_port = sql_port.filter(|_| stays);
-        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows };
+        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver: None };
         let path = path(id, &format!("?life={life}"));
         let compute: Compute = tokio::select! {
             started = self.http.put_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| not_started(&host, error))?,

@@ -97,6 +97,7 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
         used: Used::default(),
         error: None,
         lag: None,
+        pageserver: spec.pageserver.clone(),
     }
 }
 

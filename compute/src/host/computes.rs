@@ -256,6 +256,7 @@ impl Host {
                 last.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&last).to_owned()
             }),
             lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
+            pageserver: None,
         }
     }
 

@@ -1,7 +1,15 @@
-//! Computes on a host (`compute host`): one is wanted by `PUT /v1/computes/ID`, and not any more by `DELETE`. A host makes itself known to its control
-//! plane by `POST /ogel/v1/hosts`.
+//! Computes on a host (`compute host`): one is wanted by `PUT /v1/computes/ID`, and not any more by `DELETE`. A host
+//! makes itself known to its control plane by `POST /ogel/v1/hosts`.
+//!
+//! With several pageservers a host gets these orders too. Each can be repeated; an older host answers 404.
+//!
+//! | request | body | answer |
+//! |---|---|---|
+//! | `PUT` [`pageserver_path`] | [`Switch`] | [`Switched`] |
+//! | `PUT` [`SWITCH_PATH`] | [`SwitchMany`] | [`SwitchedMany`] |
+//! | `POST` [`REACH_PATH`] | [`Reach`] | [`Reached`] |
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use ogel_ids::{TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
@@ -9,13 +17,27 @@ use utoipa::ToSchema;
 
 use crate::postgres::PgMajor;
 
-/// Header of `PUT /v1/computes/ID`: the [`TicketSecret`](crate::proxy::TicketSecret) for the life that begins. A header, since hosts refuse fields that
-/// they do not know.
+/// Header of `PUT /v1/computes/ID`: the [`TicketSecret`](crate::proxy::TicketSecret) for the life that begins. A
+/// header, since hosts refuse fields that they do not know.
 pub const TICKET_SECRET: &str = "ogel-ticket-secret";
 
 /// Why a replica does not start. The control plane looks for these words in what the host answers.
 pub const OLDER_PAGESERVER: &str =
     "the pageserver is of an older version, which serves no replicas that follow: update it";
+
+/// Where many computes of a host get another pageserver at once.
+pub const SWITCH_PATH: &str = "/v1/pageservers/switch";
+/// So long a host waits for a compute to use its new pageserver. Then it answers with the one that is still used.
+pub const SWITCH_WITHIN: Duration = Duration::from_secs(2);
+/// Where a host is asked which pageservers it reaches.
+pub const REACH_PATH: &str = "/v1/pageservers/reach";
+/// A pageserver that has not answered a host by then is not reached.
+pub const REACH_WITHIN: Duration = Duration::from_secs(1);
+
+/// Where one compute gets another pageserver.
+pub fn pageserver_path(compute: &str) -> String {
+    format!("/v1/computes/{compute}/pageserver")
+}
 
 /// A compute as it is wanted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -37,9 +59,14 @@ pub struct ComputeSpec {
     /// PostgreSQL settings.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
-    /// It is a replica: it writes nothing, and replays what the branch's writer commits. A branch may have any number of them.
+    /// It is a replica: it writes nothing, and replays what the branch's writer commits. A branch may have any number
+    /// of them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
+    /// Where it reads pages: HOST:PORT. A compute that runs or starts switches to it, without a restart. When it is
+    /// left out, a new compute gets the host's own setting, and one that is there keeps what it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pageserver: Option<String>,
 }
 
 /// What a compute does.
@@ -81,6 +108,59 @@ pub struct Compute {
     /// Of a replica that runs: how far it is behind its branch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<Lag>,
+    /// The pageserver that it really reads from, spelled as it was ordered. While no PostgreSQL runs: the one that its
+    /// start asks. An older host tells none, nor does a compute that cannot be asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pageserver: Option<String>,
+}
+
+/// A compute that runs or starts shall read from this pageserver, also after its restarts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Switch {
+    /// HOST:PORT of its page service.
+    pub pageserver: String,
+}
+
+/// What a compute has made of a switch. It is done when `pageserver` is the one that was ordered.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Switched {
+    /// The pageserver that it really reads from; none when it cannot be asked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pageserver: Option<String>,
+    /// Why that is not the one that was ordered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// Many switches, which the host makes at the same time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchMany {
+    /// HOST:PORT of a page service, by the name of the compute.
+    pub computes: BTreeMap<String, String>,
+}
+
+/// What many computes have made of their switches.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SwitchedMany {
+    /// By name. A compute that is not on this host is left out.
+    pub computes: BTreeMap<String, Switched>,
+}
+
+/// Which of these pageservers does the host reach? It tries all at the same time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Reach {
+    /// HOST:PORT of their page services; at most 256.
+    pub pageservers: Vec<String>,
+}
+
+/// The pageservers that have answered a host. The port of a frozen one still takes connections: that does not count.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Reached {
+    /// Spelled and ordered as in the question.
+    pub pageservers: Vec<String>,
 }
 
 /// How far a replica is behind its branch.
@@ -133,8 +213,8 @@ pub struct FileCacheSize {
     pub size_mb: u32,
 }
 
-/// `PUT /v1/computes/ID/cpu_share`: what a compute gets of the processors where others want them too. The answer tells what it has: all, where the host
-/// could not give back what it takes.
+/// `PUT /v1/computes/ID/cpu_share`: what a compute gets of the processors where others want them too. The answer tells
+/// what it has: all, where the host could not give back what it takes.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CpuShare {
@@ -143,7 +223,8 @@ pub struct CpuShare {
     pub percent: u32,
 }
 
-/// `POST /v1/settings`: whether a compute would start with these PostgreSQL settings. The answer is the same; a refusal says what is wrong.
+/// `POST /v1/settings`: whether a compute would start with these PostgreSQL settings. The answer is the same; a refusal
+/// says what is wrong.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Settings {

@@ -70,6 +70,9 @@ pub struct UpgradeSpec {
     /// Instead of [`TIME_LIMIT`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_limit_s: Option<u32>,
+    /// HOST:PORT of the tenant's pageserver, instead of the host's own setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pageserver: Option<String>,
 }
 
 /// How an upgrade has ended. A failure that another try may not have is an error of HTTP instead.

@@ -166,8 +166,16 @@ impl Upgrades {
         run.step(UpgradeStep::Upgrade).await?;
         let (tenant, ancestor, new) = (plan.project.tenant, plan.branch.timeline, run.stored.timeline);
         let (pg_version, settings) = (plan.to.0, plan.settings());
-        let spec =
-            UpgradeSpec { tenant, ancestor, lsn: Some(lsn), pg_version, token: None, settings, time_limit_s: None };
+        let spec = UpgradeSpec {
+            tenant,
+            ancestor,
+            lsn: Some(lsn),
+            pg_version,
+            token: None,
+            settings,
+            time_limit_s: None,
+            pageserver: None,
+        };
         let upgraded = run.unless_cancelled(self.hosts.upgrade(host, new, spec)).await?;
         let told = &mut run.stored.told;
         (told.report, told.files, told.host_steps) = (upgraded.report, upgraded.files, upgraded.steps);
