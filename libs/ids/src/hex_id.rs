@@ -92,6 +92,12 @@ hex_id!(
     "object store id"
 );
 hex_id!(
+    /// Identity of a pageserver's data folder, drawn when it is first used. It tells two pageservers with one number
+    /// apart.
+    FolderId,
+    "folder id"
+);
+hex_id!(
     /// 128 random bits drawn for one election campaign. Two computes of one branch can never share it,
     /// so a vote for (term, candidate) names exactly one proposer.
     CandidateId,

@@ -10,6 +10,6 @@ mod lsn;
 mod number;
 mod schema;
 
-pub use hex_id::{CandidateId, IdParseError, ObjectStoreId, StoreUuid, TenantId, TimelineId};
+pub use hex_id::{CandidateId, FolderId, IdParseError, ObjectStoreId, StoreUuid, TenantId, TimelineId};
 pub use lsn::{Lsn, LsnParseError, PAGE_HEADER_LONG, PAGE_HEADER_SHORT, WAL_PAGE_SIZE};
 pub use number::{Generation, NodeId, Term};

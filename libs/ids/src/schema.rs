@@ -8,7 +8,7 @@ use utoipa::{
     },
 };
 
-use crate::{CandidateId, Generation, Lsn, NodeId, ObjectStoreId, StoreUuid, TenantId, Term, TimelineId};
+use crate::{CandidateId, FolderId, Generation, Lsn, NodeId, ObjectStoreId, StoreUuid, TenantId, Term, TimelineId};
 
 macro_rules! shown {
     ($kind:ident, $pattern:expr, $example:literal: $($name:ident)*) => { $(
@@ -24,6 +24,6 @@ macro_rules! shown {
 }
 
 shown!(String, Some("^[0-9a-fA-F]{32}$"), "9b2c6f0c5a5e4c0f8d1e2f3a4b5c6d7e":
-    CandidateId ObjectStoreId StoreUuid TenantId TimelineId);
+    CandidateId FolderId ObjectStoreId StoreUuid TenantId TimelineId);
 shown!(String, Some("^[0-9a-fA-F]{1,8}/[0-9a-fA-F]{1,8}$"), "0/16B3740": Lsn);
 shown!(Integer, None, 1: Generation NodeId Term);
