@@ -16,6 +16,7 @@
 //! - [`proxy`]: what a proxy asks the control plane.
 //! - [`replicas`]: endpoints that only read.
 //! - [`slots`]: replication slots of projects that publish.
+//! - [`standby`]: which of two control planes is active.
 //! - [`storage`]: safekeepers and the pageserver.
 //! - [`upgrade`]: a major upgrade on a host.
 //! - [`upgrades`]: major upgrades as people ask for them.
@@ -43,6 +44,7 @@ pub mod proxy;
 pub mod replicas;
 pub mod series;
 pub mod slots;
+pub mod standby;
 pub mod upgrade;
 pub mod upgrades;
 pub mod usage;

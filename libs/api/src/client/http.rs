@@ -14,6 +14,8 @@ use serde::{
 };
 use serde_json::Value;
 
+use super::mandate;
+
 /// Long enough for what starts a compute, or copies a database.
 const DEFAULT_LIMIT: Duration = Duration::from_secs(90);
 
@@ -35,8 +37,8 @@ impl Http {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let client = reqwest::Client::builder().no_proxy().default_headers(headers).build()?;
-        Ok(Http { client, limit: DEFAULT_LIMIT })
+        let client = mandate::bound_delivery(reqwest::Client::builder().no_proxy().default_headers(headers));
+        Ok(Http { client: client.build()?, limit: DEFAULT_LIMIT })
     }
 
     /// The same client and connections, with another time limit for each request.
@@ -164,7 +166,12 @@ async fn json<T: DeserializeOwned>(request: RequestBuilder, path: &str) -> Resul
 }
 
 async fn send(request: RequestBuilder, path: &str) -> Result<Response, ApiError> {
-    let response = request.send().await.map_err(|error| unanswered(error, path))?;
+    let (client, request) = request.build_split();
+    let request = request.map_err(|error| unanswered(error, path))?;
+    if request.method() != Method::GET {
+        mandate::until_sure().await;
+    }
+    let response = client.execute(request).await.map_err(|error| unanswered(error, path))?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);

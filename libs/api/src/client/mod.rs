@@ -1,4 +1,6 @@
 //! Requests to the services.
 
 pub mod http;
+pub mod mandate;
+pub mod planes;
 pub mod timelines;
