@@ -13,18 +13,38 @@ pub struct PlaneStatus {
     pub lead: Option<Lead>,
 }
 
-/// What a control plane does that has a standby, or is one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// What a control plane says of itself that has a standby, or is one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Lead {
-    /// Whether it answers requests and gives orders.
-    pub is_active: bool,
-    /// The number of takeovers that it knows of.
+    /// What it does.
+    pub role: PlaneRole,
+    /// The newest term that it holds, knows of or tries to claim. Each takeover begins a term.
     pub term: u64,
+    /// Whether changes of its catalog wait for the object store.
+    pub waits_for_store: bool,
+    /// The random id of its data folder.
+    pub id: String,
+    /// The fingerprint of its `passwords.key`.
+    pub passwords_key: String,
+}
+
+/// What one of two control planes does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PlaneRole {
+    /// It watches the other.
+    Standby,
+    /// It has claimed a term, and does not serve yet.
+    TakingOver,
+    /// It answers requests and gives orders.
+    Active,
+    /// It cannot tell whether the other has taken over, and does nothing until it can.
+    CutOff,
 }
 
 impl PlaneStatus {
     /// The term in which it is active, if it is. That of a lone control plane is 0.
     pub fn active_term(&self) -> Option<u64> {
-        self.lead.map_or(Some(0), |lead| lead.is_active.then_some(lead.term))
+        self.lead.as_ref().map_or(Some(0), |lead| (lead.role == PlaneRole::Active).then_some(lead.term))
     }
 }

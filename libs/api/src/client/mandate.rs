@@ -29,7 +29,8 @@ pub(super) fn bound_delivery(client: ClientBuilder) -> ClientBuilder {
     client
 }
 
-pub(super) async fn until_sure() {
+/// Waits as an order does. It is for orders that go another way than through `Http`.
+pub async fn until_sure() {
     if let Some(until_sure) = MANDATE.get() {
         until_sure().await;
     }
