@@ -12,6 +12,7 @@
 //! tenants/TENANT/timelines/TIMELINE/tails/…        beginnings of segments, by safekeepers
 //! tenants/TENANT/timelines/TIMELINE/wal_floor/…    from where on its WAL is kept, by its pageserver
 //! control/NAME/…                                   the catalog of a control plane
+//! behind/…                                         what is still read from a copy, see `behind.rs`
 //! ```
 //!
 //! The names in the folders belong to those who write there: `pageserver/src/remote/layout.rs`, `safekeeper/src/archive/names.rs`,

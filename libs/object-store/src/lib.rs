@@ -14,6 +14,7 @@
 #![warn(missing_docs)]
 
 mod args;
+mod behind;
 mod error;
 #[cfg(feature = "faults")]
 pub mod faults;
@@ -32,9 +33,10 @@ mod store;
 mod transfer;
 
 pub use args::RemoteArgs;
+pub use behind::BEHIND_VARIABLE;
 pub use error::StoreError;
 pub use metrics::StoreMetrics;
 pub use object_info::ObjectInfo;
 pub use probe::START_LIMIT;
-pub use second::SecondArgs;
+pub use second::{Opening, SecondArgs};
 pub use store::ObjectStore;

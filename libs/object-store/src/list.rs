@@ -1,9 +1,11 @@
 //! Listing.
 
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+
+use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
 use object_store::ObjectMeta;
 
-use crate::{ObjectInfo, ObjectStore, StoreError, error::Failure};
+use crate::{ObjectInfo, ObjectStore, StoreError, behind, error::Failure};
 
 /// Names that one step of a listing hands over at most.
 const PAGE: usize = 1000;
@@ -17,10 +19,43 @@ impl ObjectStore {
 
     /// What lies below a folder and has a name behind `key`: the requests do not grow with what lies in front of it.
     pub async fn list_after(&self, folder: &str, key: &str) -> Result<Vec<ObjectInfo>, StoreError> {
-        self.pages(folder, Some(self.path(key)?)).try_concat().await
+        self.pages(folder, Some((key.to_owned(), self.path(key)?))).try_concat().await
     }
 
+    /// A store that has borrowed objects gives all in one page, with those and without its notes of them.
     fn pages(
+        &self,
+        folder: &str,
+        after: Option<(String, object_store::path::Path)>,
+    ) -> BoxStream<'static, Result<Vec<ObjectInfo>, StoreError>> {
+        let (after_key, after) = after.unzip();
+        let own = self.own_pages(folder, after).boxed();
+        if self.behind.is_none() {
+            return own;
+        }
+        let (this, folder) = (self.clone(), folder.trim_end_matches('/').to_owned());
+        stream::once(this.with_borrowed(folder, after_key.unwrap_or_default(), own)).boxed()
+    }
+
+    async fn with_borrowed(
+        self,
+        folder: String,
+        after: String,
+        own: BoxStream<'static, Result<Vec<ObjectInfo>, StoreError>>,
+    ) -> Result<Vec<ObjectInfo>, StoreError> {
+        // In this order an object that is brought over meanwhile is in one of the two.
+        let borrowed = self.borrowed_below(&folder).await?;
+        let own: Vec<ObjectInfo> = own.try_concat().await?;
+        let mut all = BTreeMap::new();
+        for object in borrowed.into_iter().chain(own) {
+            if object.key > after && object.key.split('/').next() != Some(behind::FOLDER) {
+                all.insert(object.key.clone(), object);
+            }
+        }
+        Ok(all.into_values().collect())
+    }
+
+    pub(crate) fn own_pages(
         &self,
         folder: &str,
         after: Option<object_store::path::Path>,

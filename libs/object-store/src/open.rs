@@ -13,8 +13,9 @@ use ogel_service::privacy::{self, Others};
 
 use crate::{
     ObjectStore, RemoteArgs, StoreError, StoreMetrics,
+    behind::BEHIND_VARIABLE,
     folder::Folder,
-    settings::Settings,
+    settings::{Settings, Variables},
     store::{Backend, MEMORY_URL},
 };
 
@@ -24,12 +25,17 @@ impl ObjectStore {
     /// Opens the store that the settings name, or the local directory `default_dir`. Nothing is asked of a remote store yet, so that a
     /// process starts during its outage; see [`ObjectStore::probe`].
     pub fn open(args: &RemoteArgs, default_dir: &Path, metrics: StoreMetrics) -> Result<ObjectStore, StoreError> {
-        Self::open_with(args, Settings::First, default_dir, metrics)
+        let store = Self::open_with(args, Settings::First, &|name| std::env::var(name).ok(), default_dir, metrics)?;
+        match std::env::var_os(BEHIND_VARIABLE).filter(|file| !file.is_empty()) {
+            Some(file) => store.with_behind_of(Path::new(&file)),
+            None => Ok(store),
+        }
     }
 
     pub(crate) fn open_with(
         args: &RemoteArgs,
         settings: Settings,
+        variables: Variables<'_>,
         default_dir: &Path,
         metrics: StoreMetrics,
     ) -> Result<ObjectStore, StoreError> {
@@ -57,7 +63,7 @@ impl ObjectStore {
                 if bucket.is_empty() {
                     return Err(refused("it names no bucket"));
                 }
-                Self::s3((args, settings), url, bucket, prefix, metrics, timeout)
+                Self::s3((args, settings, variables), url, bucket, prefix, metrics, timeout)
             }
             _ => Err(refused("this kind of store is not known")),
         }
@@ -97,7 +103,7 @@ impl ObjectStore {
     }
 
     fn s3(
-        (args, settings): (&RemoteArgs, Settings),
+        (args, settings, variables): (&RemoteArgs, Settings, Variables<'_>),
         url: &str,
         bucket: &str,
         prefix: &str,
@@ -133,10 +139,11 @@ impl ObjectStore {
             builder =
                 builder.with_endpoint(endpoint.trim_end_matches('/')).with_allow_http(endpoint.starts_with("http://"));
         }
-        match (&args.s3_access_key_id, secret_key(args, settings).map_err(|cause| refused(cause, "check the file"))?) {
+        let secret = secret_key(args, settings, variables).map_err(|cause| refused(cause, "check the file"))?;
+        match (&args.s3_access_key_id, secret) {
             (Some(id), Some(secret)) => {
                 builder = builder.with_access_key_id(id).with_secret_access_key(secret);
-                if let Some(token) = settings.variable("OGEL_S3_SESSION_TOKEN") {
+                if let Some(token) = settings.variable(variables, "OGEL_S3_SESSION_TOKEN") {
                     builder = builder.with_token(token);
                 }
             }
@@ -177,12 +184,12 @@ fn with_role(builder: AmazonS3Builder, variable: impl Fn(&str) -> Option<String>
     })
 }
 
-fn secret_key(args: &RemoteArgs, settings: Settings) -> Result<Option<String>, String> {
+fn secret_key(args: &RemoteArgs, settings: Settings, variables: Variables<'_>) -> Result<Option<String>, String> {
     match &args.s3_secret_access_key_file {
         Some(path) => std::fs::read_to_string(path)
             .map(|text| Some(text.trim().to_owned()))
             .map_err(|error| format!("the secret access key file {} cannot be read: {error}", path.display())),
-        None => Ok(settings.variable("OGEL_S3_SECRET_ACCESS_KEY")),
+        None => Ok(settings.variable(variables, "OGEL_S3_SECRET_ACCESS_KEY")),
     }
 }
 

@@ -39,7 +39,7 @@ impl ObjectStore {
 
     async fn probe_now(&self) -> Result<(), StoreError> {
         let key = self.create_twice().await?;
-        if let Err(error) = self.delete(&key).await {
+        if let Err(error) = self.delete_own(std::slice::from_ref(&key)).await {
             tracing::warn!(%error, "the object written to probe the object store stays there");
         }
         Ok(())
@@ -84,11 +84,11 @@ impl ObjectStore {
             Err(error) => return Err(error),
         }
         let second = self.create_unprobed(&key, b"second").await;
-        let content = self.get(&key, 64).await?;
+        let content = self.get_own(&key, 64).await?;
         if matches!(second, Err(StoreError::AlreadyExists { .. })) && &content[..] == b"first" {
             return Ok(key);
         }
-        if let Err(error) = self.delete(&key).await {
+        if let Err(error) = self.delete_own(std::slice::from_ref(&key)).await {
             tracing::warn!(%error, "the object written to probe the object store stays there");
         }
         match second {

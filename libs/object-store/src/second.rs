@@ -1,8 +1,16 @@
 //! A store beside the cluster's own, with keys of its own: the one that is copied to, and the one that is restored from.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use crate::{ObjectStore, RemoteArgs, StoreError, StoreMetrics, settings::Settings};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ObjectStore, RemoteArgs, StoreError, StoreMetrics,
+    settings::{Settings, Variables},
+};
 
 /// Where the second store is. Secrets come from the environment or a file, never from a flag.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -24,9 +32,57 @@ pub struct SecondArgs {
     pub second_s3_secret_access_key_file: Option<PathBuf>,
 }
 
+/// All that opens a second store, its secrets too: the variables `OGEL_SECOND_…` by name. A cluster that reads the
+/// copies of another one keeps this in a file, since its own second store has the same variables.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Opening(pub BTreeMap<String, String>);
+
+impl Opening {
+    /// From a file with its JSON; none if there is no such file.
+    pub fn read(file: &Path) -> Result<Option<Opening>, StoreError> {
+        let refused = |cause: String| StoreError::Refused {
+            store: format!("that {} names", file.display()),
+            cause,
+            remedy: "mend that file: it is a JSON object with the variables OGEL_SECOND_… of that store".into(),
+        };
+        match std::fs::read(file) {
+            Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|error| refused(error.to_string())),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(refused(error.to_string())),
+        }
+    }
+
+    /// Address of the store.
+    pub fn url(&self) -> &str {
+        self.0.get("OGEL_SECOND_REMOTE").map_or("", String::as_str)
+    }
+
+    /// Opens it. No variable of this process counts.
+    pub fn open(&self, metrics: StoreMetrics) -> Result<ObjectStore, StoreError> {
+        let value = |name: &str| self.0.get(name).cloned();
+        let args = SecondArgs {
+            second_remote: value("OGEL_SECOND_REMOTE"),
+            second_s3_endpoint: value("OGEL_SECOND_S3_ENDPOINT"),
+            second_s3_region: value("OGEL_SECOND_S3_REGION"),
+            second_s3_access_key_id: value("OGEL_SECOND_S3_ACCESS_KEY_ID"),
+            second_s3_secret_access_key_file: value("OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE").map(PathBuf::from),
+        };
+        ObjectStore::open_second_with(&args, &value, metrics)
+    }
+}
+
 impl ObjectStore {
     /// Opens the second store. No setting of the first one counts for it: a key that opens both protects against nothing.
     pub fn open_second(args: &SecondArgs, metrics: StoreMetrics) -> Result<ObjectStore, StoreError> {
+        Self::open_second_with(args, &|name| std::env::var(name).ok(), metrics)
+    }
+
+    fn open_second_with(
+        args: &SecondArgs,
+        variables: Variables<'_>,
+        metrics: StoreMetrics,
+    ) -> Result<ObjectStore, StoreError> {
         // docker-compose hands on what is not set as empty.
         let given = |value: &Option<String>| value.clone().filter(|value| !value.is_empty());
         let Some(url) = given(&args.second_remote) else {
@@ -44,7 +100,8 @@ impl ObjectStore {
             s3_secret_access_key_file: args.second_s3_secret_access_key_file.clone(),
             remote_timeout_s: 20,
         };
-        ObjectStore::open_with(&remote, Settings::Second, Path::new("."), metrics).map_err(|error| match error {
+        let opened = ObjectStore::open_with(&remote, Settings::Second, variables, Path::new("."), metrics);
+        opened.map_err(|error| match error {
             StoreError::Refused { store, cause, remedy } => {
                 let named = |text: String| Settings::Second.named_in(&text);
                 StoreError::Refused { store, cause: named(cause), remedy: named(remedy) }

@@ -1,5 +1,8 @@
 //! The two families of variables by which a store is opened, and which its errors name.
 
+/// Where secrets are looked up, by the name of their variable.
+pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 /// Whose settings a store was opened with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Settings {
@@ -21,7 +24,7 @@ impl Settings {
         }
     }
 
-    pub(crate) fn variable(self, of_first: &str) -> Option<String> {
-        std::env::var(self.named_in(of_first)).ok().filter(|value| !value.is_empty())
+    pub(crate) fn variable(self, variables: Variables<'_>, of_first: &str) -> Option<String> {
+        variables(&self.named_in(of_first)).filter(|value| !value.is_empty())
     }
 }

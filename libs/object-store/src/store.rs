@@ -8,11 +8,13 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use object_store::{GetOptions, PutMode, PutPayload, multipart::MultipartStore, path::Path};
 use tokio::sync::{OnceCell, Semaphore};
 
-use crate::{ObjectInfo, StoreError, StoreMetrics, error::Failure, folder::Folder, retry, settings::Settings};
+use crate::{
+    ObjectInfo, StoreError, StoreMetrics, behind::Behind, error::Failure, folder::Folder, retry, settings::Settings,
+};
 
 /// Requests under way at once, of one process.
 const MAX_REQUESTS: usize = 64;
@@ -25,6 +27,7 @@ const DELETE_BATCH: usize = 1000;
 #[derive(Clone)]
 pub struct ObjectStore {
     pub(crate) inner: Arc<Inner>,
+    pub(crate) behind: Option<Arc<Behind>>,
 }
 
 pub(crate) struct Inner {
@@ -56,7 +59,7 @@ impl ObjectStore {
             haste: 50,
             faults: Some(faults),
         };
-        ObjectStore { inner: Arc::new(inner) }
+        ObjectStore { inner: Arc::new(inner), behind: self.behind.clone() }
     }
 }
 
@@ -100,7 +103,7 @@ impl ObjectStore {
             #[cfg(feature = "faults")]
             faults: None,
         };
-        ObjectStore { inner: Arc::new(inner) }
+        ObjectStore { inner: Arc::new(inner), behind: None }
     }
 
     /// Its address, without secrets.
@@ -175,6 +178,22 @@ impl ObjectStore {
 
     /// The whole object, which may have at most `limit_bytes`.
     pub async fn get(&self, key: &str, limit_bytes: u64) -> Result<Bytes, StoreError> {
+        let mut elsewhere: Option<ObjectStore> = None;
+        loop {
+            match elsewhere.as_ref().unwrap_or(self).get_own(key, limit_bytes).await {
+                Err(StoreError::NotFound { .. }) if elsewhere.is_none() => {}
+                found => return found,
+            }
+            elsewhere = Some(self.boxed_second_place(key).await?);
+        }
+    }
+
+    /// Boxed, so that the futures of all reads do not grow by what few ever need.
+    fn boxed_second_place<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<ObjectStore, StoreError>> {
+        Box::pin(self.second_place(key))
+    }
+
+    pub(crate) async fn get_own(&self, key: &str, limit_bytes: u64) -> Result<Bytes, StoreError> {
         let path = self.path(key)?;
         // How large it is shows only when it begins: until then there is the time of a request without bytes.
         let longest = retry::time_limit(self.inner.timeout, limit_bytes);
@@ -195,6 +214,17 @@ impl ObjectStore {
 
     /// Bytes of an object, exactly as many as asked for.
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let mut elsewhere: Option<ObjectStore> = None;
+        loop {
+            match elsewhere.as_ref().unwrap_or(self).get_own_range(key, range.clone()).await {
+                Err(StoreError::NotFound { .. }) if elsewhere.is_none() => {}
+                found => return found,
+            }
+            elsewhere = Some(self.boxed_second_place(key).await?);
+        }
+    }
+
+    async fn get_own_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         if range.is_empty() {
             return Ok(Bytes::new());
         }
@@ -210,6 +240,17 @@ impl ObjectStore {
 
     /// Size and age of an object.
     pub async fn head(&self, key: &str) -> Result<ObjectInfo, StoreError> {
+        let mut elsewhere: Option<ObjectStore> = None;
+        loop {
+            match elsewhere.as_ref().unwrap_or(self).head_own(key).await {
+                Err(StoreError::NotFound { .. }) if elsewhere.is_none() => {}
+                found => return found,
+            }
+            elsewhere = Some(self.boxed_second_place(key).await?);
+        }
+    }
+
+    pub(crate) async fn head_own(&self, key: &str) -> Result<ObjectInfo, StoreError> {
         let path = self.path(key)?;
         let meta = self
             .attempts("head", key, 0, || async {
@@ -227,7 +268,18 @@ impl ObjectStore {
 
     /// Deletes objects, in as few requests as the store allows. After an error some may be left.
     pub async fn delete_all(&self, keys: impl IntoIterator<Item = String>) -> Result<(), StoreError> {
-        let paths = keys.into_iter().map(|key| self.path(&key)).collect::<Result<Vec<_>, _>>()?;
+        let keys: Vec<String> = keys.into_iter().collect();
+        self.boxed_mark_gone(&keys).await?;
+        self.delete_own(&keys).await
+    }
+
+    /// Boxed for the same reason.
+    fn boxed_mark_gone<'a>(&'a self, keys: &'a [String]) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(self.mark_gone(keys))
+    }
+
+    pub(crate) async fn delete_own(&self, keys: &[String]) -> Result<(), StoreError> {
+        let paths = keys.iter().map(|key| self.path(key)).collect::<Result<Vec<_>, _>>()?;
         for batch in paths.chunks(DELETE_BATCH) {
             let first = batch[0].to_string();
             self.attempts("delete", &first, 0, || async {

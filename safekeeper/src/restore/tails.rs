@@ -61,7 +61,7 @@ async fn tell(registry: Arc<Registry>, key: TimelineKey, before: Option<Lsn>) ->
         stored = store(&registry, key, before).await;
     }
     let error = stored.as_ref().err().map(|error| format!("{error:#}"));
-    Tail { tenant: key.tenant, timeline: key.timeline, stored_lsn: stored.ok(), error }
+    Tail { tenant: key.tenant, timeline: key.timeline, stored_lsn: stored.ok(), error, stopped_at: None }
 }
 
 async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> anyhow::Result<Lsn> {

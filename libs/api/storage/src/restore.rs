@@ -24,6 +24,63 @@ pub struct Tail {
     pub stored_lsn: Option<Lsn>,
     /// Why not.
     pub error: Option<String>,
+    /// Of a node that is stopped for good ([`Writes::stopped`]): it has acknowledged nothing behind this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<Lsn>,
+}
+
+/// How a safekeeper's refusal of a writer begins when it is stopped for good. A compute ends on these words.
+pub const NO_WRITES: &str = "this cluster takes no writes";
+
+/// `/v1/writes` of a safekeeper: whether it takes WAL. `GET` tells it. `POST` sets the deadline, or takes it away, and
+/// adds a stop. `DELETE` ends both. It holds after a restart.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Writes {
+    /// Why it takes none any more, and what to do.
+    #[serde(default)]
+    pub stopped: Option<String>,
+    /// From this time on writers wait, in milliseconds since 1970. Each finished copy moves it on.
+    #[serde(default)]
+    pub until_unix_ms: Option<u64>,
+}
+
+/// What `pageserver store newest` tells of a second store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NewestCopy {
+    /// When it was begun (RFC 3339).
+    pub began_at: String,
+    /// The original had stopped for good, and the copy has every commit that it has acknowledged.
+    pub is_final: bool,
+    /// The original's `OGEL_STOP_WITHOUT_COPY_S`, if its safekeepers were keeping to it.
+    pub stops_after_s: Option<u64>,
+    /// What it lacks, in words.
+    pub problems: Vec<String>,
+    /// Its timelines that may lack commits from before it was begun.
+    pub incomplete: Vec<TimelineId>,
+    /// Equal for copies that have the same objects.
+    pub fingerprint: String,
+    /// The marker, if somebody has taken over.
+    pub taken_over: Option<TakenOver>,
+    /// Why the follower's note could not be left.
+    pub note_failure: Option<String>,
+}
+
+/// The object of a second store that says that another cluster has taken over.
+pub const TAKEN_OVER: &str = "taken-over.json";
+
+/// Its content. Whatever else an object of that name holds, the original stops.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakenOver {
+    /// 1.
+    pub version: u32,
+    /// Random: of two takeovers only one creates the object.
+    pub id: String,
+    /// When (RFC 3339).
+    pub at: String,
+    /// Machine and folder of the new cluster, for people.
+    pub by: String,
+    /// The new cluster begins with this copy or a later one, and `prune` spares them (RFC 3339).
+    pub copy: String,
 }
 
 /// What `pageserver store restore` has put into the new store.

@@ -55,6 +55,10 @@ fn access(method: &Method, path: &str) -> Access {
     if method == Method::POST && path == "/v1/tails" {
         return Access::Status;
     }
+    // The copier also holds writers back, as a pageserver can by lagging. Only an administrator ends a stop.
+    if [Method::GET, Method::POST].contains(method) && path == "/v1/writes" {
+        return Access::Status;
+    }
     if ![Method::GET, Method::HEAD].contains(method) {
         return Access::Manage;
     }

@@ -77,6 +77,7 @@ impl Safekeepers for Cluster {
             timeline: *id,
             stored_lsn: Some(*end),
             error: None,
+            stopped_at: None,
         };
         Ends::of(vec![Ok(Tails { timelines: world.timelines.iter().map(tail).collect() })])
     }
