@@ -54,7 +54,7 @@ pub struct Pageserver {
     pub is_draining: bool,
     /// Projects move to it until it has its share.
     pub is_filling: bool,
-    /// How many projects it serves.
+    /// How many projects it serves, with those that are deleted and can be taken back.
     pub projects: u64,
     /// How many of them have a compute that runs.
     pub awake_projects: u64,
@@ -79,8 +79,8 @@ pub struct Pageservers {
     pub moves: Vec<Move>,
 }
 
-/// The step that a move is at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// The step that a move is at. Steps are ordered as they follow each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStep {
     /// The new pageserver fetches the layers that the old one has on its disk.
@@ -102,6 +102,20 @@ pub enum MoveStep {
 }
 
 impl MoveStep {
+    /// Its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Warm => "warm",
+            Self::Pause => "pause",
+            Self::Claim => "claim",
+            Self::CatchUp => "catch_up",
+            Self::Tell => "tell",
+            Self::LetGo => "let_go",
+            Self::Done => "done",
+            Self::GivenUp => "given_up",
+        }
+    }
+
     /// Whether no step follows.
     pub fn has_ended(self) -> bool {
         matches!(self, Self::Done | Self::GivenUp)
@@ -122,6 +136,22 @@ pub enum MoveReason {
     Full,
     /// The old pageserver is lost.
     Lost,
+}
+
+impl MoveReason {
+    /// Every reason.
+    pub const ALL: [Self; 5] = [Self::Asked, Self::Drain, Self::Fill, Self::Full, Self::Lost];
+
+    /// Its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Asked => "asked",
+            Self::Drain => "drain",
+            Self::Fill => "fill",
+            Self::Full => "full",
+            Self::Lost => "lost",
+        }
+    }
 }
 
 /// A project on its way from one pageserver to another.
