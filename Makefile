@@ -21,7 +21,7 @@ N ?= 2000
 FUZZ_SECONDS ?= 60
 
 .PHONY: help say-what-comes reachable venvs build package test-package test-upgrade test-major-upgrade test-older-program test-extensions test-export test-changes build-rust console console-types console-check test-console postgres postgres-all postgres-newer postgres-all-and-ext ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
-	twin twin-proxy twin-replica twin-upgrade test-own-writes mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-upgrade bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
+	twin twin-proxy twin-replica twin-upgrade test-own-writes mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-upgrade bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-failover bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -246,6 +246,9 @@ bench-local: postgres ext build-rust ## The ports of main and of a branch beside
 
 bench-catalog: postgres-all ext build-rust ## The control plane with 10,000 projects: start, memory, time of each request
 	$(MODULE) bench.catalog
+
+bench-failover: postgres ext build-rust ## A pageserver with 200 awake projects is killed, then frozen: when the last of them answers; BENCH_ARGS="--projects 1"
+	$(MODULE) bench.failover $(BENCH_ARGS)
 
 bench-tenants: postgres-all ext build-rust ## A thousand projects on this machine for half an hour: errors, waiting times, memory and cost by kind
 	$(MODULE) bench.tenants $(BENCH_ARGS)

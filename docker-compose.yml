@@ -51,11 +51,14 @@ services:
     environment: {<<: *safekeeper-environment, OGEL_NODE_ID: "3"}
     volumes: ["safekeeper-3:/data", "objects:/objects", "keys-storage:/keys:ro"]
 
+  # A second one takes over when the first is away, and lets each be updated unnoticed: docker-compose up -d --scale pageserver=2
   pageserver:
     build: {context: ., target: pageserver, args: {EXTENSIONS: "${OGEL_EXTENSIONS:-}"}}
     image: ${OGEL_IMAGES:-ogelbase}/pageserver
+    scale: ${OGEL_PAGESERVERS:-1}
     environment:
       OGEL_NODE_ID: "1"
+      OGEL_SHARE_DATA_DIR: "true"
       OGEL_SAFEKEEPERS: safekeeper-1:5454,safekeeper-2:5454,safekeeper-3:5454
       OGEL_REMOTE: file:///objects
       OGEL_AUTH_KEYS: /keys/keys.pub

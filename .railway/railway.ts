@@ -1,4 +1,4 @@
-// The Railway project: three safekeepers and a pageserver that store, with a volume each; hosts that run the databases' PostgreSQL; a control plane, and a
+// The Railway project: three safekeepers and one or more pageservers that store, with a volume each; hosts that run the databases' PostgreSQL; a control plane, and a
 // proxy, the one door; and a bucket outside. docs/railway.md tells how it is put up and what each variable means.
 // Every service listens on [::], because private networks may be IPv6 only, and serves its health on $PORT.
 import { defineRailway, github, preserve, project, service, volume } from "railway/iac";
@@ -6,6 +6,10 @@ import { defineRailway, github, preserve, project, service, volume } from "railw
 const REPOSITORY = process.env.OGEL_REPOSITORY ?? "ogelbase/ogelbase";
 const REGION = process.env.OGEL_REGION ?? "us-west2";
 const NODES = [1, 2, 3];
+// A service with a volume has no replicas there, so each pageserver is a service. The first keeps the name that it has alone.
+const HOW_MANY = process.env.OGEL_PAGESERVERS ?? "1";
+if (!/^[1-9]$/.test(HOW_MANY)) throw new Error(`OGEL_PAGESERVERS is "${HOW_MANY}": give the number of pageservers, 1 to 9`);
+const PAGESERVERS = Array.from({ length: Number(HOW_MANY) }, (_, index) => (index ? `pageserver-${index + 1}` : "pageserver"));
 const privateName = (name: string) => `${name}.railway.internal`;
 const list = (entry: (node: number) => string) => NODES.map(entry).join(",");
 const safekeepersById = list((node) => `${node}=${privateName(`safekeeper-${node}`)}:5454`);
@@ -49,26 +53,29 @@ export default defineRailway((ctx) => {
     ];
   });
 
-  const pages = volume("pageserver-data", { region: REGION, sizeMB: 5000 });
-  const pageserver = service("pageserver", {
-    ...built,
-    deploy: {
-      ...stored,
-      startCommand:
-        "pageserver --data-dir /data --listen-pg [::]:6400 --listen-http [::]:9898 --template /usr/local/share/ogel/template.tar.zst,/usr/local/share/ogel/template-18.tar.zst",
-    },
-    volumeMounts: { "/data": pages },
-    env: {
-      PORT: "9898",
-      OGEL_NODE_ID: "1",
-      OGEL_SAFEKEEPERS: list((node) => `${privateName(`safekeeper-${node}`)}:5454`),
-      // Leaves the volume room; what is not there is read from the bucket.
-      OGEL_DISK_BUDGET_MB: "3500",
-      OGEL_DISK_FREE_MB: "512",
-      ...bucket,
-      ...tokens,
-      ...common,
-    },
+  const pageservers = PAGESERVERS.flatMap((name, index) => {
+    const pages = volume(`${name}-data`, { region: REGION, sizeMB: 5000 });
+    const pageserver = service(name, {
+      ...built,
+      deploy: {
+        ...stored,
+        startCommand:
+          "pageserver --data-dir /data --listen-pg [::]:6400 --listen-http [::]:9898 --template /usr/local/share/ogel/template.tar.zst,/usr/local/share/ogel/template-18.tar.zst",
+      },
+      volumeMounts: { "/data": pages },
+      env: {
+        PORT: "9898",
+        OGEL_NODE_ID: String(index + 1),
+        OGEL_SAFEKEEPERS: list((node) => `${privateName(`safekeeper-${node}`)}:5454`),
+        // Leaves the volume room; what is not there is read from the bucket.
+        OGEL_DISK_BUDGET_MB: "3500",
+        OGEL_DISK_FREE_MB: "512",
+        ...bucket,
+        ...tokens,
+        ...common,
+      },
+    });
+    return [pageserver, pages];
   });
 
   const catalog = volume("control-plane-data", { region: REGION, sizeMB: 1000 });
@@ -79,7 +86,7 @@ export default defineRailway((ctx) => {
     env: {
       PORT: "8080",
       OGEL_SAFEKEEPERS_HTTP: list((node) => `${privateName(`safekeeper-${node}`)}:7676`),
-      OGEL_PAGESERVER_HTTP: `${privateName("pageserver")}:9898`,
+      OGEL_PAGESERVER_HTTP: PAGESERVERS.map((name) => `${privateName(name)}:9898`).join(","),
       OGEL_PROXY: `${of("proxy", "RAILWAY_TCP_PROXY_DOMAIN")}:${of("proxy", "RAILWAY_TCP_PROXY_PORT")}`,
       OGEL_PUBLISHED_ON: "0.0.0.0",
       OGEL_MAIN: "00000000000000000000000000000001/00000000000000000000000000000001",
@@ -124,5 +131,5 @@ export default defineRailway((ctx) => {
     env: { PORT: "7879", OGEL_CONTROL_PLANE: `${privateName("control-plane")}:8080`, OGEL_API_KEY: preserve(), ...common },
   });
 
-  return project("ogelbase", { resources: [...safekeepers, pageserver, pages, controlPlane, catalog, computes, proxy] });
+  return project("ogelbase", { resources: [...safekeepers, ...pageservers, controlPlane, catalog, computes, proxy] });
 });

@@ -117,6 +117,7 @@ jobs:
     env:
       RAILWAY_TOKEN: ${{ secrets.RAILWAY_TOKEN }}
       OGEL_REPOSITORY: ${{ github.repository }}
+      OGEL_PAGESERVERS: ${{ vars.OGEL_PAGESERVERS || '1' }}
       DATABASE_URL: ${{ secrets.DATABASE_URL }}
     steps:
       - uses: actions/checkout@v4

@@ -25,6 +25,9 @@ pub struct Config {
     /// Folder for everything that is stored
     #[arg(long, env = "OGEL_DATA_DIR", value_name = "DIR")]
     pub data_dir: PathBuf,
+    /// Share that folder with other pageservers of this machine: each takes the lowest free number from --node-id on
+    #[arg(long, env = "OGEL_SHARE_DATA_DIR")]
+    pub share_data_dir: bool,
     /// Address for computes (PostgreSQL wire protocol) [default: port 6400, everywhere with --auth-keys, else on loopback]
     #[arg(long, env = "OGEL_LISTEN_PG", value_name = "HOST:PORT")]
     pub listen_pg: Option<String>,

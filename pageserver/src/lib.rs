@@ -22,6 +22,7 @@ pub mod metrics;
 pub mod page_service;
 pub mod pageserver;
 pub mod remote;
+pub mod shared_folder;
 mod stored_version;
 pub mod template;
 pub mod tenant_config;

@@ -8,7 +8,7 @@ use ogel_service::{
     http::{self, Readiness},
     listen, names, open_files, privacy,
 };
-use pageserver::{config::Config, metrics::Metrics, page_service, pageserver::Pageserver, tools};
+use pageserver::{config::Config, metrics::Metrics, page_service, pageserver::Pageserver, shared_folder, tools};
 
 fn main() -> std::process::ExitCode {
     privacy::keep_private();
@@ -19,7 +19,12 @@ fn main() -> std::process::ExitCode {
     ogel_service::run(config.service.clone(), config.check(), run(config))
 }
 
-async fn run(config: Config) -> anyhow::Result<()> {
+async fn run(mut config: Config) -> anyhow::Result<()> {
+    let place =
+        config.share_data_dir.then(|| shared_folder::take_place(&config.data_dir, config.node_id)).transpose()?;
+    if let Some(place) = &place {
+        (config.node_id, config.data_dir) = (place.node_id, place.data_dir.clone());
+    }
     open_files::raise_limit();
     let shutdown = Shutdown::on_signals().context("signals cannot be handled")?;
     let safekeepers: Vec<_> = config.safekeepers.iter().map(String::as_str).collect();

@@ -75,9 +75,12 @@ class ComposeProject:
     def container(self, service: str) -> dict:
         return self.engine.inspect(self.compose_id(service))
 
+    def compose_ids(self, service: str) -> list[str]:
+        return self.engine.run("ps", "-aq", "--filter", f"label=com.docker.compose.project={self.name}",
+                               "--filter", f"label=com.docker.compose.service={service}").stdout.split()
+
     def compose_id(self, service: str) -> str:
-        found = self.engine.run("ps", "-aq", "--filter", f"label=com.docker.compose.project={self.name}",
-                                "--filter", f"label=com.docker.compose.service={service}").stdout.split()
+        found = self.compose_ids(service)
         assert len(found) == 1, f"{service} has {len(found)} containers"
         return found[0]
 

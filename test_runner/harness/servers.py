@@ -92,7 +92,7 @@ class Servers:
             own |= {"OGEL_AUTH_KEYS": keys / "storage/keys.pub", "OGEL_AUTH_TOKEN_FILE": keys / f"storage/{kind}.token"}
         else:
             own["OGEL_HTTP_LISTEN"] = http
-        own |= {
+        by_kind: dict[str, dict[str, Any]] = {
             "safekeeper": {"OGEL_PEERS": numbered},
             "pageserver": {
                 "OGEL_SAFEKEEPERS": ",".join(safekeepers),
@@ -126,7 +126,8 @@ class Servers:
                 "OGEL_CONTROL_PLANE": planes,
                 "OGEL_API_KEY_FILE": keys / "proxy/api.key",
             },
-        }[kind]
+        }
+        own |= by_kind[kind]
         added = self.env.get("", {}) | self.env.get(kind, {}) | self.env.get(name, {})
         return {variable: str(value) for variable, value in own.items()} | added
 
@@ -135,7 +136,7 @@ class Servers:
         self.names += [name for name in names if name not in self.names]
         (self.dir / "remote").mkdir(exist_ok=True)
         for name in names or self.names:
-            command = [RELEASE / "compute", "host"] if kind_of(name) == "host" else [RELEASE / kind_of(name)]
+            command = [f"{RELEASE}/compute", "host"] if kind_of(name) == "host" else [f"{RELEASE}/{kind_of(name)}"]
             with open(self.dir / f"{name}.log", "a") as log:
                 env = dict(os.environ) | self.variables(name)
                 self.processes[name] = subprocess.Popen(

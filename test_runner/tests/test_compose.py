@@ -206,6 +206,45 @@ def test_runbook(project: ComposeProject, recorder: Recorder, name: str, env: di
     assert (project.compose_id("computes") != before) == bool(env)
 
 
+def test_two_pageservers_stand_in_for_each_other(project: ComposeProject, recorder: Recorder):
+    """The cluster grows to two and shrinks again while it is written to. Both have the one name `pageserver`."""
+
+    def ogel(*args: str) -> dict:
+        return json.loads(project.compose("exec", "-T", "control-plane", "ogel", "--json", "pageserver", *args))
+
+    def states() -> dict[int, str]:
+        return {one["number"]: one["state"] for one in ogel("list")["pageservers"]}
+
+    def pages_are_read() -> None:
+        commits_go_on(recorder)
+        assert project.sql("SELECT count(*) FROM larger_than_memory") == [(100_000,)]
+
+    project.sql("CREATE TABLE larger_than_memory AS SELECT generate_series(1, 100000) AS n")
+    recorder.start()
+    first = project.compose_id("pageserver")
+    project.compose("up", "-d", "--no-build", "--no-deps", "--no-recreate", "--scale", "pageserver=2", "pageserver")
+    wait_until(lambda: states() == {1: "well", 2: "well"}, "the control plane finds both")
+    (second,) = set(project.compose_ids("pageserver")) - {first}
+    assert ogel("move", "main", "2")["pageserver"] == 2
+    pages_are_read()
+    for container, number in ((second, 2), (first, 1)):
+        project.engine.run("kill", container)
+        started = time.monotonic()
+        wait_until(lambda: states()[number] == "lost", f"pageserver {number} is given up")
+        pages_are_read()
+        project.note(f"pageserver {number} of two killed, until pages were read", time.monotonic() - started)
+        project.engine.run("start", container)
+        wait_until(lambda: states() == {1: "well", 2: "well"}, "both are back")
+    assert ogel("drain", "2")["projects"] == 0
+    project.compose("up", "-d", "--no-build", "--no-deps", "--no-recreate", "pageserver")
+    wait_until(lambda: states()[2] == "lost", "the second one is gone")
+    ogel("forget", "2")
+    assert states() == {1: "well"}
+    pages_are_read()
+    project.sql("DROP TABLE larger_than_memory")
+    recorder.stop().check()
+
+
 def test_the_copier_makes_whole_copies(project: ComposeProject, recorder: Recorder):
     """Into a folder of its own container, which is no lock: it says that, and nothing else."""
     project.env["OGEL_SECOND_REMOTE"] = "file:///tmp/second"

@@ -21,6 +21,7 @@ PROJECT = ROOT / ".railway"
 SNAPSHOT = PROJECT / "resources.json"
 # What the platform itself reads.
 PLATFORM = {"PORT", "RAILWAY_RUN_UID", "RAILWAY_ENVIRONMENT_ID"}
+TWO_PAGESERVERS = {"OGEL_PAGESERVERS": "2"}
 SHARED = {
     "OGEL_REMOTE": "s3://bucket/ogelbase",
     "OGEL_S3_ENDPOINT": "https://account.r2.cloudflarestorage.com",
@@ -58,11 +59,11 @@ def workspace():
 
 @pytest.fixture(scope="module")
 def resources(workspace: Path) -> dict[str, dict]:
-    return {resource["address"]: resource for resource in evaluate(workspace)["resources"]}
+    return {resource["address"]: resource for resource in evaluate(workspace, **TWO_PAGESERVERS)["resources"]}
 
 
-def evaluate(workspace: Path) -> dict:
-    env = {name: value for name, value in os.environ.items() if not name.startswith("OGEL_")}
+def evaluate(workspace: Path, **choices: str) -> dict:
+    env = {name: value for name, value in os.environ.items() if not name.startswith("OGEL_")} | choices
     done = subprocess.run(["node", "evaluate.mjs"], cwd=workspace, env=env, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
@@ -88,8 +89,16 @@ def test_it_describes_what_the_snapshot_says(workspace: Path):
     assert evaluated == json.loads(SNAPSHOT.read_text())
 
 
+def test_a_second_pageserver_destroys_nothing_and_is_found(resources: dict[str, dict]):
+    alone = {resource["address"]: resource for resource in json.loads(SNAPSHOT.read_text())["resources"]}
+    assert {address for address in alone if resources.get(address) != alone[address]} == {"service.control-plane"}
+    found = resources["service.control-plane"]["variables"]["OGEL_PAGESERVER_HTTP"]["value"]
+    assert found == "pageserver.railway.internal:9898,pageserver-2.railway.internal:9898"
+    assert resources["service.pageserver-2"]["variables"]["OGEL_NODE_ID"]["value"] == "2"
+
+
 def test_whatever_holds_data_has_a_volume_and_time_to_stop(resources: dict[str, dict]):
-    for name in ("safekeeper-1", "safekeeper-2", "safekeeper-3", "pageserver", "control-plane"):
+    for name in ("safekeeper-1", "safekeeper-2", "safekeeper-3", "pageserver", "pageserver-2", "control-plane"):
         service = resources[f"service.{name}"]
         assert [attached["mountPath"] for attached in service["volumeAttachments"].values()] == ["/data"]
         assert service["deploy"]["requiredMountPath"] == "/data" and service["deploy"]["drainingSeconds"] >= 30
@@ -113,7 +122,7 @@ def given(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, str]]
     client = folder / "railway"
     client.write_text(f"#!/bin/sh\nshift 3; service=$1; shift\nfor pair; do printf '%s\\0%s\\0' \"$service\" \"$pair\"; done >> {folder}/set\n")
     client.chmod(0o755)
-    env = {"PATH": f"{folder}:{RELEASE.resolve()}:{os.environ['PATH']}"}
+    env = {"PATH": f"{folder}:{RELEASE.resolve()}:{os.environ['PATH']}"} | TWO_PAGESERVERS
     done = subprocess.run([PROJECT / "secrets", folder / "keys"], env=env, capture_output=True, text=True, timeout=30)
     assert done.returncode == 0, done.stderr
     words = (folder / "set").read_text().split("\0")[:-1]
@@ -124,7 +133,7 @@ def given(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, str]]
     return found
 
 
-@pytest.mark.parametrize("name", ["safekeeper-1", "safekeeper-2", "safekeeper-3", "pageserver", "control-plane", "computes", "proxy"])
+@pytest.mark.parametrize("name", ["safekeeper-1", "safekeeper-2", "safekeeper-3", "pageserver", "pageserver-2", "control-plane", "computes", "proxy"])
 def test_our_programs_take_its_settings(resources: dict[str, dict], given: dict[str, dict[str, str]], name: str):
     service = resources[f"service.{name}"]
     kept = {key for key, value in service["variables"].items() if value["type"] == "preserve"}

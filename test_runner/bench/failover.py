@@ -1,0 +1,94 @@
+"""A pageserver with many awake projects is killed: how long the first and the last of them wait for their pages."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import psycopg
+
+from harness.cluster import row, wait_until
+from harness.servers import Servers
+
+GOAL_S = 10
+# The table has twice as many pages as the compute has buffers, so no scan of it ends without a pageserver.
+SETTINGS = {"shared_buffers": "1MB", "ogel.file_cache_size": "0", "autovacuum": "off"}
+PAGES = 256
+
+
+def make_project(servers: Servers, number: int) -> psycopg.Connection[Any]:
+    """A project with a row on each page of its table, and a client of it."""
+    project = {"name": f"p{number}", "default_endpoint_settings": {"pg_settings": SETTINGS}}
+    made = servers.http("control-plane-1", "/api/v2/projects", "POST", {"project": project})
+    client = servers.connect(made["connection_uris"][0]["connection_uri"])
+    client.execute("CREATE TABLE t (n int, filler text) WITH (fillfactor = 10)")
+    client.execute(f"INSERT INTO t SELECT n, repeat('x', 800) FROM generate_series(1, {PAGES}) n")
+    assert row(client, "SELECT current_setting('shared_buffers'), pg_relation_size('t') / 8192") == ("1MB", PAGES)
+    return client
+
+
+def scan(client: psycopg.Connection[Any]) -> float:
+    """When the right answer has come."""
+    assert row(client, "SELECT sum(n) FROM t") == (PAGES * (PAGES + 1) // 2,)
+    return time.monotonic()
+
+
+def listed(servers: Servers) -> dict[int, dict[str, Any]]:
+    return {one["number"]: one for one in servers.ogel("pageserver", "list")["pageservers"]}
+
+
+def lose(servers: Servers, clients: list[psycopg.Connection[Any]], number: int, how: str) -> dict[str, Any]:
+    """Seconds from the loss of the pageserver that has all projects to their answers, beside those without a loss."""
+    name = f"pageserver-{number}"
+    wait_until(lambda: [one["state"] for one in listed(servers).values()] == ["well"] * 2, "both are well")
+    assert listed(servers)[number]["awake_projects"] >= len(clients), listed(servers)
+    with ThreadPoolExecutor(len(clients)) as threads:
+        began = time.monotonic()
+        undisturbed_s = max(threads.map(scan, clients)) - began
+        began = time.monotonic()
+        servers.kill(name) if how == "killed" else servers.freeze(name)
+        waits = [answered - began for answered in threads.map(scan, clients)]
+    servers.kill(name)
+    servers.start(name)
+    times = {"first_s": min(waits), "median_s": statistics.median(waits), "last_s": max(waits)}
+    return {"how": how, **times, "last_without_a_loss_s": undisturbed_s}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--projects", type=int, default=200)
+    parser.add_argument("--json", action="store_true")
+    options = parser.parse_args()
+    servers = Servers(pageservers=2)
+    try:
+        # The second one comes when the first has all projects, so its disk has nothing of them.
+        servers.start(*(name for name in servers.names if name != "pageserver-2"))
+        servers.sql("SELECT 1")
+        print(f"making {options.projects} projects", file=sys.stderr)
+        with ThreadPoolExecutor(4) as threads:
+            clients = list(threads.map(lambda number: make_project(servers, number), range(options.projects)))
+        servers.start("pageserver-2")
+        # A frozen one refuses no connection, as a machine that is gone.
+        results = [lose(servers, clients, 1, "killed"), lose(servers, clients, 2, "frozen")]
+    except BaseException:
+        print(servers.logs_tail(), file=sys.stderr)
+        raise
+    finally:
+        servers.remove()
+    if options.json:
+        print(json.dumps({"projects": options.projects, "losses": results}))
+        return
+    print(f"{options.projects} awake projects scan {PAGES} pages each; seconds from the loss to their answers")
+    print(f"{'pageserver':<12}{'first':>7}{'median':>8}{'last':>7}{'goal':>7}{'last without a loss':>22}")
+    for one in results:
+        times = f"{one['first_s']:7.1f}{one['median_s']:8.1f}{one['last_s']:7.1f}{GOAL_S:7}"
+        print(f"{one['how']:<12}{times}{one['last_without_a_loss_s']:22.1f}")
+
+
+if __name__ == "__main__":
+    main()
