@@ -8,8 +8,10 @@ export OGEL_PROFILE
 RELEASE := $(TARGET)/$(OGEL_PROFILE)
 OGEL := $(RELEASE)/ogel
 OGEL_ARGS ?=
+CLUSTER_DIR = $(patsubst --dir=%,%,$(filter --dir=%,$(subst --dir ,--dir=,$(OGEL_ARGS))))
 # The major versions of PostgreSQL that are built, newest first. Tests and benchmarks run on one of them, and only that one is also built as stock.
-PG_MAJORS ?= $(shell pgxn/pg majors)
+PG_MAJORS ?= $(shell $(if $(filter up,$(MAKECMDGOALS)),ogel/majors-for-up $(RELEASE) $(CLUSTER_DIR),pgxn/pg majors))
+export PG_MAJORS := $(PG_MAJORS)
 PG_MAJOR := $(or $(OGEL_PG_MAJOR),$(firstword $(PG_MAJORS)))
 EACH_MAJOR = set -e; for major in $(sort $(PG_MAJOR) $(PG_MAJORS)); do export OGEL_PG_MAJOR=$$major;
 export OGEL_PG_MAJOR := $(PG_MAJOR)
@@ -68,7 +70,7 @@ say-what-comes:
 	@$(call say-how-long,26)
 
 reachable:
-	@ogel/check-folder $(patsubst --dir=%,%,$(filter --dir=%,$(subst --dir ,--dir=,$(OGEL_ARGS))))
+	@ogel/check-folder $(CLUSTER_DIR)
 
 down: ## Stop the local cluster; its data stays
 	@$(OGEL) $(OGEL_ARGS) down

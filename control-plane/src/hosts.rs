@@ -181,7 +181,8 @@ impl Hosts {
         match there.contains(&version) {
             true => Ok(()),
             false => Err(Problem::rule(format!(
-                "no host has PostgreSQL {version}: they have {}; update them, or add it to their OGEL_PG_PREFIX",
+                "no host has PostgreSQL {version}: they have {}; update them, or add it to their OGEL_PG_PREFIX \
+                 (in a checkout: `make build`, then `ogel restart`)",
                 PgMajor::listed(there)
             ))),
         }

@@ -65,3 +65,28 @@ def test_an_interrupt_ends_all(tmp_path: Path, started: list[subprocess.Popen[st
     os.kill(started[0].pid, how)
     assert started[0].wait(60) == 128 + how
     assert has_ended(pid)
+
+
+@pytest.mark.parametrize(
+    ("there", "version", "built"),
+    [
+        ([], None, ["18"]),
+        ([], "17", ["17"]),
+        ([], "sixteen", ["18"]),
+        (["release/pg-install.json", "release/pg-install-18.json", "cluster/ogel.json"], None, ["18"]),
+        (["release/pg-install-17.json"], None, ["18", "17"]),
+        (["release/pg-install.json"], None, ["18", "17"]),
+        (["cluster/ogel.json"], None, ["18", "17"]),
+    ],
+)
+def test_make_up_builds_no_version_that_nobody_needs(
+    tmp_path: Path, there: list[str], version: str | None, built: list[str]
+):
+    for name in there:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    env = {"PATH": os.environ["PATH"], "CARGO_TARGET_DIR": str(tmp_path), "OGEL_DIR": str(tmp_path / "cluster")}
+    env |= {"OGEL_PG_VERSION": version} if version else {}
+    dry_run = ["make", "--dry-run", "--old-file=build", "up"]
+    planned = subprocess.run(dry_run, cwd=ROOT, env=env, capture_output=True, text=True, check=True).stdout
+    assert f"for major in {' '.join(sorted(built))}; do" in planned
