@@ -47,6 +47,10 @@ pub struct Writes {
 /// What `pageserver store newest` tells of a second store.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NewestCopy {
+    /// The highest number that a copy has ([`numbered_key`]); 0 if none has one.
+    pub number: u64,
+    /// Whether that is this one's. Copiers of earlier releases give none.
+    pub is_numbered: bool,
     /// When it was begun (RFC 3339).
     pub began_at: String,
     /// The original had stopped for good, and the copy has every commit that it has acknowledged.
@@ -63,6 +67,11 @@ pub struct NewestCopy {
     pub taken_over: Option<TakenOver>,
     /// Why the follower's note could not be left.
     pub note_failure: Option<String>,
+}
+
+/// The object of a second store that says which copy has this number. Copies are numbered from 1, without gaps.
+pub fn numbered_key(number: u64) -> String {
+    format!("numbered/{number:010}.json")
 }
 
 /// The object of a second store that says that another cluster has taken over.
