@@ -23,7 +23,8 @@
  *
  * The applied position is what the supervisor reports as "apply" through its
  * walsender.  While none is attached, WAL goes nowhere: the last report
- * counts.
+ * counts.  The position goes back when another page server takes over (hazard
+ * H93).
  *
  * The callbacks may be called under locks on pages.  If the supervisor has to
  * attach anew, its walsender might need such a page to authenticate; so a wait
@@ -72,7 +73,7 @@
 
 typedef struct Backpressure
 {
-	pg_atomic_uint64 applied;	/* never goes back */
+	pg_atomic_uint64 applied;	/* not before this server's start */
 } Backpressure;
 
 static Backpressure *shared = NULL;
@@ -100,7 +101,6 @@ static XLogRecPtr
 refresh_applied(void)
 {
 	XLogRecPtr	applied = InvalidXLogRecPtr;
-	uint64		known = pg_atomic_read_u64(&shared->applied);
 
 	for (int i = 0; i < max_wal_senders; i++)
 	{
@@ -111,10 +111,11 @@ refresh_applied(void)
 			applied = Max(applied, walsnd->apply);
 		SpinLockRelease(&walsnd->mutex);
 	}
-	while (known < applied &&
-		   !pg_atomic_compare_exchange_u64(&shared->applied, &known, applied))
-		;
-	return Max(known, applied);
+	if (applied == InvalidXLogRecPtr)
+		return pg_atomic_read_u64(&shared->applied);
+	applied = Max(applied, ogel_start_lsn);
+	pg_atomic_write_u64(&shared->applied, applied);
+	return applied;
 }
 
 XLogRecPtr

@@ -318,3 +318,34 @@ fn an_answer_to_an_older_campaign_does_not_hide_that_a_link_has_died() {
     let is_left = |n: u64| left.iter().any(|a| matches!(a, ProposerAction::Disconnect { node, .. } if node.0 == n));
     assert!(is_left(1) && is_left(2), "{left:?}");
 }
+
+/// Each safekeeper passes on what it has heard last, which may be a dead pageserver's word (H93).
+#[test]
+fn only_the_newest_pageservers_positions_count() {
+    let mut proposer = leading();
+    let mut hear = |n: u64, generation: u32, ingested: u64| {
+        let pageserver = PageserverFeedback {
+            generation: Generation(generation),
+            last_record_lsn: Lsn(ingested),
+            ..PageserverFeedback::default()
+        };
+        let (term, generation) = (Term(6), Generation(1));
+        let answer = AppendAnswer {
+            generation,
+            term,
+            last_log_term: term,
+            flush_lsn: X,
+            settled_lsn: X,
+            commit_lsn: X,
+            pageserver,
+        };
+        proposer.handle(ProposerEvent::Message(NodeId(n), AcceptorMessage::AppendAnswer(answer)));
+        proposer.pageserver_feedback().last_record_lsn.0
+    };
+    assert_eq!(hear(1, 4, 1090), 1090);
+    assert_eq!(hear(2, 5, 1020), 1020, "writers must wait for the new owner");
+    assert_eq!(hear(1, 4, 1100), 1020, "the old one does not count any more");
+    assert_eq!(hear(1, 5, 1010), 1020, "a safekeeper that the new one has left");
+    assert_eq!(hear(1, 0, 1050), 1050, "behind an older program writers must not wait for ever");
+    assert_eq!(hear(1, 4, 1100), 1050);
+}

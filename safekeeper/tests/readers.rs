@@ -2,7 +2,7 @@
 
 use crate::node::{self, LIMIT, Node, proposer::TestProposer, reader::TestReader, timeline, wal::Wal};
 use bytes::BufMut;
-use ogel_ids::{Lsn, Term};
+use ogel_ids::{Generation, Lsn, Term};
 use ogel_pgwire::{Client, WireError};
 use tokio::time::timeout;
 
@@ -80,6 +80,51 @@ async fn terms_are_announced_before_their_wal() {
     let answer = second.answer(|answer| answer.pageserver.last_record_lsn.is_valid()).await;
     assert_eq!(answer.pageserver.last_record_lsn, Lsn(term_start.0 - 97));
     assert_eq!(answer.pageserver.remote_consistent_lsn, Lsn(term_start.0 - 99));
+}
+
+/// Tells a position as ingested and stored.
+async fn report(reader: &mut TestReader, lsn: Lsn) {
+    reader.writer.write(|body| {
+        body.put_u8(b'p');
+        (0..3).for_each(|_| body.put_u64(lsn.0));
+    });
+    reader.writer.flush().await.unwrap();
+}
+
+#[tokio::test]
+async fn two_pageservers_read_at_once_and_the_newer_ones_positions_count() {
+    let (node, mut wal, mut older_compute) = start("two_pageservers_read_at_once").await;
+    let begin = wal.end();
+    let bytes = wal.append(1000);
+    let (middle, bytes) = (wal.end(), [bytes.to_vec(), wal.append(1000).to_vec()].concat());
+    older_compute.append(begin, &bytes, wal.end()).await;
+    older_compute.flushed(wal.end()).await;
+    let pageserver = async |generation: u32| {
+        let options = node.options(timeline(1)).setting("ogel.reader", "pageserver");
+        let mut reader = TestReader::start(&options.setting("ogel.generation", generation), wal.start()).await.unwrap();
+        reader.read_to(wal.end()).await;
+        assert!(reader.wal == wal.range(wal.start(), wal.end()));
+        reader
+    };
+    let (mut old, mut new) = (pageserver(4).await, pageserver(5).await);
+    report(&mut old, middle).await;
+    let answer = older_compute.answer(|answer| answer.pageserver.last_record_lsn == middle).await;
+    assert_eq!(answer.pageserver.generation, Generation(0), "it has not asked, and could not read that");
+
+    let asking = node.options(timeline(1)).setting("ogel.generations", "on");
+    let mut compute = TestProposer::connect_with(&asking, timeline(1)).await.win(2).await;
+    report(&mut new, begin).await;
+    let answer = compute.answer(|answer| answer.pageserver.generation == Generation(5)).await;
+    assert_eq!(answer.pageserver.last_record_lsn, begin, "H93");
+
+    // The node ends the stream only when it has taken in what came before.
+    report(&mut old, wal.end()).await;
+    old.writer.write(|body| body.put_u8(b'p'));
+    old.writer.flush().await.unwrap();
+    while old.receive().await.is_ok() {}
+    report(&mut new, middle).await;
+    let answer = compute.answer(|answer| answer.pageserver.last_record_lsn != begin).await;
+    assert_eq!((answer.pageserver.last_record_lsn, answer.pageserver.remote_consistent_lsn), (middle, middle));
 }
 
 #[tokio::test]

@@ -197,7 +197,7 @@ impl Driver {
                 }
                 let heard = self.progress.last_record_lsn();
                 self.step(ProposerEvent::Message(from.node, message));
-                if self.progress.last_record_lsn() > heard {
+                if self.progress.last_record_lsn() != heard {
                     self.reserve.feeds_the_pageserver(from.node);
                 }
             }
@@ -426,8 +426,9 @@ impl Driver {
         }
     }
 
+    /// In either direction: a pageserver that takes over may be behind the one before (H93).
     fn apply_lag_to_report(&self) -> u64 {
-        self.applied_lsn(self.reported.0).bytes_since(self.reported.1)
+        self.applied_lsn(self.reported.0).0.abs_diff(self.reported.1.0)
     }
 
     async fn pass_feedback_on(&mut self) {

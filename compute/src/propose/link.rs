@@ -196,7 +196,8 @@ impl Link {
         let options = ConnectOptions::new(self.endpoint.clone())
             .setting("ogel.tenant", self.tenant)
             .setting("ogel.timeline", self.timeline)
-            .setting("ogel.feedback", "on");
+            .setting("ogel.feedback", "on")
+            .setting("ogel.generations", "on");
         let (events, node, connection) = (self.events.clone(), self.safekeeper.node_id, self.connection);
         let tell = move |event| {
             let _driver_is_gone = events.send(FromLink { node, connection, event });

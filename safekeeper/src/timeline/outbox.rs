@@ -7,12 +7,15 @@ use std::{
 };
 
 use bytes::{BufMut, BytesMut};
+use ogel_ids::Generation;
 use ogel_pgwire::send_now;
 use quorum::AcceptorMessage;
 
-/// Answers in order. Two progress answers in a row become the later one: every field of them only grows, or is replaced.
+/// Answers in order. Two progress answers in a row become the later one: every field of them only grows, or is
+/// replaced.
 ///
-/// Whoever has brought an answer about sends it, without waiting; what the socket does not take stays for the connection's thread.
+/// Whoever has brought an answer about sends it, without waiting; what the socket does not take stays for the
+/// connection's thread.
 #[derive(Debug)]
 pub struct Outbox {
     socket: Arc<TcpStream>,
@@ -27,6 +30,7 @@ struct State {
     closed: Option<String>,
     /// The end of the copy was put behind the last message.
     ended: bool,
+    tells_generations: bool,
 }
 
 impl Outbox {
@@ -35,11 +39,19 @@ impl Outbox {
         Self { socket, state: Mutex::default() }
     }
 
+    /// The proposer has asked for the pageserver's generation. An older one would give up the connection over it.
+    pub fn tell_generations(&self) {
+        self.lock().tells_generations = true;
+    }
+
     /// Adds an answer; it leaves with the next [`Outbox::send`].
-    pub fn push(&self, message: AcceptorMessage) {
+    pub fn push(&self, mut message: AcceptorMessage) {
         let mut state = self.lock();
         if state.closed.is_some() {
             return;
+        }
+        if let (AcceptorMessage::AppendAnswer(answer), false) = (&mut message, state.tells_generations) {
+            answer.pageserver.generation = Generation(0);
         }
         match (state.messages.back_mut(), &message) {
             (Some(last @ AcceptorMessage::AppendAnswer(_)), AcceptorMessage::AppendAnswer(_))
@@ -61,7 +73,7 @@ impl Outbox {
     /// Sends what the socket takes without waiting; `true` when that was all. A broken connection shows to its reader.
     pub fn send(&self) -> bool {
         let mut state = self.lock();
-        let State { messages, unsent, closed, ended } = &mut *state;
+        let State { messages, unsent, closed, ended, .. } = &mut *state;
         if unsent.is_empty() {
             for message in messages.drain(..) {
                 put_copy_data(unsent, &message.encode());

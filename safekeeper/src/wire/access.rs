@@ -27,6 +27,8 @@ fn check(grant: &Grant, command: &Command, startup: &Startup) -> Result<(), Serv
         Command::StartWalPush | Command::ReplicaFeedback(..) => {
             key(startup).map(|key| Access::Use(key.tenant, key.timeline))?
         }
+        // A made-up generation would silence the real pageserver, and so stop the timeline's writers (H93).
+        Command::StartReplication { .. } if startup.setting("ogel.generation").is_some() => Access::Status,
         _ => key(startup).map(|key| Access::Read(key.tenant, Some(key.timeline)))?,
     };
     grant.check(access).map_err(|denied| {
@@ -67,5 +69,12 @@ mod tests {
         assert_eq!(allowed(Scope::Pageserver, None), [0, 1, 1, 0, 0, 0, 0]);
         assert_eq!(allowed(Scope::SafekeeperPeer, None), [0, 1, 1, 1, 1, 1, 0]);
         assert_eq!(allowed(Scope::Admin, None), [1; 7]);
+
+        let mut as_owner = Startup { settings: startup.settings.clone(), ..Startup::default() };
+        as_owner.settings.extend([("ogel.generation".to_owned(), "7".to_owned())]);
+        let may_name_a_generation = |scope, tenant| {
+            check(&Grant::Token(Claims { scope, tenant, timeline: None, exp: 0 }), &commands[1], &as_owner).is_ok()
+        };
+        assert!(may_name_a_generation(Scope::Pageserver, None) && !may_name_a_generation(Scope::Tenant, Some(tenant)));
     }
 }

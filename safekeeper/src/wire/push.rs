@@ -1,10 +1,11 @@
 //! A proposer's connection: `START_WAL_PUSH`.
 //!
-//! Each has a thread of its own, because the path of a commit goes through it: the thread sleeps in the kernel until WAL comes,
-//! writes and flushes it itself, and answers itself. Every hop to another thread would add two wake-ups to each commit.
+//! Each has a thread of its own, because the path of a commit goes through it: the thread sleeps in the kernel until
+//! WAL comes, writes and flushes it itself, and answers itself. Every hop to another thread would add two wake-ups to
+//! each commit.
 //!
-//! While several commits come at a time, such a thread does not interrupt others where all processors are busy ([`Crowd`]): those are
-//! the sessions whose next commits then share a flush and an answer.
+//! While several commits come at a time, such a thread does not interrupt others where all processors are busy
+//! ([`Crowd`]): those are the sessions whose next commits then share a flush and an answer.
 
 use std::{
     net,
@@ -59,13 +60,15 @@ pub async fn serve(
         }
     };
     let _present = Present::count(&metrics.proposers);
+    let wants_generations = super::is_on(connection.startup(), "ogel.generations");
     let reader = connection.into_blocking()?;
     let _hang_up = HangUp(reader.socket().clone());
     let (result, ended) = oneshot::channel();
     let runtime = Handle::current();
     let thread = thread::Builder::new().name("push".into()).stack_size(STACK_BYTES).spawn(move || {
         let _entered = runtime.enter();
-        let _session_is_gone = result.send(Push::new(reader, timeline, feedback).and_then(Push::run));
+        let _session_is_gone =
+            result.send(Push::new(reader, timeline, feedback, wants_generations).and_then(Push::run));
     });
     match thread {
         Ok(_) => ended.await.unwrap_or(Err(WireError::Closed)),
@@ -113,9 +116,13 @@ impl Push {
         reader: BlockingReader,
         timeline: Arc<Timeline>,
         feedback: Option<Arc<ReplicaFeedback>>,
+        wants_generations: bool,
     ) -> Result<Self, WireError> {
         reader.socket().set_read_timeout(Some(LOOK_AROUND))?;
         let (id, outbox) = timeline.connect(reader.socket().clone());
+        if wants_generations {
+            outbox.tell_generations();
+        }
         Ok(Self {
             _feedback: feedback.map(|feedback| feedback.subscribe(timeline.key(), outbox.clone())),
             reader,

@@ -1,13 +1,13 @@
 //! A reader of WAL: `START_REPLICATION`.
 //!
-//! Stock clients and pageservers get WAL up to commit_lsn, which no cut can take back. Peers that catch up get WAL up to
-//! flush_lsn, as long as the sender's log is the one of the term that they name (H3).
+//! Stock clients and pageservers get WAL up to commit_lsn, which no cut can take back. Peers that catch up get WAL up
+//! to flush_lsn, as long as the sender's log is the one of the term that they name (H3).
 
 use std::{sync::Arc, time::Duration};
 
-use ogel_ids::{Lsn, Term};
+use ogel_ids::{Generation, Lsn, Term};
 use ogel_pgwire::{Connection, FrontendMessage, MessageReader, MessageWriter, ServerMessage, WireError, sqlstate};
-use quorum::{AcceptorEvent, HistoryEntry};
+use quorum::{AcceptorEvent, HistoryEntry, PageserverFeedback};
 use tokio::{
     sync::watch,
     time::{Instant, timeout},
@@ -28,7 +28,8 @@ const CHUNK_BYTES: u64 = 128 << 10;
 const READ_BYTES: usize = 1 << 20;
 /// Sign of life when there is nothing to send; an answer is asked for.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A pageserver that keeps up gets small pieces at most this often, unless somebody waits for them: each piece wakes both ends.
+/// A pageserver that keeps up gets small pieces at most this often, unless somebody waits for them: each piece wakes
+/// both ends.
 const SMALL_PIECE_INTERVAL: Duration = Duration::from_millis(5);
 /// A larger piece goes out at once.
 const SMALL_PIECE_BYTES: u64 = 64 << 10;
@@ -42,8 +43,8 @@ pub enum Kind {
     Stock,
     /// A stock reader that takes the commits of a busy writer in batches.
     Replica,
-    /// Gets the term history, tells its progress.
-    Pageserver,
+    /// Gets the term history, tells its progress. With the generation of its claim; 0 for one that tells none.
+    Pageserver(Generation),
     /// Catches up with the log of this term.
     Peer(Term),
 }
@@ -66,7 +67,7 @@ pub struct Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        if self.kind == Kind::Pageserver {
+        if matches!(self.kind, Kind::Pageserver(_)) {
             self.timeline.pageserver_reads_from(Lsn::MAX);
         }
     }
@@ -88,7 +89,7 @@ impl Reader {
                 let (positions, woken) = timeline.watch_flushes();
                 (positions, Some(woken))
             }
-            Kind::Stock | Kind::Replica | Kind::Pageserver => (timeline.watch(), None),
+            Kind::Stock | Kind::Replica | Kind::Pageserver(_) => (timeline.watch(), None),
         };
         let now = Instant::now();
         Self {
@@ -184,7 +185,7 @@ impl Reader {
             return None;
         }
         match self.kind {
-            Kind::Pageserver => Some(self.last_sent + SMALL_PIECE_INTERVAL).filter(|at| *at > Instant::now()),
+            Kind::Pageserver(_) => Some(self.last_sent + SMALL_PIECE_INTERVAL).filter(|at| *at > Instant::now()),
             Kind::Replica => self.batching.hold(until, self.last_sent, Instant::now()),
             Kind::Stock | Kind::Peer(_) => None,
         }
@@ -193,7 +194,7 @@ impl Reader {
     fn limit(&self, position: &Position) -> Lsn {
         match self.kind {
             Kind::Peer(_) => position.flush_lsn,
-            Kind::Stock | Kind::Replica | Kind::Pageserver => position.commit_lsn,
+            Kind::Stock | Kind::Replica | Kind::Pageserver(_) => position.commit_lsn,
         }
     }
 
@@ -210,8 +211,8 @@ impl Reader {
         }
     }
 
-    /// The history up to and including the commit position, before any WAL behind it (H10). A term that starts exactly there
-    /// counts: its first page request may come before its first byte of WAL.
+    /// The history up to and including the commit position, before any WAL behind it (H10). A term that starts exactly
+    /// there counts: its first page request may come before its first byte of WAL.
     fn announce(&mut self, position: &Position, writer: &mut MessageWriter) {
         if matches!(self.kind, Kind::Stock | Kind::Replica) {
             return;
@@ -256,7 +257,7 @@ impl Reader {
                 .map_err(|_| WireError::TimedOut("sending WAL to a reader"))??;
             self.sent = end;
         }
-        if self.kind == Kind::Pageserver {
+        if matches!(self.kind, Kind::Pageserver(_)) {
             self.timeline.pageserver_reads_from(self.sent);
         }
         self.metrics.wal_sent_bytes.inc_by(self.sent.bytes_since(begin));
@@ -293,8 +294,11 @@ impl Reader {
         match FromReader::parse(data)? {
             FromReader::Status { reply_requested: true } => self.keep_alive(writer, false)?,
             FromReader::Needed(lsn) => self.needed = self.needed.max(lsn),
-            FromReader::Progress(feedback) if self.kind == Kind::Pageserver => {
-                self.timeline.apply_and_write_elsewhere(AcceptorEvent::PageserverFeedback(feedback));
+            FromReader::Progress(positions) => {
+                if let Kind::Pageserver(generation) = self.kind {
+                    let feedback = PageserverFeedback { generation, ..positions };
+                    self.timeline.apply_and_write_elsewhere(AcceptorEvent::PageserverFeedback(feedback));
+                }
             }
             _ => {}
         }
@@ -302,8 +306,9 @@ impl Reader {
     }
 }
 
-/// Where the messages end that carry the WAL which was read, `begin..read_end`: with a page, or at `until`, where a record ends. A standby takes
-/// a page for complete up to the end of a message, and would find a record with a wrong checksum (H52). What is left over is read again.
+/// Where the messages end that carry the WAL which was read, `begin..read_end`: with a page, or at `until`, where a
+/// record ends. A standby takes a page for complete up to the end of a message, and would find a record with a wrong
+/// checksum (H52). What is left over is read again.
 fn message_ends(begin: Lsn, read_end: Lsn, until: Lsn) -> impl Iterator<Item = Lsn> {
     let whole_pages = Lsn(read_end.0 - read_end.page_offset());
     let last = if read_end < until && whole_pages > begin { whole_pages } else { read_end };

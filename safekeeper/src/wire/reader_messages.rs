@@ -18,7 +18,7 @@ pub enum FromReader {
         /// An answer is wanted at once.
         reply_requested: bool,
     },
-    /// `p`: how far a pageserver is.
+    /// `p`: how far a pageserver is. Its generation is that of the connection, and left 0 here.
     Progress(PageserverFeedback),
     /// `n`: somebody waits for WAL up to here.
     Needed(Lsn),

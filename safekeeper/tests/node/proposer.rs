@@ -23,7 +23,11 @@ pub struct TestProposer {
 
 impl TestProposer {
     pub async fn connect(node: &Node, timeline: TimelineId) -> Self {
-        let client = Client::connect(&node.options(timeline)).await.unwrap();
+        Self::connect_with(&node.options(timeline), timeline).await
+    }
+
+    pub async fn connect_with(options: &ogel_pgwire::ConnectOptions, timeline: TimelineId) -> Self {
+        let client = Client::connect(options).await.unwrap();
         let (reader, writer) = client.copy_both("START_WAL_PUSH").await.unwrap();
         Self { reader, writer, timeline, pg_major_version: 17, term: Term(0), generation: Generation(1) }
     }
@@ -35,13 +39,17 @@ impl TestProposer {
 
     /// [`TestProposer::elect`] for a compute of this major version.
     pub async fn elect_as(pg_major_version: u32, node: &Node, timeline: TimelineId, term: u64) -> Self {
-        let mut proposer = Self { pg_major_version, ..Self::connect(node, timeline).await };
-        proposer.greet().await;
-        let vote = proposer.vote(term).await;
+        Self { pg_major_version, ..Self::connect(node, timeline).await }.win(term).await
+    }
+
+    /// [`TestProposer::elect`] on this connection.
+    pub async fn win(mut self, term: u64) -> Self {
+        self.greet().await;
+        let vote = self.vote(term).await;
         assert!(vote.granted, "{vote:?}");
         let history = vote.history.continued(Term(term), vote.flush_lsn).unwrap();
-        proposer.install(history, vote.flush_lsn).await;
-        proposer
+        self.install(history, vote.flush_lsn).await;
+        self
     }
 
     pub async fn send(&mut self, message: ProposerMessage) {
