@@ -75,8 +75,10 @@ check_page_server(char **newval, void **extra, GucSource source)
 static void
 assign_page_server(const char *newval, void *extra)
 {
-	if (*newval != '\0')
-		strlcpy(ogel_page_server, newval, sizeof(ogel_page_server));
+	if (*newval == '\0')
+		return;
+	strlcpy(ogel_page_server, newval, sizeof(ogel_page_server));
+	page_address_assigned();
 }
 
 static bool

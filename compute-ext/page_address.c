@@ -5,48 +5,72 @@
  *
  * A session reads its settings anew between statements only.  One that waits
  * for a page server that has moved would never hear of it, and others wait for
- * the page that it is reading.  So the state keeper, which is never in the
- * middle of a statement, puts the address into shared memory.
+ * the page that it is reading.  So the postmaster puts the setting into shared
+ * memory.  It never waits for a page, and it is there in a replica and without
+ * background workers too.
  *
- * It also looks up the host's name: that cannot be canceled, and a session would
- * hold locks on pages meanwhile.  When the page server cannot be reached, its
- * name may have got another address.
+ * The state keeper looks up the host's name: that cannot be canceled, and a
+ * session would hold locks on pages meanwhile.  A new name comes into force
+ * with the answer.  When the page server cannot be reached, its name may have
+ * got another address.  Without a state keeper each process asks for itself.
+ *
+ * Whoever of the two puts an address into force says so in a file.  The
+ * supervisor reports that one, and needs no session for it (hazard H92).
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "common/file_perm.h"
 #include "guc.h"
 #include "miscadmin.h"
 #include "name_lookup.h"
 #include "page_address.h"
 #include "port/atomics.h"
 #include "storage/latch.h"
-#include "storage/proc.h"
 #include "storage/shmem.h"
-#include "storage/spin.h"
 #include "utils/timestamp.h"
 
 /* Between two questions for the same name */
 #define SHORTEST_INTERVAL_MS	1000
 
-typedef struct PageAddress
+/* Also in compute/src/postgres/conf_file.rs */
+#define RECEIPT_FILE	"ogel_page_server"
+
+typedef struct Address
 {
-	pg_atomic_uint32 generation;	/* of the setting */
-	pg_atomic_uint32 version;	/* grows with each change of what follows */
-	pg_atomic_uint32 failures;	/* to reach it */
-	Latch	   *keeper;			/* the state keeper's, once it runs */
-	slock_t		mutex;
 	char		text[MAX_ADDRESS_SIZE];
 	char		numeric[NUMERIC_SIZE];
+} Address;
+
+/*
+ * An address that one process writes and all read.  It has no lock, because
+ * the postmaster must not depend on a child that dies while it holds one.
+ */
+typedef struct Posting
+{
+	pg_atomic_uint32 version;	/* its lowest bit chooses the valid copy */
+	Address		copies[2];
+} Posting;
+
+typedef struct PageAddress
+{
+	Posting		setting;		/* by the postmaster */
+	Posting		looked_up;		/* by the state keeper; empty at first */
+	pg_atomic_uint32 failures;	/* to reach it */
+	Latch	   *keeper;			/* the state keeper's, once it runs */
 } PageAddress;
 
 static PageAddress *shared = NULL;
+static bool am_keeper = false;
 
-/* This process's copy */
-static char host_port[MAX_ADDRESS_SIZE];
-static char numeric[NUMERIC_SIZE];
-static uint32 copied_version = 0;
+/* This process's copy of what is in force */
+static Address current;
+static uint32 generation = 0;
 
 Size
 page_address_shmem_size(void)
@@ -89,6 +113,102 @@ split_address(const char *address, char *host, size_t hostsize,
 	return snprintf(port, portsize, "%ld", number) < (int) portsize;
 }
 
+static bool
+has_name(const char *address)
+{
+	char		host[256];
+	char		port[8];
+	struct in6_addr number;
+
+	return split_address(address, host, sizeof(host), port, sizeof(port)) &&
+		inet_pton(AF_INET, host, &number) != 1 && inet_pton(AF_INET6, host, &number) != 1;
+}
+
+static void
+post(Posting *posting, const char *text, const char *numeric)
+{
+	Address    *next = &posting->copies[(pg_atomic_read_u32(&posting->version) + 1) & 1];
+
+	strlcpy(next->text, text, sizeof(next->text));
+	strlcpy(next->numeric, numeric, sizeof(next->numeric));
+	/* this is a full barrier */
+	pg_atomic_fetch_add_u32(&posting->version, 1);
+}
+
+/* Returns the version that it has read. */
+static uint32
+read_posting(Posting *posting, Address *address)
+{
+	uint32		version;
+
+	do
+	{
+		version = pg_atomic_read_u32(&posting->version);
+		pg_read_barrier();
+		*address = posting->copies[version & 1];
+		pg_read_barrier();
+	} while (version != pg_atomic_read_u32(&posting->version));
+	return version;
+}
+
+static void
+refresh_current(void)
+{
+	static uint32 setting_version = 0;
+	static uint32 looked_up_version = 0;
+	Address		setting;
+	Address		looked_up;
+	Address    *in_force = &setting;
+
+	if (setting_version == pg_atomic_read_u32(&shared->setting.version) &&
+		looked_up_version == pg_atomic_read_u32(&shared->looked_up.version))
+		return;
+	setting_version = read_posting(&shared->setting, &setting);
+	looked_up_version = read_posting(&shared->looked_up, &looked_up);
+	if (looked_up.text[0] != '\0' && has_name(setting.text))
+		in_force = &looked_up;
+
+	/*
+	 * where only the name has another address, connections that work are good
+	 * ones
+	 */
+	if (strcmp(current.text, in_force->text) != 0)
+		generation++;
+	current = *in_force;
+}
+
+/* Whole or not at all.  It never throws: the postmaster calls it. */
+static void
+write_receipt(void)
+{
+	const char *beside = am_keeper ? RECEIPT_FILE ".keeper" : RECEIPT_FILE ".new";
+	int			fd = open(beside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, pg_file_create_mode);
+	ssize_t		size = strlen(current.text);
+
+	if (fd < 0 || write(fd, current.text, size) != size || rename(beside, RECEIPT_FILE) != 0)
+		ereport(LOG,
+				(errcode_for_file_access(),
+				 errmsg("could not write file \"%s\": %m", RECEIPT_FILE),
+				 errdetail("The supervisor does not learn which page server is used.")));
+	if (fd >= 0)
+		close(fd);
+}
+
+/* The other writer may overtake this one, so it looks again afterwards. */
+static void
+tell_supervisor(void)
+{
+	uint32		told;
+
+	do
+	{
+		refresh_current();
+		told = generation;
+		write_receipt();
+		refresh_current();
+	} while (told != generation);
+}
+
 void
 page_address_shmem_init(void)
 {
@@ -98,53 +218,54 @@ page_address_shmem_init(void)
 	if (found)
 		return;
 	memset(shared, 0, sizeof(PageAddress));
-	pg_atomic_init_u32(&shared->generation, 1);
-	pg_atomic_init_u32(&shared->version, 1);
+	pg_atomic_init_u32(&shared->setting.version, 0);
+	pg_atomic_init_u32(&shared->looked_up.version, 0);
 	pg_atomic_init_u32(&shared->failures, 0);
-	SpinLockInit(&shared->mutex);
-	strlcpy(shared->text, ogel_page_server, sizeof(shared->text));
+	page_address_assigned();
+}
+
+void
+page_address_assigned(void)
+{
+	if (IsUnderPostmaster || shared == NULL)
+		return;
+	post(&shared->setting, ogel_page_server, "");
+	tell_supervisor();
 }
 
 /* The setting, as it was when its name was asked for last */
 static char asked[MAX_ADDRESS_SIZE];
 
-/* Of several addresses, each failure tries the next.  False when there is no name. */
-static bool
-ask(uint32 failures)
+/* Of several addresses, each failure tries the next. */
+static void
+ask(const char *setting, uint32 failures)
 {
 	char		host[256];
 	char		port[8];
 
-	strlcpy(asked, ogel_page_server, sizeof(asked));
-	if (!split_address(asked, host, sizeof(host), port, sizeof(port)))
-		return false;
-	name_lookup_begin(host, failures);
-	return true;
+	strlcpy(asked, setting, sizeof(asked));
+	if (split_address(asked, host, sizeof(host), port, sizeof(port)))
+		name_lookup_begin(host, failures);
 }
 
 static void
-publish(const char *address)
+publish(const char *numeric)
 {
-	bool		moved = strcmp(shared->text, asked) != 0;
+	Address		before;
+	bool		moved;
+
+	(void) read_posting(&shared->looked_up, &before);
+	moved = strcmp(before.text, asked) != 0;
 
 	/*
 	 * without an answer, sessions go on with the old one, or wait for the
 	 * next try
 	 */
-	if (!moved && (address[0] == '\0' || strcmp(address, shared->numeric) == 0))
+	if (!moved && (numeric[0] == '\0' || strcmp(numeric, before.numeric) == 0))
 		return;
-	SpinLockAcquire(&shared->mutex);
-	strlcpy(shared->text, asked, sizeof(shared->text));
-	strlcpy(shared->numeric, address, sizeof(shared->numeric));
-	pg_atomic_fetch_add_u32(&shared->version, 1);
-	SpinLockRelease(&shared->mutex);
-
-	/*
-	 * where only the name has another address, connections that work are good
-	 * ones
-	 */
-	if (moved)
-		pg_atomic_fetch_add_u32(&shared->generation, 1);
+	post(&shared->looked_up, asked, numeric);
+	if (moved && has_name(asked))
+		tell_supervisor();
 }
 
 void
@@ -153,22 +274,22 @@ page_address_keep(void)
 	static uint32 failures_seen = 0;
 	static TimestampTz asked_at = 0;
 	uint32		failures = pg_atomic_read_u32(&shared->failures);
-	bool		moved = strcmp(asked, ogel_page_server) != 0;
-	char		address[NUMERIC_SIZE] = "";
+	Address		setting;
+	char		numeric[NUMERIC_SIZE] = "";
 
-	/* nobody else writes */
+	am_keeper = true;
 	shared->keeper = MyLatch;
-	if (moved || asked_at == 0 ||
+	(void) read_posting(&shared->setting, &setting);
+	if (strcmp(asked, setting.text) != 0 ||
 		(!name_lookup_is_open() && failures != failures_seen &&
 		 TimestampDifferenceExceeds(asked_at, GetCurrentTimestamp(), SHORTEST_INTERVAL_MS)))
 	{
 		failures_seen = failures;
 		asked_at = GetCurrentTimestamp();
-		if (!ask(failures))
-			publish("");
+		ask(setting.text, failures);
 	}
-	if (name_lookup_take(address))
-		publish(address);
+	if (name_lookup_take(numeric))
+		publish(numeric);
 }
 
 void
@@ -177,26 +298,18 @@ page_address_failed(void)
 	Latch	   *keeper = shared->keeper;
 
 	pg_atomic_fetch_add_u32(&shared->failures, 1);
-	if (keeper != NULL)
+	if (keeper != NULL && !am_keeper)
 		SetLatch(keeper);
 }
 
 uint32
 page_address_generation(void)
 {
-	return pg_atomic_read_u32(&shared->generation);
-}
-
-static void
-copy(void)
-{
-	if (copied_version == pg_atomic_read_u32(&shared->version))
-		return;
-	SpinLockAcquire(&shared->mutex);
-	strlcpy(host_port, shared->text, sizeof(host_port));
-	strlcpy(numeric, shared->numeric, sizeof(numeric));
-	copied_version = pg_atomic_read_u32(&shared->version);
-	SpinLockRelease(&shared->mutex);
+	/* the state keeper reads pages too, and nobody else would end its wait */
+	if (am_keeper)
+		page_address_keep();
+	refresh_current();
+	return generation;
 }
 
 const char *
@@ -204,21 +317,21 @@ page_address(void)
 {
 	if (shared == NULL)
 		return ogel_page_server;
-	copy();
-	return host_port;
+	refresh_current();
+	return current.text;
 }
 
 const char *
 page_address_numeric(void)
 {
-	copy();
-	return numeric;
+	refresh_current();
+	return current.numeric;
 }
 
 bool
 page_address_is_awaited(void)
 {
-	copy();
+	refresh_current();
 	/* before the state keeper runs, whoever needs pages has to ask */
-	return numeric[0] == '\0' && shared->keeper != NULL;
+	return current.numeric[0] == '\0' && shared->keeper != NULL && has_name(current.text);
 }

@@ -12,16 +12,25 @@ extern Size page_address_shmem_size(void);
 extern void page_address_shmem_init(void);
 
 /*
- * For the state keeper only: publishes this process's setting, and looks the
- * name up anew when nobody gets through.  Until a new name has an address, the
- * old setting stays in force.
+ * Who waits for the page server looks so often whether it has moved.  A signal
+ * would not do: parallel workers ignore the one that follows a new setting.
+ */
+#define ADDRESS_INTERVAL_MS	50
+
+/* This process has read the setting.  The postmaster's counts for all. */
+extern void page_address_assigned(void);
+
+/*
+ * For the state keeper only: looks a new name up, and the present one anew when
+ * nobody gets through.  Until there is an answer, the old setting stays in
+ * force.
  */
 extern void page_address_keep(void);
 
 /* The page server could not be reached. */
 extern void page_address_failed(void);
 
-/* Grows whenever the address has changed */
+/* Grows whenever this process finds that the address has changed */
 extern uint32 page_address_generation(void);
 
 /* "host:port"; what SHOW ogel.page_server says too */
@@ -29,7 +38,7 @@ extern const char *page_address(void);
 extern bool split_address(const char *address, char *host, size_t hostsize,
 						  char *port, size_t portsize);
 
-/* The host as a numeric address, or "" when it is not known */
+/* What the state keeper has found for the host's name, or "" */
 extern const char *page_address_numeric(void);
 
 /* The state keeper is asking for it: nobody else should. */

@@ -37,9 +37,6 @@
 
 #define CONNECT_TIMEOUT_MS	10000
 
-/* How often who waits looks whether the page server has moved */
-#define ADDRESS_INTERVAL_MS	1000
-
 static PGconn *conn = NULL;
 static WaitEventSet *wait_set = NULL;	/* latch, postmaster, socket */
 static int	socket_position;

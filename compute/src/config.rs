@@ -16,6 +16,7 @@ pub use crate::postgres::listen::{Auth, SqlListen};
 use crate::{
     exit_code, follow,
     limits::{LimitArgs, Limits},
+    pageserver::Pageserver,
     postgres::settings,
 };
 
@@ -41,10 +42,16 @@ pub struct Args {
     /// Wire port of the pageserver
     #[arg(long, env = "OGEL_PAGESERVER", value_name = "HOST:PORT")]
     pub pageserver: String,
-    /// Be a replica: replay what the branch's writer commits, and refuse writes. It fences nobody, and a branch may have many
+    /// File with the HOST:PORT of another pageserver, which counts instead. It is read at the start if it is there,
+    /// and at each POST /v1/pageserver
+    #[arg(long, env = "OGEL_PAGESERVER_FILE", value_name = "FILE")]
+    pub pageserver_file: Option<PathBuf>,
+    /// Be a replica: replay what the branch's writer commits, and refuse writes. It fences nobody, and a branch may
+    /// have many
     #[arg(long, env = "OGEL_FOLLOW")]
     pub follow: bool,
-    /// A replica that falls further behind ends its sessions and starts anew; it keeps that WAL on its disk, and that history in the pageserver
+    /// A replica that falls further behind ends its sessions and starts anew; it keeps that WAL on its disk, and that
+    /// history in the pageserver
     #[arg(long, env = "OGEL_MAX_LAG_MB", value_name = "MB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..))]
     pub max_lag_mb: u32,
     /// With hot_standby_feedback=on, the writer keeps dead rows for so long after it has last heard of this replica
@@ -65,11 +72,12 @@ pub struct Args {
         default_value = "127.0.0.1:55432,[::1]:55432"
     )]
     pub sql_listen: Vec<String>,
-    /// Number of the descriptor by which this was given a socket that listens on the address of OGEL_SQL_LISTEN (--sql-listen). Clients wait in it
-    /// while Postgres starts, stops or is replaced
+    /// Number of the descriptor by which this was given a socket that listens on the address of OGEL_SQL_LISTEN
+    /// (--sql-listen). Clients wait in it while Postgres starts, stops or is replaced
     #[arg(long, env = "OGEL_LISTEN_FD", value_name = "NUMBER")]
     pub listen_fd: Option<RawFd>,
-    /// Where status, metrics and stop are served [default: not served]. Without keys other machines see health and metrics only
+    /// Where status, metrics and stop are served [default: not served]. Without keys other machines see health and
+    /// metrics only
     #[arg(long, env = "OGEL_HTTP_LISTEN", value_name = "ADDR:PORT")]
     pub http_listen: Option<String>,
     /// User, by name or number, that Postgres runs as when this is started by root, which Postgres refuses
@@ -90,7 +98,8 @@ pub struct Args {
     /// Who is served over HTTP, and what is shown to safekeepers and pageserver.
     #[command(flatten)]
     pub access: AuthArgs,
-    /// A stop that gets nowhere for so many seconds, because no quorum takes the last WAL or a session does not end, stops Postgres without it
+    /// A stop that gets nowhere for so many seconds, because no quorum takes the last WAL or a session does not end,
+    /// stops Postgres without it
     #[arg(long, env = "OGEL_STOP_TIMEOUT", value_name = "SECONDS", default_value_t = 10)]
     pub stop_timeout: u64,
     #[command(flatten)]
@@ -129,7 +138,7 @@ pub struct Config {
     pub timeline: TimelineId,
     /// Distinct node ids, in rising order.
     pub safekeepers: Vec<SafekeeperAddress>,
-    pub pageserver: String,
+    pub pageserver: Pageserver,
     pub follows: bool,
     max_lag_mb: u32,
     /// Of a replica with `hot_standby_feedback`: for how long each of its words holds.
@@ -217,7 +226,7 @@ impl TryFrom<Args> for Config {
             tenant: args.tenant,
             timeline: args.timeline,
             safekeepers,
-            pageserver: args.pageserver,
+            pageserver: Pageserver::new(&args.pageserver, args.pageserver_file),
             follows: args.follow,
             max_lag_mb: args.max_lag_mb,
             feedback_hold: gives_feedback.then(|| Duration::from_secs(args.feedback_hold_s)),
@@ -245,7 +254,7 @@ fn all_pairs<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
     items.iter().enumerate().flat_map(|(i, a)| items[i + 1..].iter().map(move |b| (a, b)))
 }
 
-fn check_host_port(text: &str) -> anyhow::Result<()> {
+pub(crate) fn check_host_port(text: &str) -> anyhow::Result<()> {
     let (host, port) = text.rsplit_once(':').context("a HOST:PORT is expected")?;
     let bare_ipv6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
     ensure!(!host.is_empty() && !bare_ipv6, "a HOST:PORT is expected (an IPv6 address in square brackets)");

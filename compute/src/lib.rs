@@ -29,6 +29,7 @@ pub mod host;
 pub mod http;
 pub mod life;
 pub mod limits;
+pub mod pageserver;
 pub mod postgres;
 pub mod propose;
 pub mod upgrade;

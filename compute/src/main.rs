@@ -16,6 +16,7 @@ use compute::{
         preflight,
         stop::Stop,
         supervisor::{Outcome, Supervisor},
+        switch::Switch,
     },
     limits::oom,
     postgres::{conf_file::ConfFile, processes, run_user::RunUser, versioned_settings},
@@ -173,7 +174,10 @@ async fn serve(config: Config, run_user: RunUser, socket: Option<ClientSocket>) 
     let stop = Stop::on_signals()?;
     let safekeepers: Vec<_> = config.safekeepers.iter().map(|safekeeper| safekeeper.address.as_str()).collect();
     names::check("OGEL_SAFEKEEPERS (--safekeepers)", &safekeepers, safekeepers.len() / 2 + 1).await?;
-    names::check("OGEL_PAGESERVER (--pageserver)", &[&config.pageserver], 1).await?;
+    // A name in the file may be that of a lost machine: this must get as far as to hear of the next one.
+    if !config.pageserver.read_file()? {
+        names::check("OGEL_PAGESERVER (--pageserver)", &[&config.pageserver.address()], 1).await?;
+    }
     let data_dir = DataDir::take(&config.data_dir, run_user).await?;
     let sql_listen = match &socket {
         Some(_listens_already) => config.sql_listen.clone(),
@@ -183,10 +187,12 @@ async fn serve(config: Config, run_user: RunUser, socket: Option<ClientSocket>) 
     let conf_file = ConfFile::new(
         config.pg_version,
         config.pg_settings.clone(),
-        &config.pageserver,
+        config.pageserver.clone(),
         run_user,
         config.limits.disk_bytes,
     );
+    let switch = Switch { pageserver: config.pageserver.clone(), conf_file: conf_file.clone(), board: board.clone() };
+    switch.spawn();
     let clients = socket.map(|socket| {
         conf_file.have_clients_wait();
         (socket, Gate::new(conf_file.clone(), board.clone(), sql_listen.port))
@@ -208,6 +214,7 @@ async fn serve(config: Config, run_user: RunUser, socket: Option<ClientSocket>) 
                 position: position.clone(),
                 stop: stop.clone(),
                 conf_file: conf_file.clone(),
+                switch,
                 gate: clients.as_ref().map(|(_, gate)| gate.clone()),
                 connection_string: sql_listen.connection_string(),
             };

@@ -11,10 +11,10 @@ use std::path::Path;
 use anyhow::Context;
 use bytes::Bytes;
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
-use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint};
+use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint, WireError};
 use tokio::sync::mpsc;
 
-use crate::postgres::run_user::RunUser;
+use crate::{pageserver::Attempt, postgres::run_user::RunUser};
 
 /// What to ask the pageserver for.
 #[derive(Debug, Clone)]
@@ -27,25 +27,50 @@ pub struct BasebackupRequest {
     pub term: Term,
 }
 
-/// Fetches the directory into `pgdata`, which exists and is empty. A failure leaves it unusable: empty it before another try.
-pub async fn fetch(request: &BasebackupRequest, pgdata: &Path, owner: RunUser) -> anyhow::Result<Manifest> {
+/// Fetches the directory into `pgdata`, which exists and is empty. A failure leaves it unusable: empty it before
+/// another try.
+pub async fn fetch(
+    request: &BasebackupRequest,
+    attempt: &Attempt,
+    pgdata: &Path,
+    owner: RunUser,
+) -> anyhow::Result<Manifest> {
     let BasebackupRequest { pageserver, tenant, timeline, lsn, term } = request;
-    let client = Client::connect(&ConnectOptions::new(pageserver.clone())).await?;
-    let copy = client.copy_out(&format!("basebackup 1 {tenant} {timeline} {lsn} {term}")).await?;
-    let manifest = receive(copy, pgdata, owner).await?;
+    let begun = async {
+        let client = Client::connect(&ConnectOptions::new(pageserver.clone())).await?;
+        client.copy_out(&format!("basebackup 1 {tenant} {timeline} {lsn} {term}")).await
+    };
+    let copy = attempt.unless_switched(begun).await?;
+    let manifest = receive_until(attempt.switched(), copy, pgdata, owner).await?;
     manifest.check((*tenant, *timeline, *lsn))?;
     Ok(manifest)
 }
 
 /// Unpacks the basebackup that `copy` brings into `pgdata`. Its manifest is for the caller to check.
-pub async fn receive(mut copy: CopyOut, pgdata: &Path, owner: RunUser) -> anyhow::Result<Manifest> {
+pub async fn receive(copy: CopyOut, pgdata: &Path, owner: RunUser) -> anyhow::Result<Manifest> {
+    receive_until(std::future::pending(), copy, pgdata, owner).await
+}
+
+/// The same, unless it is `given_up`. Dropping it would not do: the unpacker would write into the next try's folder.
+pub async fn receive_until(
+    given_up: impl Future<Output = WireError>,
+    mut copy: CopyOut,
+    pgdata: &Path,
+    owner: RunUser,
+) -> anyhow::Result<Manifest> {
+    let mut given_up = std::pin::pin!(given_up);
     let (pieces, received) = mpsc::channel(16);
     let folder = pgdata.to_owned();
     let unpacking = tokio::task::spawn_blocking(move || unpack::unpack(PieceReader::new(received), &folder, owner));
     // The unpacker's own error says more than the closed channel.
     let mut failure = None;
     loop {
-        match copy.receive().await {
+        let next = tokio::select! {
+            biased;
+            error = &mut given_up => Err(error),
+            next = copy.receive() => next,
+        };
+        match next {
             Ok(Some(piece)) => {
                 if pieces.send(Ok(piece)).await.is_err() {
                     break;

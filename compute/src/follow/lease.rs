@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use ogel_ids::Lsn;
 use ogel_pgwire::{Client, ConnectOptions, WireError, sqlstate};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Position;
 use crate::{
     basebackup::{self, Manifest},
     config::Config,
     life::data_dir::Life,
+    pageserver::Attempt,
     postgres::run_user::RunUser,
 };
 
@@ -44,9 +45,16 @@ impl Lease {
     }
 
     /// Takes it at the newest start point, and fetches the basebackup there into the life's empty data directory.
-    pub(super) async fn begin(&self, config: &Config, life: &Life, owner: RunUser) -> anyhow::Result<Manifest> {
-        let copy = connect(config).await?.copy_out(&self.command("follow", config)).await?;
-        let manifest = basebackup::receive(copy, &life.pgdata, owner).await?;
+    pub(super) async fn begin(
+        &self,
+        config: &Config,
+        attempt: &Attempt,
+        life: &Life,
+        owner: RunUser,
+    ) -> anyhow::Result<Manifest> {
+        let begun = async { connect(config).await?.copy_out(&self.command("follow", config)).await };
+        let copy = attempt.unless_switched(begun).await?;
+        let manifest = basebackup::receive_until(attempt.switched(), copy, &life.pgdata, owner).await?;
         manifest.check((config.tenant, config.timeline, manifest.lsn))?;
         Ok(manifest)
     }
@@ -55,22 +63,23 @@ impl Lease {
     pub(super) async fn keep(&self, config: &Config, position: &Position, start: Lsn) -> String {
         let mut kept = Kept { lsn: start, renewed: Some(Instant::now()) };
         loop {
-            match self.keep_connected(config, position, &mut kept).await {
+            let attempt = config.pageserver.attempt();
+            match attempt.unless_switched(self.keep_connected(config, position, &mut kept)).await {
                 Err(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::INVALID_PARAMETER_VALUE => {
                     return format!("the pageserver has given up the history that the replica reads: {refusal}");
                 }
                 Err(error) => tracing::debug!(%error, "the lease is not renewed; trying again"),
                 Ok(()) => {}
             }
-            // A pageserver that has died may not have stored it.
+            // A pageserver that has died or handed over may not have stored it.
             kept.renewed = None;
-            sleep(RETRY).await;
+            attempt.pause(RETRY).await;
         }
     }
 
     async fn keep_connected(&self, config: &Config, position: &Position, kept: &mut Kept) -> Result<(), WireError> {
         let mut client = connect(config).await?;
-        // Reads that are under way have asked for a position that replay has left since: the lease stays one look behind.
+        // Reads that are under way have asked for a position that replay has left: the lease stays one look behind.
         let mut before = kept.lsn;
         loop {
             if kept.is_due(before, Instant::now()) {
@@ -96,7 +105,7 @@ impl Lease {
 }
 
 async fn connect(config: &Config) -> Result<Client, WireError> {
-    Client::connect(&ConnectOptions::new(config.endpoint(&config.pageserver))).await
+    Client::connect(&ConnectOptions::new(config.endpoint(&config.pageserver.address()))).await
 }
 
 /// What the pageserver was told last.

@@ -7,7 +7,7 @@ use futures::future::join;
 use ogel_api::host::OLDER_PAGESERVER;
 use ogel_ids::Term;
 use ogel_pgwire::{WireError, sqlstate};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     Lease, Position,
@@ -36,7 +36,8 @@ use crate::{
     },
 };
 
-/// Sessions get so long to hear why they end. Nothing is lost without it, and replay does not stop while it waits for a page.
+/// Sessions get so long to hear why they end. Nothing is lost without it, and replay does not stop while it waits for a
+/// page.
 const STOP_WITHIN: Duration = Duration::from_millis(300);
 
 impl Supervisor {
@@ -143,16 +144,17 @@ impl Follower<'_> {
         let Supervisor { config, board, run_user, .. } = self.supervisor;
         let mut retry_after = RETRY_MIN;
         let manifest = loop {
-            match self.lease.begin(config, self.life, *run_user).await {
+            let attempt = config.pageserver.attempt();
+            match self.lease.begin(config, &attempt, self.life, *run_user).await {
                 Ok(manifest) => break manifest,
                 Err(error) if is_not_understood(&error) => bail!(OLDER_PAGESERVER),
                 Err(error) => {
-                    board.waiting(format!("no basebackup from pageserver {} yet: {error:#}", config.pageserver));
+                    board.waiting(format!("no basebackup from pageserver {} yet: {error:#}", attempt.address));
                 }
             }
             self.life.empty_pgdata(*run_user).context("emptying the data directory for another try")?;
-            sleep(retry_after).await;
-            retry_after = (retry_after * 2).min(RETRY_MAX / 4);
+            let has_switched = attempt.pause(retry_after).await;
+            retry_after = if has_switched { RETRY_MIN } else { (retry_after * 2).min(RETRY_MAX / 4) };
         };
         manifest.check_version(config)?;
         let path = self.life.pgdata.join("global/pg_control");

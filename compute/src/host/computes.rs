@@ -49,6 +49,7 @@ use super::{
     settings,
     socket::Socket,
     start_point,
+    switch::{self, PageserverOrder},
     upgrades::Upgrades,
     users,
 };
@@ -60,7 +61,8 @@ const TIDY_WITHIN: Duration = Duration::from_secs(3);
 const PORT_IS_TAKEN: [&str; 2] = [IN_USE, "Address already in use"];
 /// For a replica to tell its lag.
 const LAG_WITHIN: Duration = Duration::from_secs(1);
-/// A replica that takes longer to start may wait for a checkpoint: the last one may lie before the history that is kept.
+/// A replica that takes longer to start may wait for a checkpoint: the last one may lie before the history that is
+/// kept.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(2);
 /// So often another one is tried.
 const PORT_TRIES: usize = 3;
@@ -84,8 +86,10 @@ pub struct Life {
 
 /// One compute.
 pub struct Entry {
-    /// As it was wanted, with the port that it has got.
+    /// As it was wanted, with the port that it has got, and without the pageserver, which may change.
     pub spec: ComputeSpec,
+    /// Where it shall read pages.
+    pub pageserver: PageserverOrder,
     /// Its process.
     node: Node,
     sql_port: u16,
@@ -195,7 +199,8 @@ impl Host {
         self.computes.lock().values().map(|entry| entry.node.state().phase).collect()
     }
 
-    /// Whether processors are shared out by the priority of processes: there are no control groups, and what is taken can be given back.
+    /// Whether processors are shared out by the priority of processes: there are no control groups, and what is taken
+    /// can be given back.
     pub fn shares_by_priority(&self) -> bool {
         self.shares_cpu && !self.bounds.has_groups()
     }
@@ -236,7 +241,8 @@ impl Host {
 
     async fn describe(&self, id: &str, entry: &Entry, clients: u32) -> Compute {
         let process = entry.node.state();
-        let is_ready = process.phase == Phase::Running && self.http.ready(&entry.address()).await;
+        let is_ready = async { process.phase == Phase::Running && self.http.ready(&entry.address()).await };
+        let (is_ready, used) = tokio::join!(is_ready, switch::used(&self.http, entry));
         let state = match process.phase {
             _ if is_ready => ComputeState::Running,
             Phase::Running | Phase::Restarting | Phase::Frozen => ComputeState::Starting,
@@ -256,7 +262,7 @@ impl Host {
                 last.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&last).to_owned()
             }),
             lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
-            pageserver: None,
+            pageserver: used.pageserver,
         }
     }
 
@@ -314,9 +320,15 @@ impl Host {
         self.turns.lock().entry(id.to_owned()).or_default().clone()
     }
 
-    /// Has a compute run as it is wanted, and answers when clients can connect. One that runs so already is left alone; `life` is for one that
-    /// begins.
+    /// Has a compute run as it is wanted, and answers when clients can connect. One that runs so already is left alone;
+    /// `life` is for one that begins.
     pub async fn want(&self, id: &str, spec: ComputeSpec, life: &Life) -> anyhow::Result<Compute> {
+        // Before its turn: an earlier request may be waiting for a start at a pageserver that is lost.
+        if let (Some(address), Some(present)) = (&spec.pageserver, self.find(id))
+            && present.spec.tenant == spec.tenant
+        {
+            switch::switch(&self.http, &present, address).await;
+        }
         let turn = self.turn(id);
         let _one_at_a_time = turn.lock().await;
         if !spec.pg_version.is_default() {
@@ -353,7 +365,7 @@ impl Host {
         // Another token is as good as the one that it has.
         let is_as_wanted = |entry: &Entry| {
             let (port, token) = (spec.sql_port.or(entry.spec.sql_port), entry.spec.token.clone());
-            entry.spec == ComputeSpec { sql_port: port, token, ..spec.clone() }
+            entry.spec == ComputeSpec { sql_port: port, token, pageserver: None, ..spec.clone() }
         };
         let entry = match present {
             Some(entry) if is_as_wanted(&entry) => entry,
@@ -386,7 +398,8 @@ impl Host {
         if let Some(pid) = entry.node.state().pid {
             entry.counter.begin(pid, Instant::now());
         }
-        // Nobody is connected to one that has just started. To count takes long where others have thousands of connections, and somebody waits.
+        // Nobody is connected to one that has just started. To count takes long where others have thousands of
+        // connections, and somebody waits.
         Ok(if runs { self.describe_one(id, &entry).await } else { self.describe(id, &entry, 0).await })
     }
 
@@ -412,6 +425,7 @@ impl Host {
         self.bounds.ended(id);
         self.ended.take(&entry.node.spec.data).context("moving away the compute's folder")?;
         let _is_not_there = fs::remove_file(self.token_file(id));
+        let _the_next_of_its_name_tries_again = entry.pageserver.forget();
         self.computes.lock().remove(id);
         Ok(Some(entry.counter.read()))
     }
@@ -477,6 +491,9 @@ impl Host {
         let (data, log) = (self.folder(id), self.config.data_dir.join("logs").join(format!("{id}.log")));
         let mut args = self.arguments(id, &spec, (sql_port, http_port), uid)?;
         args.splice(0..0, [OsString::from("run"), "--data-dir".into(), data.clone().into()]);
+        let file = self.config.data_dir.join("pageservers").join(id);
+        let pageserver = PageserverOrder::new(file, &self.config.pageserver, spec.pageserver.as_deref())?;
+        args.extend(["--pageserver-file".into(), pageserver.file.clone().into()]);
         let program = own_program()?;
         let mut environment = self.installations.get(spec.pg_version)?.environment();
         environment.extend([
@@ -491,9 +508,10 @@ impl Host {
         let name = id.to_owned();
         let node =
             Node::spawn(Spec { name, program, args, environment, data, log, stop_timeout: STOP_TIMEOUT, http_port });
-        let spec = ComputeSpec { sql_port: Some(sql_port), ..spec };
+        let spec = ComputeSpec { sql_port: Some(sql_port), pageserver: None, ..spec };
         let entry = Arc::new(Entry {
             spec,
+            pageserver,
             node,
             sql_port,
             uid,

@@ -22,7 +22,7 @@ use utoipa::ToSchema;
 
 use super::{
     computes::{Host, Life},
-    dump, memory, metrics, start_point,
+    dump, memory, metrics, pageserver_http, start_point,
 };
 use crate::http::catalog::{self, First};
 
@@ -61,6 +61,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/busy", get("What would keep it from falling asleep.", metrics::busy))
         .at("/v1/computes/{id}/used", get("What it has used so far.", used))
         .at("/v1/computes/{id}/log", get("The end of its log.", log))
+        .merge(pageserver_http::routes())
         .merge(super::slots::routes())
         .merge(super::upgrade_http::routes())
         .with_state(host)
@@ -115,6 +116,7 @@ async fn want(
         return Err(ApiError::bad_request(format!("{id:?} is no name for a compute"), next));
     }
     let spec = body.read(r#"send {"tenant": ID, "timeline": ID}"#)?;
+    pageserver_http::check(&spec.pageserver)?;
     // It goes on when the one who asked goes away: the next one finds it whole.
     let started = tokio::spawn(async move { host.want(&id, spec, &life).await }).await;
     match started.map_err(|error| ApiError::internal(error, "report this"))? {

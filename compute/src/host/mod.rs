@@ -1,4 +1,5 @@
-//! `compute host`: many computes on one machine, each a `compute run` of its own, started and stopped by whoever knows which are wanted.
+//! `compute host`: many computes on one machine, each a `compute run` of its own, started and stopped by whoever knows
+//! which are wanted.
 //!
 //! ```text
 //! DATA_DIR/
@@ -6,16 +7,17 @@
 //!   computes/ID/                 data folder of a compute
 //!   ended/                       those of computes that have ended, until they are deleted
 //!   tokens/ID                    what it shows to the storage
+//!   pageservers/ID               its pageserver, where it was given one
 //!   logs/ID.log                  what it printed
 //!   upgrades/                    folders of the major upgrades that are under way
 //!   doors.json                   the machine's own branches, see [`doors`]
 //! ```
 //!
-//! Nothing of that outlives the host on purpose. Its computes end with it, and the next host ends what is left before it starts any: so there are never
-//! two for one branch on this machine, and terms fence those on others (H18).
+//! Nothing of that outlives the host on purpose. Its computes end with it, and the next host ends what is left before
+//! it starts any: so there are never two for one branch on this machine, and terms fence those on others (H18).
 //!
-//! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's files, and their ports ask for
-//! a password.
+//! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's
+//! files, and their ports ask for a password.
 
 mod bounds;
 mod clients;
@@ -31,13 +33,16 @@ mod http;
 pub mod installations;
 mod memory;
 mod metrics;
+mod pageserver_http;
 mod processors;
 mod program;
+mod reach;
 mod registration;
 mod settings;
 mod slots;
 mod socket;
 mod start_point;
+mod switch;
 mod upgrade_http;
 mod upgrades;
 mod used;

@@ -54,6 +54,7 @@ async fn upgrade(
 ) -> Result<Json<Upgraded>, ApiError> {
     let spec = body.read(r#"send {"tenant": ID, "ancestor": ID, "pg_version": 18}"#)?;
     installation(&host, spec.pg_version)?;
+    super::pageserver_http::check(&spec.pageserver)?;
     let upgraded = upgrades::run(host, timeline(&id)?, spec).await;
     upgraded
         .map(Json)

@@ -107,9 +107,9 @@ pub async fn run(host: Arc<Host>, timeline: TimelineId, spec: UpgradeSpec) -> an
     privacy::create_folder(&host.upgrades.folder, Others::MayPass).context("making the folder for upgrades")?;
     let running = host.with_user_of(spec.tenant, |uid| host.upgrades.enter(timeline, spec.tenant, uid))?;
     let job = Job {
+        pageserver: spec.pageserver.clone().unwrap_or_else(|| host.config.pageserver.clone()),
         spec,
         timeline,
-        pageserver: host.config.pageserver.clone(),
         // The child of a killed host may still be deleting the folder of an earlier try.
         folder: host.upgrades.folder.join(format!("{timeline}-{random:08x}")),
         uid: nix::unistd::geteuid().is_root().then_some(running.uid),

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Extension, Json, Router, extract::State as Shared, middleware::from_fn_with_state};
 use ogel_api::{
     catalog::{Catalog, Changes},
-    host::Lag,
+    host::{Lag, Switched},
 };
 use ogel_ids::{Lsn, Term};
 use ogel_service::{
@@ -32,6 +32,7 @@ use crate::{
         board::{Board, Startup, State},
         gate::{Gate, Use},
         stop::{Stop, StopMode},
+        switch::Switch,
     },
     postgres::conf_file::ConfFile,
     propose::Progress,
@@ -53,6 +54,8 @@ pub struct Surface {
     pub stop: Stop,
     /// Postgres' settings.
     pub conf_file: ConfFile,
+    /// Gives Postgres another pageserver.
+    pub switch: Switch,
     /// Where clients wait while Postgres is away.
     pub gate: Option<Gate>,
     /// For clients.
@@ -99,7 +102,8 @@ struct SafekeeperStatus {
 struct StopRequest {
     #[serde(default)]
     mode: StopKind,
-    /// Only if no client is connected, and none has come for so many seconds. Whoever comes meanwhile waits for the next start.
+    /// Only if no client is connected, and none has come for so many seconds. Whoever comes meanwhile waits for the
+    /// next start.
     unused_for_s: Option<u64>,
 }
 
@@ -133,6 +137,7 @@ pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Rout
         .at("/v1/startup", get("How long each step of the last start took.", startup))
         .at("/v1/stop", post("Stops it.", stop))
         .at("/v1/file_cache", put("Resizes the local file cache; 0 turns it off.", resize_file_cache))
+        .at("/v1/pageserver", post("Switches to the pageserver that its file names now.", switch_pageserver))
         .with_state(surface)
         .merge(base);
     access.protect(routes.into_router("OgelBase compute"))
@@ -197,6 +202,19 @@ async fn resize_file_cache(
         .map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))?;
     tracing::info!(size.size_mb, "file cache resized");
     Ok(Json(size))
+}
+
+/// The request has no address, so one that comes late cannot undo a newer one.
+async fn switch_pageserver(Shared(surface): Shared<Surface>) -> Result<Json<Switched>, ApiError> {
+    let pageserver = &surface.switch.pageserver;
+    if pageserver.file().is_none() {
+        let next = "start it with OGEL_PAGESERVER_FILE (--pageserver-file)";
+        return Err(ApiError::conflict("this compute has no file that could name another pageserver", next));
+    }
+    pageserver
+        .read_file()
+        .map_err(|error| ApiError::conflict(format!("{error:#}"), "write HOST:PORT into that file"))?;
+    Ok(Json(surface.switch.outcome().await))
 }
 
 async fn read_catalog(Shared(surface): Shared<Surface>) -> Result<Json<Catalog>, ApiError> {

@@ -279,7 +279,8 @@ mod tests {
     async fn a_gate_that_cannot_be_opened_is_opened_later() {
         let folder = tempfile::tempdir().expect("a folder");
         let conf = folder.path().join("postgresql.conf");
-        let conf_file = ConfFile::new(Default::default(), BTreeMap::new(), "127.0.0.1:1", RunUser::Same, None);
+        let pageserver = crate::pageserver::Pageserver::new("127.0.0.1:1", None);
+        let conf_file = ConfFile::new(Default::default(), BTreeMap::new(), pageserver, RunUser::Same, None);
         conf_file.have_clients_wait();
         conf_file.begin(folder.path().to_owned(), 0).expect("written");
         let board = Board::default();

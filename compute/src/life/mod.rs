@@ -10,6 +10,7 @@
 //! - [`first_connection`]: the supervisor's own, before any client's; then [`missing_extensions`] are looked for.
 //! - [`gate`]: when clients are let in.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
+//! - [`switch`]: another pageserver for the running Postgres.
 //! - [`stop`]: the wish to stop; [`headway`] says how long a stop may take.
 
 pub mod board;
@@ -28,3 +29,4 @@ pub mod start_checkpoint;
 pub mod status_file;
 pub mod stop;
 pub mod supervisor;
+pub mod switch;

@@ -53,8 +53,8 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 /// For a quorum to get the WAL before the start of the term; an acceptor that is behind fetches it from the donor.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(45);
 
-/// The election is won, but no quorum has all WAL up to the start of the term: the only node that had it may be lost for good.
-/// Another election, without that node, can succeed.
+/// The election is won, but no quorum has all WAL up to the start of the term: the only node that had it may be lost
+/// for good. Another election, without that node, can succeed.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "safekeeper {} was elected from with WAL up to {}, and within {} s no quorum has got that; another election follows, \
@@ -97,8 +97,8 @@ struct Waiting<'a> {
 }
 
 impl Starter<'_> {
-    /// Starts Postgres into `postmaster`; returns when clients can connect. The end of the reign shows elsewhere: then this
-    /// waits for ever and is dropped.
+    /// Starts Postgres into `postmaster`; returns when clients can connect. The end of the reign shows elsewhere: then
+    /// this waits for ever and is dropped.
     pub async fn start(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<()> {
         self.board.phase(State::Electing, "election");
         let victory = self.election().await?;
@@ -112,8 +112,8 @@ impl Starter<'_> {
         let segment_size_bytes = u64::from(victory.wal_segment_size_bytes);
         let local = LocalWal::new(self.life.wal_dir.clone(), segment_size_bytes, self.run_user)
             .context("making a folder for WAL")?;
-        // The segment in which the term starts is nearly always the one that is needed. It comes beside the basebackup, and beside the part of
-        // Postgres' start that needs no WAL.
+        // The segment in which the term starts is nearly always the one that is needed. It comes beside the basebackup,
+        // and beside the part of Postgres' start that needs no WAL.
         let segment_start = victory.start_lsn.segment_start(segment_size_bytes);
         let copied = self.copy_wal(&victory, segment_start, victory.start_lsn, &local);
         let spawned = self.spawn_on_basebackup(&victory, &local, postmaster);
@@ -188,7 +188,8 @@ impl Starter<'_> {
         Ok(Waiting { started, plan, limit, wal_arrival, log_start })
     }
 
-    /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the slots do.
+    /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the
+    /// slots do.
     async fn copy_older_wal(
         &self,
         victory: &Victory,
@@ -241,8 +242,8 @@ impl Starter<'_> {
         Ok(())
     }
 
-    /// Waits for ever when there is no quorum, and says so; also when the reign ends, which the caller watches. Fails when no
-    /// safekeeper is there, or a majority of them cannot be used as the settings have it.
+    /// Waits for ever when there is no quorum, and says so; also when the reign ends, which the caller watches. Fails
+    /// when no safekeeper is there, or a majority of them cannot be used as the settings have it.
     async fn election(&self) -> anyhow::Result<Victory> {
         let began = Instant::now();
         loop {
@@ -282,16 +283,17 @@ impl Starter<'_> {
 
     /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so.
     async fn basebackup(&self, victory: &Victory) -> anyhow::Result<Manifest> {
-        let request = BasebackupRequest {
-            pageserver: self.config.endpoint(&self.config.pageserver),
-            tenant: self.config.tenant,
-            timeline: self.config.timeline,
-            lsn: victory.start_lsn,
-            term: victory.term,
-        };
         let mut retry_after = RETRY_MIN;
         loop {
-            match basebackup::fetch(&request, &self.life.pgdata, self.run_user).await {
+            let attempt = self.config.pageserver.attempt();
+            let request = BasebackupRequest {
+                pageserver: self.config.endpoint(&attempt.address),
+                tenant: self.config.tenant,
+                timeline: self.config.timeline,
+                lsn: victory.start_lsn,
+                term: victory.term,
+            };
+            match basebackup::fetch(&request, &attempt, &self.life.pgdata, self.run_user).await {
                 Ok(manifest) => {
                     tracing::debug!(lsn = %manifest.lsn, "basebackup unpacked");
                     return Ok(manifest);
@@ -299,13 +301,12 @@ impl Starter<'_> {
                 Err(error) => {
                     self.board.waiting(format!(
                         "no basebackup at {} from pageserver {} yet: {error:#}",
-                        victory.start_lsn, self.config.pageserver
+                        victory.start_lsn, attempt.address
                     ));
                 }
             }
             self.life.empty_pgdata(self.run_user).context("emptying the data directory for another try")?;
-            tokio::time::sleep(retry_after).await;
-            retry_after = (retry_after * 2).min(RETRY_MAX);
+            retry_after = if attempt.pause(retry_after).await { RETRY_MIN } else { (retry_after * 2).min(RETRY_MAX) };
         }
     }
 

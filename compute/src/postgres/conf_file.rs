@@ -1,6 +1,6 @@
 //! `postgresql.conf` of the current life, and the settings that change while Postgres runs.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, fs::File, io::Read, os::unix::fs::OpenOptionsExt, path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use nix::{
@@ -11,17 +11,22 @@ use ogel_api::postgres::PgMajor;
 use ogel_service::disk_space;
 use parking_lot::Mutex;
 
-use crate::postgres::{
-    disk_space::{DiskSpace, Limits},
-    processes,
-    run_user::RunUser,
-    settings::{self, Machine},
+use crate::{
+    pageserver::{MAX_ADDRESS_BYTES, Pageserver, check_address},
+    postgres::{
+        disk_space::{DiskSpace, Limits},
+        processes,
+        run_user::RunUser,
+        settings::{self, Machine},
+    },
 };
 
 /// Below this, parallel queries would run out of `/dev/shm`.
 const SMALL_SHARED_MEMORY_BYTES: u64 = 256 << 20;
 
 const FILE_CACHE_SIZE: &str = "ogel.file_cache_size";
+/// The extension writes the address there that it has put into shared memory (`compute-ext/page_address.c`).
+const PAGESERVER_RECEIPT: &str = "ogel_page_server";
 
 #[derive(Clone)]
 struct Inner {
@@ -45,7 +50,7 @@ struct LifeConf {
 #[derive(Clone)]
 pub struct ConfFile {
     pg_version: PgMajor,
-    pageserver: Arc<str>,
+    pageserver: Pageserver,
     run_user: RunUser,
     disk_limit: Option<u64>,
     inner: Arc<Mutex<Inner>>,
@@ -56,12 +61,12 @@ impl ConfFile {
     pub fn new(
         pg_version: PgMajor,
         user: BTreeMap<String, String>,
-        pageserver: &str,
+        pageserver: Pageserver,
         run_user: RunUser,
         disk_limit: Option<u64>,
     ) -> Self {
         let inner = Inner { user, space: DiskSpace::Enough, saves_disk: false, accepts_clients: None, life: None };
-        Self { pg_version, pageserver: pageserver.into(), run_user, disk_limit, inner: Arc::new(Mutex::new(inner)) }
+        Self { pg_version, pageserver, run_user, disk_limit, inner: Arc::new(Mutex::new(inner)) }
     }
 
     /// From the next life on, Postgres lets clients in when it is told to.
@@ -91,6 +96,25 @@ impl ConfFile {
         self.change(postmaster, |inner| {
             inner.user.insert(FILE_CACHE_SIZE.to_owned(), format!("{size_mb}MB"));
         })
+    }
+
+    /// Gives the running Postgres the pageserver's present address.
+    pub fn write_anew(&self, postmaster: Option<i32>) -> anyhow::Result<()> {
+        self.change(postmaster, |_| ())
+    }
+
+    /// The pageserver that the next read goes to; between two lives, the one that is wanted. `None`: Postgres has not
+    /// said it yet.
+    pub fn pageserver_in_use(&self) -> Option<String> {
+        let inner = self.inner.lock();
+        let Some(life) = &inner.life else { return Some(self.pageserver.address()) };
+        // The folder is the tenant's, who could put a link or a pipe there.
+        let mut options = File::options();
+        options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        let file = options.open(life.pgdata.join(PAGESERVER_RECEIPT)).ok()?;
+        let mut address = String::new();
+        file.take(MAX_ADDRESS_BYTES as u64 + 1).read_to_string(&mut address).ok()?;
+        check_address(&address).is_ok().then_some(address)
     }
 
     /// Where the running Postgres needs more room.
@@ -147,7 +171,7 @@ impl ConfFile {
             Some(false) => "accept_clients = off\n",
             Some(true) | None => "",
         };
-        let conf = settings::postgresql_conf(self.pg_version, &inner.user, &self.pageserver, *machine)
+        let conf = settings::postgresql_conf(self.pg_version, &inner.user, &self.pageserver.address(), *machine)
             + space.settings()
             + gate;
         // Postgres may be reading the old one.
