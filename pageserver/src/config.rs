@@ -1,9 +1,9 @@
-//! Settings of a pageserver. Those that it shares with other services are in `ogel_service::config`, `ogel_service::auth` and
-//! `ogel_object_store`.
+//! Settings of a pageserver. Those that it shares with other services are in `ogel_service::config`,
+//! `ogel_service::auth` and `ogel_object_store`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{net::Ipv6Addr, path::PathBuf, time::Duration};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use ogel_object_store::RemoteArgs;
 use ogel_pgwire::{Address, Endpoint};
@@ -34,6 +34,9 @@ pub struct Config {
     /// Address for HTTP [default: port 9898, likewise]
     #[arg(long, env = "OGEL_LISTEN_HTTP", value_name = "HOST:PORT")]
     pub listen_http: Option<String>,
+    /// Host at which computes reach this pageserver, among several [default: the one at which the control plane does]
+    #[arg(long, env = "OGEL_ADVERTISE", value_name = "HOST")]
+    pub advertise: Option<String>,
     /// Safekeepers to take WAL from
     #[arg(long, env = "OGEL_SAFEKEEPERS", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
     pub safekeepers: Vec<String>,
@@ -115,7 +118,14 @@ impl Config {
                 self.safekeepers[index]
             );
         }
-        self.listen_addresses()?;
+        self.pg_port()?;
+        if let Some(host) = &self.advertise {
+            let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+            ensure!(
+                is_name || host.parse::<Ipv6Addr>().is_ok(),
+                "OGEL_ADVERTISE (--advertise) is {host:?}: give a host name or an IP address without a port; the port is that of OGEL_LISTEN_PG"
+            );
+        }
         self.auth.verifier()?;
         self.auth.token.checked_source()?;
         self.remote.check()?;
@@ -135,6 +145,15 @@ impl Config {
             self.auth.listen_address("OGEL_LISTEN_PG (--listen-pg)", self.listen_pg.as_deref(), 6400)?,
             self.auth.listen_address("OGEL_LISTEN_HTTP (--listen-http)", self.listen_http.as_deref(), 9898)?,
         ))
+    }
+
+    /// The port of the wire protocol.
+    pub fn pg_port(&self) -> anyhow::Result<u16> {
+        let (address, _) = self.listen_addresses()?;
+        let port = address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        port.with_context(|| {
+            format!("OGEL_LISTEN_PG (--listen-pg) is {address:?}: give host:port, such as 0.0.0.0:6400")
+        })
     }
 
     /// Where the safekeepers listen.
@@ -172,5 +191,8 @@ mod tests {
         assert!(config(&["--safekeepers", "a:0"]).is_err(), "port 0");
         assert!(config(&["--safekeepers", "a:1", "--template", "/nowhere/t"]).is_err(), "no template");
         assert!(config(&["--safekeepers", "a:1", "--freeze-size-mb", "0"]).is_err(), "no memory");
+        for (host, is_taken) in [("pages-2.internal", true), ("fd00::2", true), ("pages:6400", false), ("", false)] {
+            assert_eq!(config(&["--safekeepers", "a:1", "--advertise", host]).is_ok(), is_taken, "{host}");
+        }
     }
 }

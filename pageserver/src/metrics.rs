@@ -82,6 +82,14 @@ pub struct Metrics {
     pub damaged_pages: Counter,
     /// Timelines whose ingest has stopped for good since the start.
     pub stopped_timelines: Counter,
+    /// Tenants claimed on order since the start.
+    pub tenants_taken: Counter,
+    /// Tenants closed since the start because another pageserver has claimed them.
+    pub tenants_let_go: Counter,
+    /// Tenants whose uploads rest now.
+    pub paused_tenants: Gauge,
+    /// Layer bytes fetched ahead of a move.
+    pub warmed_bytes: Counter,
     /// Pages in the requests that were answered together.
     pub batch_pages: Histogram,
     /// Requests to the object store.
@@ -107,6 +115,10 @@ impl Default for Metrics {
             compacted_bytes: Counter::default(),
             damaged_pages: Counter::default(),
             stopped_timelines: Counter::default(),
+            tenants_taken: Counter::default(),
+            tenants_let_go: Counter::default(),
+            paused_tenants: Gauge::default(),
+            warmed_bytes: Counter::default(),
             batch_pages: Histogram::new(exponential_buckets(1.0, 2.0, 10)),
             object_store: StoreMetrics::default(),
             cache_hits: Family::default(),
@@ -142,6 +154,15 @@ impl Metrics {
         registry.register("damaged_pages", "Pages found to be damaged", m.damaged_pages.clone());
         let stopped = m.stopped_timelines.clone();
         registry.register("stopped_timelines", "Timelines whose ingest has stopped for good", stopped);
+        registry.register("tenants_taken", "Tenants claimed on order", m.tenants_taken.clone());
+        registry.register(
+            "tenants_let_go",
+            "Tenants closed because another has claimed them",
+            m.tenants_let_go.clone(),
+        );
+        registry.register("paused_tenants", "Tenants whose uploads rest for a move", m.paused_tenants.clone());
+        let warmed = m.warmed_bytes.clone();
+        registry.register_with_unit("layers_warmed", "Layer files fetched ahead of a move", Unit::Bytes, warmed);
         registry.register("batch_pages", "Pages in the requests that were answered together", m.batch_pages.clone());
         registry.register("cache_hits", "Reads answered from a level", m.cache_hits.clone());
         registry.register("cache_misses", "Reads that went on to the next level", m.cache_misses.clone());

@@ -1,23 +1,30 @@
 //! The process: its data folder, its timelines, and what they share.
 //!
-//! The folder: `pageserver.json` (version, node), `lock`, `tenants/TENANT/timelines/TIMELINE/`. What is below `tenants`
+//! The folder: `pageserver.json` (`identity`), `lock`, `tenants/TENANT/timelines/TIMELINE/`. What is below `tenants`
 //! is a cache of the object store and may be thrown away while the process does not run.
 //!
 //! - `compactor`: merges and the giving up of history.
 //! - `activity`: which timelines are open; `news`: which of those have something to ingest.
 //! - `attach`: timelines come from the object store and are made in it. `eviction`: the local disk stays within its
 //!   limits.
+//! - `tenants`: whose each tenant is. `handover`: a tenant changes its pageserver; `warm`: its files come ahead of it.
+//!   `node`: what the control plane is told of this process.
 
 mod activity;
 mod attach;
 mod compactor;
 mod eviction;
+mod handover;
+mod identity;
 mod news;
+mod node;
 mod stored;
+mod tenants;
+mod warm;
 
 use std::{
     collections::BTreeMap,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize},
@@ -25,27 +32,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use futures::{FutureExt, future::BoxFuture};
-use ogel_ids::{NodeId, TenantId, TimelineId};
+use ogel_ids::{FolderId, NodeId, TenantId, TimelineId};
 use ogel_object_store::ObjectStore;
 use ogel_pgwire::Endpoint;
 use ogel_service::{Background, DataFolder, Inflow, Shutdown, StepBack, auth::Verifier, durable_file};
 use parking_lot::RwLock;
-use serde::{Deserialize, Serialize};
 use tokio::{sync::Mutex, task::JoinSet};
 
 use self::{
-    attach::Tenants,
     eviction::{ClosedSizes, DiskLimits},
     news::News,
+    tenants::Tenants,
 };
+pub use self::{handover::OrderError, warm::WarmError};
 use crate::{
     config::Config,
     layer::file::{BlockCache, Packing, RemoteReader},
     metrics::Metrics,
-    remote::layout,
-    stored_version,
+    remote::{claim::Claimant, layout},
     template::Templates,
     tenant_config::TenantConfig,
     timeline::{
@@ -55,19 +61,8 @@ use crate::{
     upgrade::STAGING_FOLDER,
 };
 
-/// Oldest version of the data folder that is taken.
-const OLDEST_FOLDER_VERSION: u32 = 1;
-/// Newest version of the data folder, which is the one made.
-const FOLDER_VERSION: u32 = 1;
 /// How long a stop waits for uploads; what is not uploaded is ingested again.
 const UPLOAD_ON_STOP: Duration = Duration::from_secs(6);
-const IDENTITY_FILE: &str = "pageserver.json";
-
-#[derive(Debug, Serialize, Deserialize)]
-struct FolderIdentity {
-    version: u32,
-    node_id: NodeId,
-}
 
 /// A timeline as this process has it.
 #[derive(Clone)]
@@ -75,6 +70,15 @@ pub enum TimelineSlot<T = InUse> {
     Active(T),
     /// It could not be opened, and why; the others are not affected.
     Broken(Arc<str>),
+}
+
+impl<T> TimelineSlot<T> {
+    fn active(&self) -> Option<&T> {
+        match self {
+            Self::Active(timeline) => Some(timeline),
+            Self::Broken(_) => None,
+        }
+    }
 }
 
 /// To be in the table is no use of a timeline.
@@ -90,6 +94,10 @@ pub struct Pageserver {
     /// Set off when the process stops.
     pub shutdown: Shutdown,
     folder: DataFolder,
+    folder_id: FolderId,
+    /// Where computes reach it: the host if it is not the one that the control plane uses, and the port.
+    advertised_host: Option<String>,
+    pg_port: u16,
     environment: Arc<Environment>,
     safekeepers: Arc<[Endpoint]>,
     news: Arc<News>,
@@ -99,7 +107,7 @@ pub struct Pageserver {
     timelines: RwLock<BTreeMap<(TenantId, TimelineId), TableSlot>>,
     ingests: Mutex<JoinSet<()>>,
     store: ObjectStore,
-    tenants: Tenants,
+    pub(crate) tenants: Tenants,
     disk_limits: DiskLimits,
     closed_sizes: ClosedSizes,
     retention: Retention,
@@ -109,8 +117,6 @@ pub struct Pageserver {
     background: Background,
     /// A timeline that nothing happens to is closed after this.
     idle_timeout: Duration,
-    /// Branches are made and timelines deleted one at a time.
-    pub(crate) branching: Mutex<()>,
 }
 
 /// Why a timeline cannot be used.
@@ -133,12 +139,12 @@ impl Pageserver {
     /// Takes the data folder, opens its timelines and starts their ingest.
     pub async fn start(config: &Config, metrics: Metrics, shutdown: Shutdown) -> anyhow::Result<Arc<Pageserver>> {
         let folder = DataFolder::take(&config.data_dir)?;
-        claim_folder(folder.path(), NodeId(config.node_id))?;
+        let folder_id = identity::claim_folder(folder.path(), NodeId(config.node_id))?;
         let default_store = folder.path().join("remote");
         let store = ObjectStore::open(&config.remote, &default_store, metrics.object_store.clone())?;
         store.probe_at_start().await?;
         tracing::info!(store = store.url(), "object store");
-        Self::start_in(folder, store, config, metrics, shutdown).await
+        Self::start_in((folder, folder_id), store, config, metrics, shutdown).await
     }
 
     /// Like [`Pageserver::start`], on a store that is open already.
@@ -149,14 +155,14 @@ impl Pageserver {
         shutdown: Shutdown,
     ) -> anyhow::Result<Arc<Pageserver>> {
         let folder = DataFolder::take(&config.data_dir)?;
-        claim_folder(folder.path(), NodeId(config.node_id))?;
-        Self::start_in(folder, store, config, metrics, shutdown).await
+        let folder_id = identity::claim_folder(folder.path(), NodeId(config.node_id))?;
+        Self::start_in((folder, folder_id), store, config, metrics, shutdown).await
     }
 
     /// Boxed, like whatever else has all of a timeline's work in it: so that is compiled here, and not again in every
     /// program that awaits this.
     fn start_in(
-        folder: DataFolder,
+        (folder, folder_id): (DataFolder, FolderId),
         store: ObjectStore,
         config: &Config,
         metrics: Metrics,
@@ -190,6 +196,9 @@ impl Pageserver {
                 wait_lsn_timeout: config.wait_lsn_timeout(),
                 shutdown,
                 folder,
+                folder_id,
+                advertised_host: config.advertise.clone(),
+                pg_port: config.pg_port()?,
                 environment,
                 safekeepers: config.safekeeper_endpoints().into(),
                 news: News::new(config.safekeepers.len()),
@@ -213,14 +222,18 @@ impl Pageserver {
                 wal_margin: (!config.keep_wal).then_some(Duration::from_secs(config.wal_margin_s)),
                 background: Background::start("merges", StepBack::Far)
                     .context("the threads for merges cannot be started")?,
-                branching: Mutex::default(),
             });
             durable_file::create_folders(&pageserver.folder.path().join(layout::TENANTS))?;
             let _mostly_not_there = std::fs::remove_dir_all(pageserver.staging_folder());
             pageserver.shutdown.spawn_lasting("activity", pageserver.clone().run_activity());
+            pageserver.shutdown.spawn_lasting("claims", pageserver.clone().run_claims());
             Ok(pageserver)
         }
         .boxed()
+    }
+
+    fn claimant(&self) -> Claimant {
+        Claimant { node_id: self.node_id, folder_id: self.folder_id }
     }
 
     pub fn metrics(&self) -> &Metrics {
@@ -297,6 +310,7 @@ impl Pageserver {
     pub async fn stop(&self) {
         let mut ingests = std::mem::take(&mut *self.ingests.lock().await);
         while ingests.join_next().await.is_some() {}
+        self.tenants.claims().iter().for_each(|claim| claim.resume());
         let timelines = self.timelines().into_values().filter_map(|slot| match slot {
             TimelineSlot::Active(timeline) => Some(close(timeline)),
             TimelineSlot::Broken(_) => None,
@@ -305,12 +319,18 @@ impl Pageserver {
     }
 
     /// Lets an open timeline be used, and starts its ingest. That of a new one waits until there is WAL for it, or
-    /// somebody who needs some.
-    pub(crate) fn activate(&self, timeline: Arc<Timeline>, is_new: bool) -> BoxFuture<'_, ()> {
+    /// somebody who needs some. `false` if its tenant was closed while it was made.
+    pub(crate) fn activate(&self, timeline: Arc<Timeline>, is_new: bool) -> BoxFuture<'_, bool> {
         async move {
-            self.timelines.write().insert((timeline.tenant, timeline.id), TimelineSlot::Active(timeline.clone()));
-            let (safekeepers, shutdown, news) = (self.safekeepers.clone(), self.shutdown.clone(), self.news.clone());
             let mut ingests = self.ingests.lock().await;
+            {
+                let mut timelines = self.timelines.write();
+                if timeline.store().tenant().standing().is_closed() {
+                    return false;
+                }
+                timelines.insert((timeline.tenant, timeline.id), TimelineSlot::Active(timeline.clone()));
+            }
+            let (safekeepers, shutdown, news) = (self.safekeepers.clone(), self.shutdown.clone(), self.news.clone());
             while ingests.try_join_next().is_some() {}
             ingests.spawn(async move {
                 let closing = timeline.closing.clone();
@@ -328,10 +348,12 @@ impl Pageserver {
                     run_ingest(timeline.clone(), safekeepers, shutdown).await;
                 };
                 tokio::select! {
-                    () = ingest => {}
+                    biased;
                     () = closing.wait() => {}
+                    () = ingest => {}
                 }
             });
+            true
         }
         .boxed()
     }
@@ -342,9 +364,12 @@ impl Pageserver {
         let _ = tokio::task::spawn_blocking(move || environment.block_cache.forget_closed_files()).await;
     }
 
-    /// Takes a timeline out of the table, so that nobody finds it any more.
-    pub(crate) fn forget(&self, tenant: TenantId, id: TimelineId) {
-        self.timelines.write().remove(&(tenant, id));
+    /// Takes a timeline out of the table, so that nobody finds it any more. One that a later claim has opened stays.
+    pub(crate) fn forget(&self, timeline: &Arc<Timeline>) {
+        let (mut timelines, key) = (self.timelines.write(), (timeline.tenant, timeline.id));
+        if timelines.get(&key).and_then(TimelineSlot::active).is_some_and(|open| Arc::ptr_eq(open, timeline)) {
+            timelines.remove(&key);
+        }
     }
 
     /// Where upgrades keep their files until their timelines exist.
@@ -388,35 +413,4 @@ async fn close(timeline: InUse) {
             tracing::warn!(%tenant, timeline = %id, %lsn, "the object store is too slow: what is behind will be ingested again");
         }
     }
-}
-
-/// Marks an empty folder as ours, or checks that it is.
-fn claim_folder(folder: &Path, node_id: NodeId) -> anyhow::Result<()> {
-    let path = folder.join(IDENTITY_FILE);
-    let text = match std::fs::read(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            ensure!(
-                !folder.join("tenants").exists(),
-                "{} holds tenants but no {IDENTITY_FILE}: it is damaged, or not a pageserver's folder; give another OGEL_DATA_DIR (--data-dir)",
-                folder.display()
-            );
-            let identity = FolderIdentity { version: FOLDER_VERSION, node_id };
-            return Ok(durable_file::replace(&path, &serde_json::to_vec_pretty(&identity)?)?);
-        }
-        Err(error) => return Err(error).with_context(|| format!("{} cannot be read", path.display())),
-    };
-    stored_version::of_json(&text, OLDEST_FOLDER_VERSION..=FOLDER_VERSION).with_context(|| {
-        let folder = folder.display();
-        format!("{folder} was written by another version of the pageserver, or {IDENTITY_FILE} in it is damaged: give another OGEL_DATA_DIR (--data-dir), or start that version again")
-    })?;
-    let identity: FolderIdentity = serde_json::from_slice(&text)
-        .with_context(|| format!("{} is damaged: restore it from a copy", path.display()))?;
-    ensure!(
-        identity.node_id == node_id,
-        "{} belongs to node {}, this is node {node_id}: correct OGEL_NODE_ID (--node-id), or OGEL_DATA_DIR (--data-dir) or the volume that is mounted there",
-        folder.display(),
-        identity.node_id
-    );
-    Ok(())
 }

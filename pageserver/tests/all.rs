@@ -5,6 +5,7 @@
 mod activity;
 mod bad_days;
 mod branches;
+mod handover;
 mod http_api;
 mod ingest;
 mod killed;

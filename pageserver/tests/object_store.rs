@@ -18,6 +18,7 @@ use ogel_object_store::{
     ObjectStore, RemoteArgs, StoreMetrics,
     faults::{Fault, Faults},
 };
+use ogel_storage_api::ownership::ClaimOrder;
 use pageserver::{keyspace::KeyRange, layer::Io, pageserver::TimelineUnavailable};
 
 const PG_ATTRIBUTE: u32 = 1249;
@@ -251,18 +252,21 @@ async fn the_older_of_two_pageservers_is_fenced_and_says_so() {
     let refused = newer.pageserver.attached(TENANT, TIMELINE).await.err().unwrap();
     assert!(matches!(refused, TimelineUnavailable::Elsewhere(..)), "{refused}");
     assert!(refused.to_string().contains("pageserver 1"), "{refused}");
-    newer.pageserver.take_over(TENANT).await.unwrap();
+    let order = ClaimOrder { after: newer.pageserver.owner(TENANT).await.unwrap().generation, open: Vec::new() };
+    assert!(newer.pageserver.claim_on_order(TENANT, order).await.unwrap().is_granted);
     newer.pageserver.attached(TENANT, TIMELINE).await.unwrap();
     check(&newer, 2).await;
 
     // The older one ingests on until it has something to acknowledge.
+    let timeline = older.timeline();
     let record = writer.create(rel(60_002));
     let noise = writer.noise(2 << 20);
     ours.change(|wal| wal.bytes.extend([record, noise].concat()));
-    until("the fence", || older.timeline().ingest_status().stopped).await;
-    let status = older.timeline().ingest_status();
-    assert!(status.error.as_ref().is_some_and(|error| error.contains("taken over by pageserver 2")), "{status:?}");
-    assert_eq!(older.timeline().remote_consistent_lsn(), advertised, "nothing was advertised after the takeover");
+    until("the fence", || older.pageserver.timeline(TENANT, TIMELINE).is_err()).await;
+    let refused = older.pageserver.attached(TENANT, TIMELINE).await.err().unwrap();
+    assert!(refused.to_string().contains("taken over by pageserver 2"), "{refused}");
+    assert_eq!(timeline.remote_consistent_lsn(), advertised, "nothing was advertised after the takeover");
+    drop(timeline);
     let other = TimelineId::from_bytes([0xcc; 16]);
     assert!(
         older.pageserver.create(TENANT, other, None).await.is_err(),

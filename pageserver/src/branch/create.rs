@@ -56,7 +56,8 @@ impl Pageserver {
             return Ok((existing, false));
         }
         let origin = resolve(self, parent.clone(), point).await?;
-        let _one_at_a_time = self.branching.lock().await;
+        let entry = self.tenants.get(tenant);
+        let _one_at_a_time = entry.branching.lock().await;
         // Only this process makes timelines of the tenant: what was made meanwhile is open.
         if self.timeline(tenant, id).is_ok()
             && let Some(existing) = self.existing_branch(&parent, id).await?

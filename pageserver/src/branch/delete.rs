@@ -47,7 +47,8 @@ impl Pageserver {
     /// Deletes a timeline without branches.
     pub async fn delete(&self, tenant: TenantId, id: TimelineId) -> Result<(), DeleteError> {
         self.attached(tenant, id).await?; // may itself have something to finish, under the same lock
-        let _one_at_a_time = self.branching.lock().await;
+        let entry = self.tenants.get(tenant);
+        let _one_at_a_time = entry.branching.lock().await;
         let timeline = self.attached(tenant, id).await?;
         self.forget_unmade_children(&timeline).await.map_err(DeleteError::Storage)?;
         let branches = timeline.branches();
@@ -93,7 +94,7 @@ impl Pageserver {
             }
             _ => {}
         }
-        self.forget(tenant, id);
+        self.forget(timeline);
         if let Some(ancestor) = timeline.ancestor.as_ref().filter(|found| found.timeline.branches().contains_key(&id)) {
             ancestor.timeline.record(&Edit::BranchRemoved { timeline: id }).await?;
         }
@@ -102,9 +103,8 @@ impl Pageserver {
     }
 
     /// Carries on what a crash interrupted: deletions, and creations of branches of which only the ancestor's record
-    /// was written.
+    /// was written. The caller holds `branching`.
     pub(crate) async fn finish_interrupted(&self, tenant: TenantId) {
-        let _one_at_a_time = self.branching.lock().await;
         let mut seen = BTreeSet::new();
         loop {
             // Looking at one may attach others.
@@ -145,8 +145,9 @@ impl Timeline {
         let objects = store.list_all(&layout::timeline(self.tenant, child)).await?;
         let count = |item| objects.iter().filter(|object| Item::of(&object.key) == Some(item)).count();
         let (layers, others) = (count(Item::Layer), count(Item::ControlFile) + count(Item::WalPrefix));
+        // To an owner that was taken over, a child that its successor has opened seems not to exist.
+        self.store().tenant().confirm().await.map_err(AttachError::from)?;
         if others > 0 && layers + others == objects.len() {
-            self.store().tenant().confirm().await.map_err(AttachError::from)?;
             store.delete_all(objects.into_iter().map(|object| object.key)).await?;
         }
         self.record(&Edit::BranchRemoved { timeline: child }).await

@@ -4,10 +4,12 @@
 //! - `layers`: what a timeline is stored in.
 //! - `pages`: what it says, page by page.
 //! - `tenants`: tenants and memory budgets.
+//! - `ownership`: which pageserver serves a tenant.
 //! - `branches`: branches and time.
 
 mod branches;
 mod layers;
+mod ownership;
 mod pages;
 mod tenants;
 mod timelines;
@@ -37,6 +39,7 @@ pub fn routes(base: described::Routes, pageserver: Arc<Pageserver>) -> Router {
     let own = Routes::default()
         .at("/v1/status", get("The node and its timelines.", status))
         .merge(tenants::routes())
+        .merge(ownership::routes())
         .merge(timelines::routes())
         .merge(layers::routes())
         .merge(pages::routes())

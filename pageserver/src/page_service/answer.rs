@@ -72,7 +72,10 @@ pub(super) fn unavailable(error: &TimelineUnavailable) -> ServerMessage {
         TimelineUnavailable::Broken(..) => {
             (sqlstate::DATA_CORRUPTED, "Repair what it names and restart the pageserver.")
         }
-        TimelineUnavailable::Elsewhere(..) | TimelineUnavailable::NotNow(..) => {
+        TimelineUnavailable::Elsewhere(..) => {
+            (sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "Try again where the tenant is now.")
+        }
+        TimelineUnavailable::NotNow(..) => {
             (sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "Mend what it names, then try again.")
         }
     };
@@ -87,6 +90,8 @@ pub(super) fn wait_failed(error: &WaitError) -> ServerMessage {
             ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string())
                 .with_hint("Check that the safekeepers can be reached from the pageserver, then try again.")
         }
+        WaitError::Moved => ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, error.to_string())
+            .with_hint("Try again where the tenant is now."),
         WaitError::ShuttingDown => ServerMessage::fatal(sqlstate::ADMIN_SHUTDOWN, error.to_string()),
     }
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ogel_ids::{Lsn, Term};
-use ogel_pgwire::{Connection, FrontendMessage, MessageWriter, WireError};
+use ogel_pgwire::{Connection, FrontendMessage, MessageWriter, ServerMessage, WireError, sqlstate};
 use wal_decoder::{
     key::{PAGE_SIZE, RelFork},
     redo::PageRef,
@@ -35,7 +35,7 @@ const MAX_REQUESTS: usize = 256;
 /// Pages read together; one request may ask for 128.
 const MAX_PAGES: usize = 256;
 
-/// Answers until the client ends the copy or the server stops.
+/// Answers until the client ends the copy, the tenant is closed here or the server stops.
 pub async fn run(
     connection: &mut Connection,
     pageserver: &Pageserver,
@@ -47,12 +47,19 @@ pub async fn run(
     writer.copy_both_response();
     writer.flush().await?;
     let memory = pageserver.metrics().cache(CacheLevel::Pages, timeline.tenant);
+    let claim = timeline.store().tenant().clone();
+    let mut tenant_closed = std::pin::pin!(claim.until_closed());
     let source = Source { pageserver, pool, timeline, term, memory };
     let mut stream = PageStream { source, writer, dialect };
     loop {
         let mut next = tokio::select! {
             frame = reader.read_frame() => frame?,
             () = pageserver.shutdown.wait() => return Ok(()),
+            () = &mut tenant_closed => {
+                let code = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
+                stream.writer.error(&ServerMessage::fatal(code, WaitError::Moved.to_string()));
+                return stream.writer.flush().await.and(Err(WireError::Closed));
+            }
         };
         if next.is_none() {
             return Ok(());
@@ -140,7 +147,7 @@ impl Source<'_> {
                 let code = match error {
                     WaitError::Fenced { .. } => ErrorCode::Fenced,
                     WaitError::TimedOut { .. } => ErrorCode::WaitTimedOut,
-                    WaitError::ShuttingDown => ErrorCode::ShuttingDown,
+                    WaitError::ShuttingDown | WaitError::Moved => ErrorCode::ShuttingDown,
                 };
                 (code, error.to_string())
             })?;
@@ -153,6 +160,14 @@ impl Source<'_> {
             return Err((ErrorCode::BelowCutoff, text));
         }
         Ok(lsn)
+    }
+
+    /// A successor may have deleted a layer that is missing (H89). The client asks again while that is found out.
+    fn refusal(&self, error: &ReadError) -> Refusal {
+        if error.is_missing_layer() {
+            self.timeline.store().tenant().note_missing_layer();
+        }
+        refusal(error)
     }
 
     async fn gather(&self, asked: &[Asked], lsn: Lsn) -> Result<PageBatch, ReadError> {
@@ -233,12 +248,12 @@ impl PageStream<'_> {
         let timeline = self.source.timeline.clone();
         match self.source.gather(asked, lsn).await {
             Ok(batch) => self.put_pages(asked, lsn, timeline.make_pages(batch)).await?,
-            Err(error) if asked.len() == 1 => self.refuse(&asked[0], lsn, &refusal(&error)),
+            Err(error) if asked.len() == 1 => self.refuse(&asked[0], lsn, &self.source.refusal(&error)),
             Err(_) => {
                 for alone in asked.chunks(1) {
                     match self.source.gather(alone, lsn).await {
                         Ok(batch) => self.put_pages(alone, lsn, timeline.make_pages(batch)).await?,
-                        Err(error) => self.refuse(&alone[0], lsn, &refusal(&error)),
+                        Err(error) => self.refuse(&alone[0], lsn, &self.source.refusal(&error)),
                     }
                 }
             }
@@ -289,7 +304,7 @@ impl PageStream<'_> {
                 out.extend_from_slice(&rest);
             }),
             Ok(Found::NoSuchRelation(text)) => self.refuse(asked, lsn, &(ErrorCode::NoSuchRelation, text)),
-            Err(error) => self.refuse(asked, lsn, &refusal(&error)),
+            Err(error) => self.refuse(asked, lsn, &self.source.refusal(&error)),
         }
     }
 }

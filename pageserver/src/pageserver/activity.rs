@@ -103,7 +103,9 @@ impl Pageserver {
             reporting.get_or_insert_with(|| self.news.begin()); // the first frame has told of all
             let news = told.into_iter().filter(is_unread);
             for report in news.filter(|report| !refused.contains_key(&report.id)).collect::<Vec<_>>() {
-                if !matches!(self.timeline(report.id.0, report.id.1), Err(TimelineUnavailable::Unknown(..))) {
+                let is_closed =
+                    matches!(self.timeline(report.id.0, report.id.1), Err(TimelineUnavailable::Unknown(..)));
+                if !is_closed || self.tenants.is_elsewhere(report.id.0) {
                     continue;
                 }
                 if attaching.len() >= PARALLEL_ATTACHES {
@@ -112,7 +114,9 @@ impl Pageserver {
                 let this = self.clone();
                 attaching.spawn(async move {
                     let (tenant, timeline) = report.id;
-                    (report.id, this.attached(tenant, timeline).await.is_ok())
+                    // Another's tenant may be ordered here at any moment, and costs nothing until then.
+                    let attached = this.attached(tenant, timeline).await;
+                    (report.id, matches!(attached, Ok(_) | Err(TimelineUnavailable::Elsewhere(..))))
                 });
             }
             while let Some(ended) = attaching.try_join_next() {
@@ -158,13 +162,15 @@ impl Pageserver {
     /// Closes a timeline that has everything in the object store, unless somebody turns out to use it. Whether it did.
     async fn close_one(self: &Arc<Self>, timeline: InUse) -> bool {
         let (tenant, id) = (timeline.tenant, timeline.id);
-        let claim = self.tenants.get(tenant);
-        let _nobody_attaches = claim.lock().await;
+        let entry = self.tenants.get(tenant);
+        let _nobody_attaches = entry.attaching.lock().await;
         {
             let mut timelines = self.timelines.write();
             // While the table is locked nobody begins to use a timeline.
             let unused = timeline.is_alone() && timeline.is_at_rest();
-            if !unused || timelines.remove(&(tenant, id)).is_none() {
+            // Under a later claim the table may have another timeline of this id.
+            let is_current = !timeline.store().tenant().standing().is_closed();
+            if !unused || !is_current || timelines.remove(&(tenant, id)).is_none() {
                 return false;
             }
         }

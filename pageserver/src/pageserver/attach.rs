@@ -1,49 +1,26 @@
 //! Timelines come from the object store, and are made in it.
 //!
-//! A timeline is attached when it is first asked for: the tenant is claimed once per process, then the timeline's manifest is read and becomes
-//! the base of our generation. A timeline exists from the moment its first base is durable: whatever a failed creation left beside it is
-//! garbage, and is taken out of the way by the next attempt.
+//! A timeline is attached when it is first asked for: the tenant is claimed if it was this pageserver's, then the
+//! timeline's manifest is read and becomes the base of our generation. A timeline exists from the moment its first base
+//! is durable: whatever a failed creation left beside it is garbage, and is taken out of the way by the next attempt.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 use anyhow::Context;
 use futures::{FutureExt, future::BoxFuture};
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::{StoreError, item::Item};
-use ogel_service::durable_file;
-use tokio::sync::Mutex;
 
-use super::{Pageserver, TimelineSlot, TimelineUnavailable};
+use super::{
+    OrderError, Pageserver, TimelineSlot, TimelineUnavailable,
+    tenants::{Ownership, Tenant},
+};
 use crate::{
     layer::file::LayerError,
     manifest::Manifest,
-    remote::{AttachError, TenantStore, TimelineStore, at_rest, claim::Insistence, layout},
+    remote::{AttachError, TenantStore, TimelineStore, UploadError, at_rest, claim::Insistence, layout},
     timeline::{Ancestor, CONTROL_FILE, InUse, LAYERS_FOLDER, ReadError, Timeline, WAL_PREFIX_FILE, remove_leftovers},
 };
-
-/// A tenant's claim, when it has one. The lock is held while one of its timelines is attached or made.
-pub(super) type Claim = Arc<Mutex<Option<Arc<TenantStore>>>>;
-
-/// Tenants that somebody has asked for.
-#[derive(Default)]
-pub(super) struct Tenants(parking_lot::Mutex<BTreeMap<TenantId, Claim>>);
-
-impl Tenants {
-    pub(super) fn get(&self, tenant: TenantId) -> Claim {
-        self.0.lock().entry(tenant).or_default().clone()
-    }
-
-    /// Forgets one that was asked for and does not exist.
-    pub(super) fn forget_unclaimed(&self, tenant: TenantId) {
-        let mut tenants = self.0.lock();
-        let unused = tenants.get(&tenant).is_some_and(|claim| {
-            Arc::strong_count(claim) == 1 && claim.try_lock().is_ok_and(|claimed| claimed.is_none())
-        });
-        if unused {
-            tenants.remove(&tenant);
-        }
-    }
-}
 
 /// Why an attachment ended early.
 enum Trouble {
@@ -74,8 +51,18 @@ impl From<AttachError> for Trouble {
     fn from(error: AttachError) -> Self {
         match error {
             AttachError::Damaged { .. } => Trouble::Lasting(error.to_string()),
-            AttachError::Elsewhere { .. } => Trouble::Elsewhere(error.to_string()),
+            AttachError::Elsewhere { .. } | AttachError::AnotherFolder { .. } => Trouble::Elsewhere(error.to_string()),
             AttachError::Store(_) | AttachError::AnotherStore { .. } => Trouble::Passing(error.to_string()),
+        }
+    }
+}
+
+impl From<OrderError> for Trouble {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Store(error) => error.into(),
+            OrderError::Elsewhere(why) => Trouble::Elsewhere(why.to_string()),
+            other => Trouble::Passing(other.to_string()),
         }
     }
 }
@@ -93,42 +80,39 @@ impl Pageserver {
             Err(TimelineUnavailable::Unknown(..)) => {}
             known => return known,
         }
-        let claim = self.tenants.get(tenant);
-        let (result, is_new) = {
-            let mut claimed = claim.lock().await;
-            let was_ours = claimed.is_some();
-            (self.attach_locked(&mut claimed, tenant, id).await, !was_ours && claimed.is_some())
-        };
-        drop(claim);
-        if is_new {
-            Box::pin(self.finish_interrupted(tenant)).await;
+        let attached = self.attach(tenant, id).await;
+        if !matches!(attached, Err(TimelineUnavailable::Elsewhere(..))) {
+            self.finish_once(tenant).await;
+            self.tenants.forget_unknown(tenant);
         }
-        result.map_err(|trouble| self.unavailable(tenant, id, trouble))
+        attached
     }
 
-    /// Takes a tenant over from whichever pageserver has it, which is fenced by that.
-    pub async fn take_over(&self, tenant: TenantId) -> Result<(), AttachError> {
-        let claim = self.tenants.get(tenant);
-        let mut claimed = claim.lock().await;
-        if claimed.as_ref().is_some_and(|ours| ours.fenced().is_none()) {
-            return Ok(());
+    /// The same, without looking for what earlier generations left unfinished.
+    pub(super) async fn attach(&self, tenant: TenantId, id: TimelineId) -> Result<InUse, TimelineUnavailable> {
+        let entry = self.tenants.get(tenant);
+        let _attaching = entry.attaching.lock().await;
+        self.attach_locked(&entry, tenant, id).await.map_err(|trouble| self.unavailable(tenant, id, trouble))
+    }
+
+    /// Carries on, once after each claim, what earlier generations left unfinished. While somebody makes or deletes a
+    /// timeline, which may be the caller, that is left to the next one who opens a timeline.
+    pub(super) fn finish_once(&self, tenant: TenantId) -> BoxFuture<'_, ()> {
+        async move {
+            let entry = self.tenants.get(tenant);
+            if let Ok(_one_at_a_time) = entry.branching.try_lock()
+                && entry.take_newly_claimed()
+            {
+                self.finish_interrupted(tenant).await;
+            }
         }
-        *claimed = Some(TenantStore::attach(&self.store, tenant, self.node_id, Insistence::TakeOver).await?);
-        // Timelines of the lost generation are of no use: they are attached anew when they are asked for.
-        self.timelines.write().retain(|(owner, _), _| *owner != tenant);
-        Ok(())
+        .boxed()
     }
 
     fn unavailable(&self, tenant: TenantId, id: TimelineId, trouble: Trouble) -> TimelineUnavailable {
         match trouble {
-            Trouble::Unknown => {
-                self.tenants.forget_unclaimed(tenant);
-                TimelineUnavailable::Unknown(tenant, id)
-            }
-            Trouble::Elsewhere(error) => {
-                self.tenants.forget_unclaimed(tenant);
-                TimelineUnavailable::Elsewhere(id, error.into())
-            }
+            Trouble::Unknown => TimelineUnavailable::Unknown(tenant, id),
+            Trouble::Elsewhere(error) => TimelineUnavailable::Elsewhere(id, error.into()),
             Trouble::Passing(error) => {
                 tracing::warn!(%tenant, timeline = %id, error, "timeline cannot be attached now");
                 TimelineUnavailable::NotNow(id, error.into())
@@ -144,7 +128,7 @@ impl Pageserver {
 
     fn attach_locked<'a>(
         &'a self,
-        claimed: &'a mut Option<Arc<TenantStore>>,
+        entry: &'a Tenant,
         tenant: TenantId,
         id: TimelineId,
     ) -> BoxFuture<'a, Result<InUse, Trouble>> {
@@ -154,10 +138,11 @@ impl Pageserver {
                 Err(TimelineUnavailable::Unknown(..)) => {}
                 Err(other) => return Err(Trouble::Lasting(other.to_string())),
             }
-            if claimed.is_none() && self.store.list_all(&layout::manifests(tenant, id)).await?.is_empty() {
+            let is_unknown = matches!(entry.ownership(), Ownership::Unknown);
+            if is_unknown && self.store.list_all(&layout::manifests(tenant, id)).await?.is_empty() {
                 return Err(Trouble::Unknown); // a claim would be left behind for every wrong id
             }
-            let tenant_store = self.claim(claimed, tenant).await?;
+            let tenant_store = self.claim_if_ours(entry, tenant).await?;
             let (folder, closer) = (self.timelines_folder(tenant).join(id.to_string()), tenant_store.clone());
             let kept =
                 tokio::task::spawn_blocking(move || at_rest::take(&folder, &closer, id)).await.unwrap_or_default();
@@ -170,7 +155,7 @@ impl Pageserver {
             };
             let ancestor = match manifest.ancestor {
                 Some(ancestor) => Some(Ancestor {
-                    timeline: self.attach_locked(claimed, tenant, ancestor.timeline).await?,
+                    timeline: self.attach_locked(entry, tenant, ancestor.timeline).await?,
                     lsn: ancestor.lsn,
                 }),
                 None => None,
@@ -180,19 +165,29 @@ impl Pageserver {
         .boxed()
     }
 
-    async fn claim(
-        &self,
-        claimed: &mut Option<Arc<TenantStore>>,
-        tenant: TenantId,
-    ) -> Result<Arc<TenantStore>, AttachError> {
-        match claimed.as_ref().map(|store| (store, store.fenced())) {
-            Some((store, None)) => return Ok(store.clone()),
-            Some((_, Some(fenced))) => return Err(fenced.clone().into()),
-            None => {}
+    /// This process's claim, made now if the tenant was this pageserver's or nobody's. The caller holds `attaching`.
+    pub(super) async fn claim_if_ours(&self, entry: &Tenant, tenant: TenantId) -> Result<Arc<TenantStore>, OrderError> {
+        match entry.ownership() {
+            Ownership::Claimed(claim) => {
+                return claim.fenced().cloned().map_or(Ok(claim), |by| Err(AttachError::from(by).into()));
+            }
+            Ownership::Elsewhere(why) => return Err(OrderError::Elsewhere(why)),
+            Ownership::Unknown => {}
         }
-        let store = TenantStore::attach(&self.store, tenant, self.node_id, Insistence::IfOurs).await?;
-        self.apply_tenant_config(tenant);
-        Ok(claimed.insert(store).clone())
+        let claimed = TenantStore::attach(&self.store, tenant, self.claimant(), Insistence::IfOurs).await;
+        let claimed = claimed.map_err(OrderError::from);
+        match &claimed {
+            Ok(claim) => self.adopt(entry, claim.clone()),
+            Err(OrderError::Elsewhere(why)) => entry.set_ownership(Ownership::Elsewhere(why.clone())),
+            Err(_) => {}
+        }
+        claimed
+    }
+
+    /// Begins to work under a new claim. The caller holds `attaching`.
+    pub(super) fn adopt(&self, entry: &Tenant, claim: Arc<TenantStore>) {
+        self.apply_tenant_config(claim.tenant);
+        entry.set_ownership(Ownership::Claimed(claim));
     }
 
     /// Opens a timeline of which the object store has the manifest, and starts its ingest.
@@ -204,10 +199,13 @@ impl Pageserver {
         is_new: bool,
     ) -> Result<InUse, Trouble> {
         let folder = self.timelines_folder(manifest.tenant).join(manifest.timeline.to_string());
-        let layers = folder.join(LAYERS_FOLDER);
-        durable_file::create_folders(&layers).map_err(|error| Trouble::Passing(error.to_string()))?;
         let (checked, known) = (folder.clone(), manifest.clone());
-        tokio::task::spawn_blocking(move || remove_leftovers(&checked, &known))
+        let prepare = move || {
+            // The folder is a cache, so nobody waits until it is durable.
+            std::fs::create_dir_all(checked.join(LAYERS_FOLDER))?;
+            remove_leftovers(&checked, &known)
+        };
+        tokio::task::spawn_blocking(prepare)
             .await
             .map_err(anyhow::Error::from)
             .and_then(|result| result)
@@ -223,8 +221,10 @@ impl Pageserver {
                 }
             })?;
         let in_use = timeline.in_use();
-        self.activate(timeline, is_new).await;
-        Ok(in_use)
+        match self.activate(timeline, is_new).await {
+            true => Ok(in_use),
+            false => Err(Trouble::Elsewhere(UploadError::Closed.to_string())),
+        }
     }
 
     /// Creates a timeline from the template of this major version, or from the oldest; `false` when it was there
@@ -236,15 +236,15 @@ impl Pageserver {
         pg_major: Option<u32>,
     ) -> anyhow::Result<(InUse, bool)> {
         let _one_at_a_time = self.creating.lock().await;
-        let claim = self.tenants.get(tenant);
-        let mut claimed = claim.lock().await;
-        match self.attach_locked(&mut claimed, tenant, id).await {
+        let entry = self.tenants.get(tenant);
+        let _attaching = entry.attaching.lock().await;
+        match self.attach_locked(&entry, tenant, id).await {
             Ok(timeline) => return Ok((timeline, false)),
             Err(Trouble::Unknown) => {}
             Err(trouble) => return Err(trouble.into()),
         }
         let template = self.templates.get(pg_major).await?;
-        let tenant_store = self.claim(&mut claimed, tenant).await?;
+        let tenant_store = self.claim_if_ours(&entry, tenant).await?;
         let folder = self.timelines_folder(tenant).join(id.to_string());
         let layer = tenant_store.name_layer(template.start_lsn());
         let target = folder.clone();
@@ -277,8 +277,8 @@ impl Pageserver {
         Ok(())
     }
 
-    /// Makes a new timeline of its first manifest; everything that it names is in the object store. From here on it exists, durably, and is
-    /// open.
+    /// Makes a new timeline of its first manifest; everything that it names is in the object store. From here on it
+    /// exists, durably, and is open.
     pub(crate) async fn register(
         &self,
         tenant: &Arc<TenantStore>,

@@ -6,16 +6,23 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
     time::{Duration, Instant, SystemTime},
 };
 
 use ogel_ids::{TenantId, TimelineId};
 use ogel_service::disk_space;
+use ogel_storage_api::ownership::Disk;
 use parking_lot::Mutex;
 
 use super::Pageserver;
-use crate::{layer::stored::StoredLayer, timeline::LAYERS_FOLDER};
+use crate::{
+    layer::{desc::LayerName, stored::StoredLayer},
+    timeline::LAYERS_FOLDER,
+};
 
 /// How often the disk is looked at.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -31,24 +38,31 @@ struct ClosedFolder {
     bytes: u64,
 }
 
+type ClosedLayers = (TimelineId, Duration, Vec<(LayerName, u64)>);
+
 /// How much the folders of closed timelines hold, so that their files are not looked at again and again.
 #[derive(Default)]
-pub(super) struct ClosedSizes(Mutex<HashMap<PathBuf, (SystemTime, u64)>>);
+pub(super) struct ClosedSizes {
+    folders: Mutex<HashMap<PathBuf, (SystemTime, u64)>>,
+    /// Their sum when it was last made, which is done only while somebody asks for it.
+    total_bytes: AtomicU64,
+    is_total_wanted: AtomicBool,
+}
 
 impl ClosedSizes {
     /// Bytes of the files in a folder that was changed last at `changed`; `None` when it cannot be read.
     fn get(&self, folder: &Path, changed: SystemTime) -> Option<u64> {
-        let known = self.0.lock().get(folder).copied();
+        let known = self.folders.lock().get(folder).copied();
         if let Some((_, bytes)) = known.filter(|(then, _)| *then == changed) {
             return Some(bytes);
         }
         let bytes = files(folder).ok()?.iter().map(|(_, bytes)| bytes).sum();
-        self.0.lock().insert(folder.to_owned(), (changed, bytes));
+        self.folders.lock().insert(folder.to_owned(), (changed, bytes));
         Some(bytes)
     }
 
     fn forget(&self, folder: &Path) {
-        self.0.lock().remove(folder);
+        self.folders.lock().remove(folder);
     }
 }
 
@@ -98,6 +112,10 @@ impl Pageserver {
                 this.evict_now();
                 if archive {
                     this.archive_now();
+                }
+                if this.closed_sizes.is_total_wanted.swap(false, Ordering::Relaxed) {
+                    let total_bytes = this.closed_folders().iter().map(|folder| folder.bytes).sum();
+                    this.closed_sizes.total_bytes.store(total_bytes, Ordering::Relaxed);
                 }
             };
             if archive {
@@ -160,29 +178,54 @@ impl Pageserver {
         }
     }
 
+    /// The disk, of which open timelines use so much. Files of closed timelines count as room, since they give way.
+    pub(super) fn disk(&self, used_bytes: u64) -> Disk {
+        self.closed_sizes.is_total_wanted.store(true, Ordering::Relaxed);
+        let held_bytes = used_bytes + self.closed_sizes.total_bytes.load(Ordering::Relaxed);
+        let free_bytes = disk_space::free_bytes(self.folder.path()).unwrap_or(0);
+        let room_bytes = held_bytes.saturating_add(free_bytes).saturating_sub(self.disk_limits.free_bytes);
+        let budget_bytes = Some(self.disk_limits.budget_bytes).filter(|bytes| *bytes > 0);
+        Disk { used_bytes, capacity_bytes: room_bytes.min(budget_bytes.unwrap_or(u64::MAX)) }
+    }
+
+    /// Whether a file of this size leaves half of the reserve. The next eviction restores the rest.
+    pub(super) fn has_room_for(&self, size_bytes: u64) -> bool {
+        let needed_bytes = size_bytes.saturating_add(self.disk_limits.free_bytes / 2);
+        disk_space::free_bytes(self.folder.path()).is_ok_and(|free_bytes| free_bytes >= needed_bytes)
+    }
+
+    /// For each closed timeline of a tenant: since when it is closed, and its layer files with their lengths. Blocks.
+    pub(super) fn closed_layers_of(&self, tenant: TenantId) -> impl Iterator<Item = ClosedLayers> {
+        self.closed_folders_of(tenant).map(|folder| {
+            let name = |path: &Path| path.file_name()?.to_str()?.parse().ok();
+            let files = files(&folder.path).unwrap_or_default().into_iter();
+            (folder.timeline, folder.idle, files.filter_map(|(path, bytes)| Some((name(&path)?, bytes))).collect())
+        })
+    }
+
     fn closed_folders(&self) -> Vec<ClosedFolder> {
-        let open = self.timeline_ids(); // in order
         let tenants = named_folders::<TenantId>(&self.folder.path().join(crate::remote::layout::TENANTS));
-        let timelines = tenants.into_iter().flat_map(|tenant| {
-            let found = named_folders::<TimelineId>(&self.timelines_folder(tenant)).into_iter();
-            found.map(move |timeline| (tenant, timeline))
-        });
-        let closed = timelines.filter(|id| open.binary_search(id).is_err()).filter_map(|(tenant, timeline)| {
+        tenants.into_iter().flat_map(|tenant| self.closed_folders_of(tenant)).collect()
+    }
+
+    fn closed_folders_of(&self, tenant: TenantId) -> impl Iterator<Item = ClosedFolder> {
+        let timelines = named_folders::<TimelineId>(&self.timelines_folder(tenant)).into_iter();
+        let closed = timelines.filter(move |timeline| !self.timelines.read().contains_key(&(tenant, *timeline)));
+        closed.filter_map(move |timeline| {
             let path = self.timelines_folder(tenant).join(timeline.to_string()).join(LAYERS_FOLDER);
             let since = path.metadata().and_then(|found| found.modified()).ok()?;
             let idle = since.elapsed().unwrap_or_default();
-            let bytes = self.closed_sizes.get(&path, since)?;
+            let bytes = self.closed_sizes.get(&path, since).filter(|bytes| *bytes > 0)?;
             Some(ClosedFolder { tenant, timeline, path, idle, bytes })
-        });
-        closed.filter(|folder| folder.bytes > 0).collect()
+        })
     }
 
     /// Removes the files, unless the timeline has been opened meanwhile; returns their bytes. They are in the object store: a timeline is closed
     /// only then, and what a crash left is of no use.
     fn clear(&self, folder: &ClosedFolder) -> u64 {
-        let claim = self.tenants.get(folder.tenant);
+        let entry = self.tenants.get(folder.tenant);
         let freed = {
-            let _nobody_attaches = claim.blocking_lock();
+            let _nobody_attaches = entry.attaching.blocking_lock();
             if self.timelines.read().contains_key(&(folder.tenant, folder.timeline)) {
                 return 0;
             }
@@ -196,8 +239,8 @@ impl Pageserver {
                 0
             })
         };
-        drop(claim);
-        self.tenants.forget_unclaimed(folder.tenant);
+        drop(entry);
+        self.tenants.forget_unknown(folder.tenant);
         self.metrics().evicted_bytes.inc_by(freed);
         tracing::info!(tenant = %folder.tenant, timeline = %folder.timeline, freed, "a closed timeline is in the object store only");
         freed

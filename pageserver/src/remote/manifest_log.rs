@@ -27,7 +27,9 @@ const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 /// Objects of a log that are read at once.
 const PARALLEL_READS: usize = 32;
 /// Generations in which a listing may have missed the log: as many restarts may have happened within its delay.
-const GENERATIONS_ASKED: u32 = 4;
+pub(super) const GENERATIONS_ASKED: u32 = 4;
+/// The same for a tenant that moves on order, which takes less time than a restart.
+pub(super) const GENERATIONS_ASKED_OF_MOVABLE: u32 = 16;
 /// Binary digits of the number of a base.
 const BASE_DIGITS: u32 = u32::BITS - EDITS_PER_BASE.ilog2();
 
@@ -47,26 +49,44 @@ pub async fn load(
     timeline: TimelineId,
     up_to: Generation,
 ) -> Result<Option<Loaded>, AttachError> {
+    let listed = list(store, tenant, timeline).await?;
+    load_listed(store, (tenant, timeline), &listed, up_to, GENERATIONS_ASKED).await
+}
+
+/// The objects of a timeline's logs, as far as a listing shows them.
+pub(super) async fn list(
+    store: &ObjectStore,
+    tenant: ogel_ids::TenantId,
+    timeline: TimelineId,
+) -> Result<Vec<LogPlace>, StoreError> {
     let listed = store.list_all(&layout::manifests(tenant, timeline)).await?;
-    let places = listed.iter().filter_map(|info| LogPlace::parse(info.key.rsplit('/').next()?));
-    let mut start = places.filter(|place| place.is_base() && place.generation <= up_to).max();
-    let floor = start.map_or(0, |place| place.generation.0).max(up_to.0.saturating_sub(GENERATIONS_ASKED));
-    for generation in (floor + 1..=up_to.0).rev() {
+    Ok(listed.iter().filter_map(|info| LogPlace::parse(info.key.rsplit('/').next()?)).collect())
+}
+
+/// [`load`] with a listing that may have missed the logs of so many generations.
+pub(super) async fn load_listed(
+    store: &ObjectStore,
+    (tenant, timeline): (ogel_ids::TenantId, TimelineId),
+    listed: &[LogPlace],
+    up_to: Generation,
+    generations_asked: u32,
+) -> Result<Option<Loaded>, AttachError> {
+    let start = listed.iter().copied().filter(|place| place.is_base() && place.generation <= up_to).max();
+    let floor = start.map_or(0, |place| place.generation.0).max(up_to.0.saturating_sub(generations_asked));
+    let first_base = |generation| async move {
         let place = LogPlace { generation: Generation(generation), sequence: 0 };
         match store.head(&layout::manifest(tenant, timeline, place)).await {
-            Ok(_) => {
-                start = Some(place);
-                break;
-            }
-            Err(StoreError::NotFound { .. }) => {}
-            Err(error) => return Err(error.into()),
+            Ok(_) => Ok(Some(place)),
+            Err(StoreError::NotFound { .. }) => Ok(None),
+            Err(error) => Err(error),
         }
-    }
+    };
+    let unlisted = try_join_all((floor + 1..=up_to.0).map(first_base)).await?;
+    let start = unlisted.into_iter().flatten().max().or(start);
     let Some(listed_base) = start else { return Ok(None) };
     let mut start = newest_base(store, tenant, timeline, listed_base).await?;
     loop {
-        let places = listed.iter().filter_map(|info| LogPlace::parse(info.key.rsplit('/').next()?));
-        let behind = places.filter(|place| place.generation == start.generation && *place > start);
+        let behind = listed.iter().copied().filter(|place| place.generation == start.generation && *place > start);
         let ahead = read_ahead(store, tenant, timeline, behind.collect()).await?;
         let last_listed = ahead.keys().next_back().copied();
         let loaded = read_log(store, tenant, timeline, start, ahead).await?;

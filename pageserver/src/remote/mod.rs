@@ -2,6 +2,8 @@
 //!
 //! - [`layout`]: names of objects. Pure.
 //! - [`claim`]: who owns a tenant, and when it may be taken over. Pure.
+//! - [`NewestClaim`]: who owns it by the store.
+//! - [`standing`]: the pause of a claim's uploads, and how long it spares its predecessor's layers. Pure.
 //! - [`TenantStore`]: a tenant that this process has claimed. Every object name carries its generation.
 //! - [`manifest_log`]: base and edit objects of a timeline's manifest.
 //! - [`at_rest`]: the manifest of one that was closed.
@@ -17,11 +19,14 @@ pub mod at_rest;
 pub mod claim;
 pub mod layout;
 pub mod manifest_log;
+mod newest_claim;
 mod orphans;
+pub mod standing;
 mod tenant;
 mod timeline;
 pub mod wal_floor;
 
 pub use claim::Fenced;
+pub use newest_claim::NewestClaim;
 pub use tenant::{AttachError, TenantStore};
 pub use timeline::{GoneLayer, NewLayer, Ticket, TimelineStore, UploadError, UploadStatus};

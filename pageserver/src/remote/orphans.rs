@@ -1,7 +1,8 @@
 //! Layers that an earlier process has left: uploaded and never named, or replaced and not deleted.
 //!
-//! No clock is needed (H47). A layer's name has its writer's generation, only its own timeline's manifest can name it, and whoever comes after
-//! us continues our log. So what an earlier generation wrote and our first base does not name will never be named.
+//! No clock is needed to find them (H47). A layer's name has its writer's generation, only its own timeline's manifest
+//! can name it, and whoever comes after us continues our log. So what an earlier generation wrote and our first base
+//! does not name will never be named. A predecessor that still runs may read it for a while, though (H89).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use crate::{layer::desc::LayerName, manifest::Manifest};
 pub(super) async fn clear(tenant: &TenantStore, first_base: &Manifest) -> Result<(), AttachError> {
     let listed = tenant.store.list_all(&Item::Layer.of_timeline(tenant.tenant, first_base.timeline)).await?;
     let orphans = orphans(&listed, &first_base.layers.keys().copied().collect(), tenant.generation);
-    if orphans.is_empty() {
+    if orphans.is_empty() || !tenant.outlast_predecessor().await {
         return Ok(());
     }
     tenant.confirm().await?;
@@ -26,8 +27,8 @@ pub(super) async fn clear(tenant: &TenantStore, first_base: &Manifest) -> Result
     Ok(())
 }
 
-/// None while a layer that is named is not there: then the manifest may be an old one whose last edits are missing, and what those name is
-/// all that is left of the data (H48).
+/// None while a layer that is named is not there: then the manifest may be an old one whose last edits are missing, and
+/// what those name is all that is left of the data (H48).
 fn orphans<'a>(listed: &'a [ObjectInfo], named: &BTreeSet<LayerName>, ours: Generation) -> Vec<&'a ObjectInfo> {
     let name_of = |object: &ObjectInfo| object.key.rsplit('/').next()?.parse::<LayerName>().ok();
     let there: BTreeSet<LayerName> = listed.iter().filter_map(name_of).collect();

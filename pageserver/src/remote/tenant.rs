@@ -3,22 +3,24 @@
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ogel_ids::{Generation, Lsn, NodeId, TenantId};
+use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId};
 use ogel_object_store::{ObjectStore, StoreError};
+use ogel_storage_api::ownership::Owner;
+use tokio::sync::watch;
 
 use super::{
-    claim::{self, Claim, Decision, Fenced, Insistence},
+    NewestClaim, UploadError,
+    claim::{Claim, Claimant, Decision, Fenced, Insistence},
     layout,
+    newest_claim::read_claim,
+    standing::Standing,
 };
 use crate::{failpoints, layer::desc::LayerName};
-
-/// Longest claim that is read.
-const MAX_CLAIM_BYTES: u64 = 4096;
 
 /// A claimed tenant: who we are in the object store, and whether we still are.
 #[derive(Debug)]
@@ -29,10 +31,12 @@ pub struct TenantStore {
     pub tenant: TenantId,
     /// Ours.
     pub generation: Generation,
-    /// What tells our claim from those of others.
-    writer: String,
+    claim: Claim,
     next_layer: AtomicU32,
     fenced: OnceLock<Fenced>,
+    standing: watch::Sender<Standing>,
+    /// The store lacked a layer that was to be read: a successor may have deleted it.
+    has_missed_layer: AtomicBool,
 }
 
 /// Why a tenant cannot be attached.
@@ -42,15 +46,27 @@ pub enum AttachError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Another node has it.
-    #[error(
-        "tenant {tenant} belongs to pageserver {owner} since generation {generation}: ask that one, or attach it here explicitly, which fences the other"
-    )]
+    #[error("tenant {tenant} belongs to pageserver {owner} since generation {generation}: ask that one")]
     Elsewhere {
         /// The tenant.
         tenant: TenantId,
         /// Its owner.
         owner: NodeId,
         /// Since when.
+        generation: Generation,
+    },
+    /// A pageserver with this one's number and another data folder has it.
+    #[error(
+        "tenant {tenant} belongs to another pageserver with this one's number, whose data folder has the id {folder_id}: \
+         give each its own OGEL_NODE_ID (--node-id); if that folder is lost, the control plane hands the tenant on, \
+         and so does PUT /v1/tenant/{tenant}/owner with {{\"after\": {generation}}}"
+    )]
+    AnotherFolder {
+        /// The tenant.
+        tenant: TenantId,
+        /// The folder that its newest claim names.
+        folder_id: FolderId,
+        /// That claim's.
         generation: Generation,
     },
     /// What is stored cannot be used.
@@ -74,6 +90,13 @@ pub enum AttachError {
     },
 }
 
+impl AttachError {
+    /// Whether another pageserver has the tenant.
+    pub fn is_elsewhere(&self) -> bool {
+        matches!(self, Self::Elsewhere { .. } | Self::AnotherFolder { .. })
+    }
+}
+
 impl From<Fenced> for AttachError {
     fn from(fenced: Fenced) -> Self {
         AttachError::Elsewhere { tenant: fenced.tenant, owner: fenced.owner, generation: fenced.generation }
@@ -85,46 +108,71 @@ impl TenantStore {
     pub async fn attach(
         store: &ObjectStore,
         tenant: TenantId,
-        node_id: NodeId,
+        claimant: Claimant,
+        insistence: Insistence,
+    ) -> Result<Arc<TenantStore>, AttachError> {
+        Self::attach_behind(store, tenant, NewestClaim::find(store, tenant).await?, claimant, insistence).await
+    }
+
+    /// The same for a caller that has just found the newest claim.
+    pub async fn attach_behind(
+        store: &ObjectStore,
+        tenant: TenantId,
+        mut newest: NewestClaim,
+        claimant: Claimant,
         insistence: Insistence,
     ) -> Result<Arc<TenantStore>, AttachError> {
         loop {
-            let newest = newest_claim(store, tenant).await?;
-            let known = newest.as_ref().map(|(generation, claim)| (*generation, claim));
-            let generation = match claim::decide(known, node_id, insistence) {
-                Decision::Claim(generation) => generation,
-                Decision::Refuse { owner, generation } => {
-                    return Err(AttachError::Elsewhere { tenant, owner, generation });
-                }
+            let (generation, folder_id) = match newest.decide(claimant, insistence) {
+                Decision::Claim(generation, folder_id) => (generation, folder_id),
+                Decision::Refuse => return Err(newest.refusal(tenant, claimant)),
                 Decision::Exhausted => {
                     let (key, what) = (layout::claims(tenant), "generations are used up".to_owned());
                     return Err(AttachError::Damaged { key, what });
                 }
             };
-            let writer = random_writer(&layout::claim(tenant, generation))?;
-            let claim = Claim::new(node_id, writer.clone(), unix_s());
-            match store.put_new(&layout::claim(tenant, generation), claim.encode()).await {
+            let key = layout::claim(tenant, generation);
+            let mut claim = Claim::new(claimant.node_id, random_writer(&key)?, unix_s());
+            claim.folder_id = folder_id;
+            match store.put_new(&key, claim.encode()).await {
                 Ok(()) => {}
-                // Somebody was faster: look again who it was.
-                Err(StoreError::AlreadyExists { .. }) => continue,
+                Err(StoreError::AlreadyExists { .. }) => {
+                    // Somebody was faster: look again who it was.
+                    newest = NewestClaim::find_from(store, tenant, generation).await?;
+                    continue;
+                }
                 Err(error) => return Err(error.into()),
             }
             tracing::info!(%tenant, %generation, "tenant claimed");
             failpoints::reach(failpoints::ATTACH_CLAIMED);
+            // A restart counts too: the move that it follows may have been a moment ago.
+            let may_have_predecessor = folder_id.is_some() && generation > Generation(1);
             return Ok(Arc::new(TenantStore {
                 store: store.clone(),
                 tenant,
                 generation,
-                writer,
+                claim,
                 next_layer: AtomicU32::new(0),
                 fenced: OnceLock::new(),
+                standing: watch::Sender::new(Standing::begin(may_have_predecessor)),
+                has_missed_layer: AtomicBool::new(false),
             }));
         }
     }
 
     /// Whether somebody has ever claimed this tenant.
     pub async fn exists(store: &ObjectStore, tenant: TenantId) -> Result<bool, AttachError> {
-        Ok(newest_claim(store, tenant).await?.is_some())
+        Ok(NewestClaim::find(store, tenant).await?.owner().node_id.is_some())
+    }
+
+    /// This claim, as orders are answered with it.
+    pub fn owner(&self) -> Owner {
+        Owner { generation: self.generation, node_id: Some(self.claim.node_id), folder_id: self.claim.folder_id }
+    }
+
+    /// Whether the tenant has ever been claimed on order: then it may change its pageserver at any time.
+    pub fn is_movable(&self) -> bool {
+        self.claim.folder_id.is_some()
     }
 
     /// A name that no layer file had before.
@@ -133,8 +181,8 @@ impl TenantStore {
         LayerName { end_lsn, generation: self.generation, sequence }
     }
 
-    /// Looks whether the tenant is still ours. Claims have no gaps, so the one behind ours is enough to ask for. Whatever is to be
-    /// acknowledged, advertised or deleted needs this after it has been written (H24).
+    /// Looks whether the tenant is still ours. Claims have no gaps, so the one behind ours is enough to ask for.
+    /// Whatever is to be acknowledged, advertised or deleted needs this after it has been written (H24).
     ///
     /// An empty store has no newer claim either: so ours must be there, too (H31).
     pub async fn confirm(&self) -> Result<(), ConfirmError> {
@@ -144,29 +192,144 @@ impl TenantStore {
         let next = Generation(self.generation.0.saturating_add(1));
         let claim_of = |generation| read_claim(&self.store, self.tenant, generation);
         match tokio::try_join!(claim_of(self.generation), claim_of(next)) {
-            Ok((ours, _)) if ours.as_ref().is_none_or(|ours| ours.writer != self.writer) => {
+            Ok((ours, _)) if ours.as_ref().is_none_or(|ours| ours.writer != self.claim.writer) => {
                 let (store, key) = (self.store.url().to_owned(), layout::claim(self.tenant, self.generation));
                 Err(ConfirmError::Unknown(AttachError::AnotherStore { store, key }))
             }
             Ok((_, None)) => Ok(()),
-            Ok((_, Some(claim))) => {
-                let fenced =
-                    Fenced { tenant: self.tenant, owner: claim.node_id, ours: self.generation, generation: next };
-                tracing::error!(tenant = %self.tenant, error = %fenced, "fenced");
-                Err(ConfirmError::Fenced(self.fenced.get_or_init(|| fenced).clone()))
-            }
+            Ok((_, Some(claim))) => Err(ConfirmError::Fenced(self.note_fenced(claim.node_id, next).clone())),
             Err(error) => Err(ConfirmError::Unknown(error)),
         }
     }
 
+    /// Notes a claim that the caller has found, if it is newer than ours.
+    pub fn note_overtaken_by(&self, newest: &NewestClaim) {
+        if let Owner { generation, node_id: Some(owner), .. } = newest.owner()
+            && generation > self.generation
+        {
+            self.note_fenced(owner, generation);
+        }
+    }
+
+    fn note_fenced(&self, owner: NodeId, generation: Generation) -> &Fenced {
+        self.fenced.get_or_init(|| {
+            let fenced = Fenced { tenant: self.tenant, owner, ours: self.generation, generation };
+            if !self.standing().is_paused() {
+                tracing::error!(tenant = %self.tenant, error = %fenced, "fenced");
+            }
+            fenced
+        })
+    }
+
     /// What tells this claim from all others.
     pub fn writer(&self) -> &str {
-        &self.writer
+        &self.claim.writer
     }
 
     /// Who has taken over, if that is known.
     pub fn fenced(&self) -> Option<&Fenced> {
         self.fenced.get()
+    }
+
+    /// Why the tenant's timelines must not change any more, if that is so. A paused owner goes on after its successor's
+    /// claim: computes still read from it, so it must take WAL and terms (H91). None of that reaches the store.
+    pub fn failure(&self) -> Option<UploadError> {
+        let standing = self.standing();
+        match self.fenced() {
+            Some(fenced) if !standing.is_paused() => Some(fenced.clone().into()),
+            _ => standing.is_closed().then_some(UploadError::Closed),
+        }
+    }
+
+    pub fn standing(&self) -> Standing {
+        *self.standing.borrow()
+    }
+
+    /// Lets the uploads of all timelines rest. Those under way are finished.
+    pub fn pause(&self) {
+        self.change(Standing::pause);
+    }
+
+    pub fn resume(&self) {
+        self.change(Standing::resume);
+    }
+
+    /// Ends all work under this claim, for good.
+    pub fn close(&self) {
+        self.change(Standing::close);
+    }
+
+    /// Counts the claim's timers down.
+    pub fn pass(&self, time: Duration) {
+        self.change(|standing| standing.pass(time));
+    }
+
+    /// Wakes those who wait only when the change concerns them: every page stream waits for the end of its claim.
+    fn change(&self, change: impl FnOnce(&mut Standing)) {
+        let awaited = |standing: &Standing| (standing.is_paused(), standing.is_sparing(), standing.is_closed());
+        self.standing.send_if_modified(|standing| {
+            let before = awaited(standing);
+            change(standing);
+            awaited(standing) != before
+        });
+    }
+
+    async fn until(&self, holds: impl Fn(&Standing) -> bool) {
+        let _self_has_the_sender = self.standing.subscribe().wait_for(holds).await.map(drop);
+    }
+
+    /// Returns when the tenant has been closed under this claim.
+    pub async fn until_closed(&self) {
+        self.until(Standing::is_closed).await;
+    }
+
+    pub(super) async fn until_uploads_may_run(&self) {
+        self.until(|standing| !standing.is_paused()).await;
+    }
+
+    /// Waits until no predecessor reads the layers of earlier generations any more (H89), and says whether this process
+    /// may still delete them. If it may not, the next owner finds them as orphans.
+    pub(super) async fn outlast_predecessor(&self) -> bool {
+        if !self.standing().is_sparing() {
+            return self.failure().is_none();
+        }
+        self.until(|standing| !standing.is_sparing() || standing.is_closed()).await;
+        self.failure().is_none() && self.confirm().await.is_ok()
+    }
+
+    /// Has the store asked soon whether the tenant is still ours.
+    pub fn note_missing_layer(&self) {
+        self.has_missed_layer.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`TenantStore::settle_doubt`] has something to decide.
+    pub fn is_in_doubt(&self) -> bool {
+        self.has_missed_layer.load(Ordering::Relaxed) || self.standing().is_pause_overdue() || self.failure().is_some()
+    }
+
+    /// Ends an overdue pause if nobody has claimed. Returns the successor if the tenant must be closed here.
+    ///
+    /// A paused owner with a successor serves on while it `is_read` and has its layers: its computes may not have been
+    /// told, because the control plane is away.
+    pub async fn settle_doubt(&self, is_read: bool) -> Option<Fenced> {
+        let has_missed_layer = self.has_missed_layer.swap(false, Ordering::Relaxed);
+        match self.confirm().await {
+            Ok(()) => {
+                self.change(|standing| {
+                    if standing.is_pause_overdue() {
+                        tracing::warn!(tenant = %self.tenant, "nobody has claimed the paused tenant: uploads go on");
+                        standing.resume();
+                    }
+                });
+                None
+            }
+            Err(ConfirmError::Unknown(_)) => None,
+            Err(ConfirmError::Fenced(fenced)) => {
+                let standing = self.standing();
+                let serves_on = standing.is_paused() && !has_missed_layer && (is_read || !standing.is_pause_overdue());
+                (!serves_on).then_some(fenced)
+            }
+        }
     }
 }
 
@@ -185,34 +348,6 @@ impl From<ConfirmError> for AttachError {
             ConfirmError::Fenced(fenced) => fenced.into(),
             ConfirmError::Unknown(error) => error,
         }
-    }
-}
-
-async fn newest_claim(store: &ObjectStore, tenant: TenantId) -> Result<Option<(Generation, Claim)>, AttachError> {
-    let listed = store.list_all(&layout::claims(tenant)).await?;
-    let number = |key: &str| u32::from_str_radix(key.rsplit('/').next()?, 16).ok();
-    // A listing may lag behind; what it shows is there, and the claims behind it are asked for by name.
-    let hint = listed.iter().filter_map(|info| number(&info.key)).max().unwrap_or(0);
-    let mut newest = None;
-    for next in hint.max(1)..=u32::MAX {
-        match read_claim(store, tenant, Generation(next)).await? {
-            Some(claim) => newest = Some((Generation(next), claim)),
-            None => break,
-        }
-    }
-    Ok(newest)
-}
-
-async fn read_claim(
-    store: &ObjectStore,
-    tenant: TenantId,
-    generation: Generation,
-) -> Result<Option<Claim>, AttachError> {
-    let key = layout::claim(tenant, generation);
-    match store.get(&key, MAX_CLAIM_BYTES).await {
-        Ok(bytes) => Claim::decode(&bytes).map(Some).map_err(|what| AttachError::Damaged { key, what }),
-        Err(StoreError::NotFound { .. }) => Ok(None),
-        Err(error) => Err(error.into()),
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::{
     AttachError, Fenced, TenantStore,
     layout::{self, LogPlace},
-    manifest_log::{self, Loaded},
+    manifest_log::{self, GENERATIONS_ASKED, GENERATIONS_ASKED_OF_MOVABLE, Loaded},
     orphans,
     tenant::ConfirmError,
 };
@@ -56,6 +56,9 @@ pub enum UploadError {
     /// The process stops.
     #[error("the server is shutting down; whether it is durable is not known")]
     Stopped,
+    /// The tenant was closed, to be claimed anew.
+    #[error("the tenant is changing its pageserver; whether it is durable is not known")]
+    Closed,
     /// A fault of ours, which the log has.
     #[error("the task that uploads has panicked (a bug: please report it with the log); restart the pageserver")]
     Panicked,
@@ -74,6 +77,7 @@ pub struct NewLayer {
 }
 
 /// A layer that no manifest will name again.
+#[derive(Clone)]
 pub struct GoneLayer {
     /// Its name.
     pub name: LayerName,
@@ -160,17 +164,27 @@ impl fmt::Debug for TimelineStore {
 }
 
 impl TimelineStore {
-    /// Takes over a timeline: what the log of an earlier generation ended with becomes the base of ours. `None`: it does not exist.
+    /// Takes over a timeline: what the log of an earlier generation ended with becomes the base of ours. `None`: it
+    /// does not exist.
     pub async fn open(
         tenant: &Arc<TenantStore>,
         timeline: TimelineId,
     ) -> Result<Option<(Self, Manifest)>, AttachError> {
-        let loaded = manifest_log::load(&tenant.store, tenant.tenant, timeline, tenant.generation).await?;
-        let Some(Loaded { manifest, last }) = loaded else { return Ok(None) };
+        let Some(Loaded { manifest, last }) = Self::load(tenant, timeline).await? else { return Ok(None) };
         if last.generation == tenant.generation {
+            if last.sequence == 0 {
+                tenant.confirm().await?; // the attempt that wrote the base may have ended before it knew
+            }
             return Ok(Some((Self::new(tenant, timeline, last, manifest.disk_consistent_lsn), manifest)));
         }
-        let (this, manifest) = Self::write_first_base(tenant, timeline, manifest).await?;
+        let (this, place) = Self::write_first_base(tenant, &manifest).await?;
+        if tenant.is_movable() {
+            // After the loss of a pageserver many computes wait for this at once.
+            let this = this.clone();
+            tokio::spawn(async move { this.clear_log(place).await });
+        } else {
+            this.clear_log(place).await;
+        }
         let (tenant, first_base) = (tenant.clone(), manifest.clone());
         // Whoever wakes the timeline does not wait for it.
         tokio::spawn(async move {
@@ -179,6 +193,25 @@ impl TimelineStore {
             }
         });
         Ok(Some((this, manifest)))
+    }
+
+    /// A successor clears our logs away. To an owner that does not know of it, the timeline would seem to be missing or
+    /// damaged.
+    async fn load(tenant: &TenantStore, timeline: TimelineId) -> Result<Option<Loaded>, AttachError> {
+        let (store, ours) = (&tenant.store, tenant.generation);
+        let listed = manifest_log::list(store, tenant.tenant, timeline).await?;
+        let asked = if tenant.is_movable() { GENERATIONS_ASKED_OF_MOVABLE } else { GENERATIONS_ASKED };
+        let loaded = manifest_log::load_listed(store, (tenant.tenant, timeline), &listed, ours, asked).await;
+        let has_newer_log = listed.iter().any(|place| place.generation > ours);
+        let is_suspect = match &loaded {
+            Ok(Some(_)) => has_newer_log,
+            Ok(None) => has_newer_log || tenant.is_movable(),
+            Err(error) => matches!(error, AttachError::Damaged { .. }),
+        };
+        if is_suspect {
+            tenant.confirm().await?;
+        }
+        loaded
     }
 
     /// A timeline of which this process knows the end of the log, and what it says: it has closed it.
@@ -192,23 +225,20 @@ impl TimelineStore {
         (queue.items.is_empty() && !queue.running && self.failure().is_none()).then_some(queue.last)
     }
 
-    /// Makes a new timeline of what was uploaded for it: durable, and the tenant confirmed to be ours, when this returns.
+    /// Makes a new timeline of what was uploaded for it: durable, and the tenant confirmed to be ours, when this
+    /// returns.
     pub async fn create(tenant: &Arc<TenantStore>, manifest: Manifest) -> Result<(Self, Manifest), AttachError> {
-        Self::write_first_base(tenant, manifest.timeline, manifest).await
+        let (this, place) = Self::write_first_base(tenant, &manifest).await?;
+        this.clear_log(place).await;
+        Ok((this, manifest))
     }
 
-    async fn write_first_base(
-        tenant: &Arc<TenantStore>,
-        timeline: TimelineId,
-        manifest: Manifest,
-    ) -> Result<(Self, Manifest), AttachError> {
-        let place = LogPlace { generation: tenant.generation, sequence: 0 };
+    async fn write_first_base(tenant: &Arc<TenantStore>, manifest: &Manifest) -> Result<(Self, LogPlace), AttachError> {
+        let (timeline, place) = (manifest.timeline, LogPlace { generation: tenant.generation, sequence: 0 });
         tenant.store.put_new(&layout::manifest(tenant.tenant, timeline, place), manifest.encode()).await?;
         failpoints::reach(failpoints::ATTACH_BASE_WRITTEN);
         tenant.confirm().await?;
-        let this = Self::new(tenant, timeline, place, manifest.disk_consistent_lsn);
-        this.clear_log(place).await;
-        Ok((this, manifest))
+        Ok((Self::new(tenant, timeline, place, manifest.disk_consistent_lsn), place))
     }
 
     fn new(tenant: &Arc<TenantStore>, timeline: TimelineId, last: LogPlace, remote_consistent: Lsn) -> Self {
@@ -266,7 +296,7 @@ impl TimelineStore {
     /// Why nothing will be durable any more, if that is so.
     pub fn failure(&self) -> Option<UploadError> {
         let failed = self.0.progress.borrow().failed.clone();
-        failed.or_else(|| self.0.tenant.fenced().cloned().map(UploadError::from))
+        failed.or_else(|| self.0.tenant.failure())
     }
 
     /// Queues an edit that has just been applied to the manifest in memory. `after`: that manifest; `gone`: the layers that it does not need
@@ -310,11 +340,17 @@ impl TimelineStore {
                 }
                 queue.items.iter().take(MAX_BATCH).cloned().collect()
             };
+            self.0.tenant.until_uploads_may_run().await;
+            if let Some(failure) = self.0.tenant.failure() {
+                return self.end(failure);
+            }
             match self.upload(&batch).await {
                 Ok(()) => {
                     back_off = BACK_OFF_MIN;
                     self.settle(&batch).await;
                 }
+                // An upload that was under way when the pause began has met the claim that the pause was for.
+                Err(Failure::Final(UploadError::Fenced(_))) if self.0.tenant.standing().is_paused() => {}
                 Err(Failure::Final(error)) => return self.end(error),
                 Err(Failure::Passing(error)) => {
                     if self.0.queue.lock().error.replace(error.clone()).is_none() {
@@ -332,7 +368,9 @@ impl TimelineStore {
 
     /// For good: `running` stays set.
     fn end(&self, error: UploadError) {
-        tracing::error!(tenant = %self.0.tenant.tenant, timeline = %self.0.timeline, %error, "uploads have ended");
+        if !self.0.tenant.standing().is_closed() {
+            tracing::error!(tenant = %self.0.tenant.tenant, timeline = %self.0.timeline, %error, "uploads have ended");
+        }
         let mut queue = self.0.queue.lock();
         queue.items.clear();
         queue.error = Some(error.to_string());
@@ -381,13 +419,19 @@ impl TimelineStore {
             queue.error = None;
         }
         self.0.progress.send_modify(|progress| progress.done += batch.len() as u64);
-        let gone: Vec<(String, Weak<StoredLayer>)> = batch
-            .iter()
-            .flat_map(|item| &item.gone)
-            .map(|gone| (self.layer_key(gone.name), gone.readers.clone()))
-            .collect();
-        if !gone.is_empty() {
-            self.0.runtime.spawn(delete_unread(self.store().clone(), gone));
+        let gone = batch.iter().flat_map(|item| &item.gone).cloned();
+        let (own, inherited): (Vec<_>, Vec<_>) =
+            gone.partition(|gone| gone.name.generation == self.0.tenant.generation);
+        if !own.is_empty() {
+            self.0.runtime.spawn(delete_unread(self.0.tenant.clone(), self.0.timeline, own));
+        }
+        if !inherited.is_empty() {
+            let (tenant, timeline) = (self.0.tenant.clone(), self.0.timeline);
+            self.0.runtime.spawn(async move {
+                if tenant.outlast_predecessor().await {
+                    delete_unread(tenant, timeline, inherited).await;
+                }
+            });
         }
         if let Some(base) = batch.iter().rev().find(|item| item.place.is_base()) {
             failpoints::reach(failpoints::MANIFEST_BASE_DURABLE);
@@ -399,8 +443,7 @@ impl TimelineStore {
     async fn clear_log(&self, base: LogPlace) {
         let (tenant, timeline) = (self.0.tenant.tenant, self.0.timeline);
         let cleared = async {
-            let listed = self.store().list_all(&layout::manifests(tenant, timeline)).await?;
-            let places = listed.iter().filter_map(|info| LogPlace::parse(info.key.rsplit('/').next()?));
+            let places = manifest_log::list(self.store(), tenant, timeline).await?;
             let keys = manifest_log::superfluous(places, base).into_iter();
             failpoints::reach(failpoints::MANIFEST_LOG_LISTED);
             self.store().delete_all(keys.map(|place| layout::manifest(tenant, timeline, place))).await
@@ -411,14 +454,19 @@ impl TimelineStore {
     }
 }
 
-/// Deletes layers when the last reader of an older snapshot has let them go. What a crash leaves goes with the next generation.
-async fn delete_unread(store: ObjectStore, gone: Vec<(String, Weak<StoredLayer>)>) {
+/// Deletes layers when the last reader of an older snapshot has let them go. What a crash or a move leaves goes with
+/// the next generation.
+async fn delete_unread(tenant: Arc<TenantStore>, timeline: TimelineId, gone: Vec<GoneLayer>) {
     let mut tick = tokio::time::interval(READERS_POLL);
     let patience = tokio::time::Instant::now() + READERS_PATIENCE;
-    while gone.iter().any(|(_, readers)| readers.strong_count() > 0) && tokio::time::Instant::now() < patience {
+    while gone.iter().any(|gone| gone.readers.strong_count() > 0) && tokio::time::Instant::now() < patience {
         tick.tick().await;
     }
-    let unread = gone.into_iter().filter(|(_, readers)| readers.strong_count() == 0).map(|(key, _)| key);
+    if tenant.fenced().is_some() {
+        return;
+    }
+    let unread = gone.into_iter().filter(|gone| gone.readers.strong_count() == 0);
+    let (store, unread) = (&tenant.store, unread.map(|gone| layout::layer(tenant.tenant, timeline, gone.name)));
     failpoints::reach(failpoints::LAYERS_BEFORE_DELETION);
     if let Err(error) = store.delete_all(unread).await {
         tracing::warn!(%error, "layers that are not needed stay in the object store until the next start");

@@ -16,6 +16,11 @@ impl Timeline {
         self.users.fetch_add(1, Ordering::SeqCst);
         InUse(self.clone())
     }
+
+    /// How many hold an [`InUse`] of it.
+    pub fn users(&self) -> usize {
+        self.users.load(Ordering::SeqCst)
+    }
 }
 
 impl InUse {

@@ -9,11 +9,12 @@
 //! store must still have.
 //!
 //! Two tests, so that two processors work: on an object store that works, and on one that fails, answers late, loses
-//! answers and lists late.
+//! answers and lists late. In a third the tenant also moves between pageservers: see [`moves`].
 //!
 //! `proptest` prints the failing case and keeps its seed; `PROPTEST_CASES` says how many each test runs.
 
 mod deletions;
+mod moves;
 mod upgrades;
 
 use std::{
@@ -27,7 +28,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
+use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectStore, RemoteArgs, StoreMetrics,
     faults::{Fault, Faults},
@@ -52,10 +53,15 @@ use crate::{
     },
     manifest::{Ancestor as AncestorEntry, Lease, TimelineState},
     metrics::Metrics,
-    remote::{TenantStore, TimelineStore, claim::Insistence, layout, manifest_log},
+    remote::{
+        TenantStore, TimelineStore,
+        claim::{Claimant, Insistence},
+        layout, manifest_log,
+    },
 };
 
 const TENANT: TenantId = TenantId::from_bytes([7; 16]);
+const FIRST_OWNER: Claimant = Claimant { node_id: NodeId(1), folder_id: FolderId::from_bytes([1; 16]) };
 const KIND: SlruKind = SlruKind::MultixactOffsets;
 /// Pages, in three segments: deltas apply to them.
 const PAGES: u32 = 3 * 32;
@@ -122,6 +128,8 @@ enum Step {
     Trim,
     /// Another process takes over, while this one gives up history, or not, and trims.
     Usurp(bool),
+    /// The tenant changes its pageserver, or something follows from that.
+    Move(moves::Move),
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
@@ -191,21 +199,41 @@ struct Model {
     records: Vec<(Lsn, Vec<Operation>)>,
     /// Numbers of the segments that were ever uploaded.
     archived: std::ops::Range<u64>,
+    terms: Vec<TermStart>,
 }
 
 /// Request after which a process is dead; a live one has none.
 const NEVER: u64 = u64::MAX;
 
+/// A process's way to the object store, as the requests that are left of it.
+struct Line {
+    /// Then the process is dead.
+    last_request: AtomicU64,
+    /// Then its tasks stand still, until this is raised.
+    standstill: AtomicU64,
+}
+
+impl Line {
+    fn new() -> Arc<Line> {
+        Arc::new(Line { last_request: AtomicU64::new(NEVER), standstill: AtomicU64::new(NEVER) })
+    }
+}
+
+/// Takes one of the requests that are left; `false` when there is none.
+fn take_request(left: &AtomicU64) -> bool {
+    let one_less = |left: u64| if left == NEVER { Some(NEVER) } else { left.checked_sub(1) };
+    left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
+}
+
 /// How a process sees the object store: shaky if there is a seed, and gone once it is dead.
-fn faults(seed: Option<u64>, last_request: Arc<AtomicU64>) -> Arc<Faults> {
+fn faults(seed: Option<u64>, line: Arc<Line>) -> Arc<Faults> {
     let count = AtomicU64::new(0);
     Faults::new(move |_, _| {
-        let alive = last_request.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| match left {
-            0 => None,
-            NEVER => Some(NEVER),
-            left => Some(left - 1),
-        });
-        if alive.is_err() {
+        // The test's own thread goes on.
+        while tokio::task::try_id().is_some() && !take_request(&line.standstill) {
+            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(2)));
+        }
+        if !take_request(&line.last_request) {
             return Some(Fault::ServerError);
         }
         let mut mixed = seed?.wrapping_add(count.fetch_add(1, Ordering::SeqCst).wrapping_mul(0x9e37_79b9_7f4a_7c15));
@@ -228,11 +256,13 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 pub(super) struct World {
+    others: moves::Others,
     folder: tempfile::TempDir,
     /// Of the process that lives: what it had under way ends with it.
     runtime: tokio::runtime::Runtime,
     seed: Option<u64>,
-    last_request: Arc<AtomicU64>,
+    line: Arc<Line>,
+    owner: Claimant,
     /// As it is; the process sees it through its faults.
     remote: ObjectStore,
     tenant: Arc<TenantStore>,
@@ -305,16 +335,18 @@ impl World {
         seed: Option<u64>,
     ) -> World {
         let runtime = runtime();
-        let last_request = Arc::new(AtomicU64::new(NEVER));
-        let seen = remote.with_faults_for_tests(faults(seed, last_request.clone()));
-        let claim = TenantStore::attach(&seen, TENANT, NodeId(1), Insistence::IfOurs);
+        let line = Line::new();
+        let seen = remote.with_faults_for_tests(faults(seed, line.clone()));
+        let claim = TenantStore::attach(&seen, TENANT, FIRST_OWNER, Insistence::IfOurs);
         let tenant = runtime.block_on(claim).unwrap();
         let environment = Self::environment(&runtime, seen, freeze, compaction);
         let mut world = World {
             folder,
             runtime,
             seed,
-            last_request,
+            line,
+            owner: FIRST_OWNER,
+            others: moves::Others::new(),
             remote,
             tenant,
             environment,
@@ -354,8 +386,13 @@ impl World {
         })
     }
 
+    /// The files of the process that lives.
+    fn life_folder(&self) -> PathBuf {
+        self.folder.path().join(self.lives.to_string())
+    }
+
     fn path(&self, number: usize) -> PathBuf {
-        self.folder.path().join(self.lives.to_string()).join(number.to_string())
+        self.life_folder().join(number.to_string())
     }
 
     /// Writes the files of a new root or branch and opens it.
@@ -399,7 +436,6 @@ impl World {
     fn register(&mut self, parent: Option<(usize, Lsn)>, layer: Option<LayerDesc>) {
         let number = self.timelines.len();
         let id = timeline_id(number);
-        std::fs::create_dir_all(self.path(number).join(LAYERS_FOLDER)).unwrap();
         let start_lsn = layer.as_ref().map(|layer| layer.lsns.end).or(parent.map(|(_, lsn)| lsn)).unwrap();
         let layers: BTreeMap<_, _> = layer.into_iter().map(|layer| (layer.name, layer)).collect();
         let stack = layers.keys().copied().collect();
@@ -425,7 +461,8 @@ impl World {
             layers,
         };
         let first = start_lsn.segment_number(self.segment_bytes);
-        self.models.push(Model { parent, history: BTreeMap::new(), records: Vec::new(), archived: first..first });
+        let (history, records, terms) = Default::default();
+        self.models.push(Model { parent, history, records, archived: first..first, terms });
         let made = self.runtime.block_on(TimelineStore::create(&self.tenant, manifest)).unwrap();
         let timeline = self.open(number, made);
         self.timelines.push(timeline);
@@ -435,6 +472,7 @@ impl World {
         let _guard = self.runtime.enter();
         let ancestor =
             self.models[number].parent.map(|(parent, lsn)| Ancestor { timeline: self.timelines[parent].in_use(), lsn });
+        std::fs::create_dir_all(self.path(number).join(LAYERS_FOLDER)).unwrap();
         remove_leftovers(&self.path(number), &manifest).unwrap();
         Timeline::open(&self.path(number), manifest, store, ancestor, self.environment.clone()).unwrap()
     }
@@ -447,7 +485,6 @@ impl World {
 
     /// What was in memory, and what the object store had not got yet, is gone; ingest brings it again.
     pub(super) fn crash(&mut self) {
-        let count = self.timelines.len();
         // A file that was being written.
         std::fs::write(self.path(0).join(LAYERS_FOLDER).join("0000000000001000-00000001-0fffffff.layer"), b"half")
             .unwrap();
@@ -455,13 +492,19 @@ impl World {
         let held = (&self.environment.open_bytes, &self.environment.open_timelines);
         assert_eq!((held.0.load(Ordering::Relaxed), held.1.load(Ordering::Relaxed)), (0, 0), "nobody holds memory");
         // Nothing of the process that died touches the files of the next one.
-        let from = self.folder.path().join(self.lives.to_string());
+        let from = self.life_folder();
         self.lives += 1;
-        std::fs::rename(from, self.folder.path().join(self.lives.to_string())).unwrap();
+        std::fs::rename(from, self.life_folder()).unwrap();
         self.runtime = runtime(); // the old one's tasks end here
-        self.last_request = Arc::new(AtomicU64::new(NEVER));
-        let faults = faults(self.seed.map(|seed| seed ^ self.lives as u64), self.last_request.clone());
-        if self.seed.is_some_and(|seed| (seed >> self.lives) & 1 == 1) {
+        self.begin_life(Insistence::IfOurs);
+    }
+
+    /// A new process claims the tenant, opens all timelines and ingests what they lack. Returns how far the store had
+    /// each.
+    fn begin_life(&mut self, insistence: Insistence) -> Vec<Lsn> {
+        self.line = Line::new();
+        let faults = faults(self.seed.map(|seed| seed ^ self.lives as u64), self.line.clone());
+        if self.seed.is_some_and(|seed| (seed >> (self.lives % 64)) & 1 == 1) {
             // What the life before wrote last is not listed yet.
             let generation = self.tenant.generation.0;
             faults.list_late(&format!("generations/{generation:08x}"));
@@ -470,18 +513,27 @@ impl World {
         let seen = self.remote.with_faults_for_tests(faults);
         let (freeze, compaction) = (self.environment.freeze, self.environment.compaction);
         self.environment = Self::environment(&self.runtime, seen.clone(), freeze, compaction);
-        let claim = TenantStore::attach(&seen, TENANT, NodeId(1), Insistence::IfOurs);
-        self.tenant = self.runtime.block_on(claim).unwrap();
-        for number in 0..count {
+        self.tenant = self.runtime.block_on(TenantStore::attach(&seen, TENANT, self.owner, insistence)).unwrap();
+        let mut stored = Vec::new();
+        for number in 0..self.models.len() {
             let found = self.runtime.block_on(TimelineStore::open(&self.tenant, timeline_id(number))).unwrap().unwrap();
             let timeline = self.open(number, found);
-            let from = timeline.disk_consistent_lsn();
+            stored.push(timeline.disk_consistent_lsn());
+            self.catch_up(&timeline, number).unwrap();
             self.timelines.push(timeline);
-            let again = self.models[number].records.clone();
-            for (lsn, operations) in again.into_iter().filter(|(lsn, _)| *lsn > from) {
-                self.ingest(number, lsn, &operations);
-            }
         }
+        stored
+    }
+
+    /// Ingests as from a safekeeper: the terms first, then the WAL that the timeline lacks.
+    fn catch_up(&self, timeline: &Timeline, number: usize) -> anyhow::Result<()> {
+        let (model, from) = (&self.models[number], timeline.last_record_lsn());
+        timeline.store().failure().map_or(Ok(()), Err)?;
+        timeline.learn_terms(model.terms.clone())?;
+        for (lsn, operations) in model.records.iter().filter(|(lsn, _)| *lsn > from) {
+            Self::ingest(timeline, *lsn, operations);
+        }
+        Ok(())
     }
 
     fn value(&self, number: usize, key: &Key, at: Lsn) -> Option<Bytes> {
@@ -505,7 +557,7 @@ impl World {
             model.history.entry(key).or_default().push((lsn, value));
         }
         model.records.push((lsn, operations.clone()));
-        self.ingest(number, lsn, &operations);
+        Self::ingest(&self.timelines[number], lsn, &operations);
     }
 
     fn model_operation(&self, number: usize, lsn: Lsn, operation: &Operation, effects: &mut Effects) {
@@ -540,8 +592,7 @@ impl World {
         }
     }
 
-    fn ingest(&self, number: usize, lsn: Lsn, operations: &[Operation]) {
-        let timeline = &self.timelines[number];
+    fn ingest(timeline: &Timeline, lsn: Lsn, operations: &[Operation]) {
         let mut batch = WriteBatch::default();
         for operation in operations {
             match operation {
@@ -584,12 +635,12 @@ impl World {
     /// A flush, merges and a trim, of which so many requests reach the object store.
     pub(super) fn die(&mut self, number: usize, requests: u64, cutoff: impl Fn(&Timeline) -> Lsn) {
         let timeline = self.timelines[number].clone();
-        self.last_request.store(requests, Ordering::SeqCst);
+        self.line.last_request.store(requests, Ordering::SeqCst);
         // It may need what it cannot read any more.
         let _ = timeline.flush_all().and_then(|_| timeline.move_cutoff(cutoff(&timeline)));
         let _ = timeline.compact(&|| false);
         self.trim(number);
-        while self.last_request.load(Ordering::SeqCst) > 0 && timeline.store().status().queued > 0 {
+        while self.line.last_request.load(Ordering::SeqCst) > 0 && timeline.store().status().queued > 0 {
             std::thread::yield_now();
         }
         drop(timeline);
@@ -597,6 +648,9 @@ impl World {
     }
 
     fn run(&mut self, step: Step, current: &mut usize) {
+        if step.needs_uploads() {
+            self.tenant.resume();
+        }
         let timeline = self.timelines[*current].clone();
         let chosen = |share: u8, to: Lsn| between(timeline.cutoff(), to, share);
         match step {
@@ -654,6 +708,7 @@ impl World {
                 drop(timeline);
                 self.usurp(*current, gives_up);
             }
+            Step::Move(step) => self.run_move(&step, *current),
             Step::Switch(number) => *current = usize::from(number) % self.timelines.len(),
         }
     }
@@ -667,16 +722,8 @@ impl World {
         let retained = manifest.retained();
         let history = (manifest.gc_cutoff.0..=head.0).step_by(8).map(Lsn);
         let readable: BTreeSet<Lsn> = history.chain(retained.iter().copied()).filter(|lsn| *lsn <= head).collect();
-        let pages: Vec<PageId> = (0..PAGES).map(|page| PageId::Slru(KIND, page)).collect();
         for at in readable {
-            let mut maker = timeline.make_pages(timeline.gather_pages(&pages, at, Io::MayBlock).unwrap());
-            for page in 0..PAGES {
-                let mut content = [1; PAGE_SIZE];
-                maker.next_into(&mut content).unwrap();
-                let expected = self.value(number, &page_key(page), at);
-                let same = expected.map_or(content == [0; PAGE_SIZE], |expected| content == expected[..]);
-                prop_assert!(same, "page {page} of timeline {number} at {at}: {}", self.story(number, &page_key(page)));
-            }
+            self.compare_pages(timeline, number, at).unwrap();
             let sizes = timeline.scan(KeyRange::all_rel_sizes(), at, Io::MayBlock).unwrap();
             let expected: BTreeMap<Key, Bytes> = (0..RELATIONS)
                 .filter_map(|rel| Some((size_key(rel), self.value(number, &size_key(rel), at)?)))
@@ -707,6 +754,20 @@ impl World {
         while let Some(file) = is_leftover() {
             prop_assert!(std::time::Instant::now() < give_up, "{} is not removed", file);
             std::thread::yield_now();
+        }
+        Ok(())
+    }
+
+    /// Every page at this position is what the map says, unless it cannot be read.
+    fn compare_pages(&self, timeline: &Timeline, number: usize, at: Lsn) -> Result<(), ReadError> {
+        let pages: Vec<PageId> = (0..PAGES).map(|page| PageId::Slru(KIND, page)).collect();
+        let mut maker = timeline.make_pages(timeline.gather_pages(&pages, at, Io::MayBlock)?);
+        for page in 0..PAGES {
+            let mut content = [1; PAGE_SIZE];
+            maker.next_into(&mut content)?;
+            let expected = self.value(number, &page_key(page), at);
+            let same = expected.map_or(content == [0; PAGE_SIZE], |expected| content == expected[..]);
+            assert!(same, "page {page} of timeline {number} at {at}: {}", self.story(number, &page_key(page)));
         }
         Ok(())
     }
@@ -757,6 +818,11 @@ proptest! {
     fn a_bad_object_store_changes_nothing(steps in prop::collection::vec(step(), 1..90), seed in any::<u64>()) {
         play(&steps, Some(seed))?;
     }
+
+    #[test]
+    fn whoever_may_answer_is_right(steps in prop::collection::vec(moves::step(), 1..70), seed in any::<Option<u64>>()) {
+        play(&steps, seed)?;
+    }
 }
 
 fn play(steps: &[Step], seed: Option<u64>) -> Result<(), TestCaseError> {
@@ -764,14 +830,16 @@ fn play(steps: &[Step], seed: Option<u64>) -> Result<(), TestCaseError> {
     let mut current = 0;
     for step in steps {
         world.run(step.clone(), &mut current);
-        if matches!(step, Step::Trim | Step::Die(_) | Step::Usurp(_)) {
+        if matches!(step, Step::Trim | Step::Die(_) | Step::Usurp(_) | Step::Move(moves::Move::Return)) {
             world.check_nothing_is_lost();
         }
     }
+    world.end_moves();
     for number in 0..world.timelines.len() {
         world.check(number)?;
     }
     world.crash();
+    world.tenant.pass(crate::remote::standing::PREDECESSOR_READS);
     world.check_nothing_is_left();
     world.check_nothing_is_lost();
     for number in 0..world.timelines.len() {

@@ -152,7 +152,7 @@ pub async fn check(
     now_s: i64,
     progress: bool,
 ) -> anyhow::Result<Report> {
-    let mut checker = Checker { store, deep, now_s, progress, report: Report::default() };
+    let mut checker = Checker { store, deep, now_s, progress, moved_s: 0, report: Report::default() };
     let names = match tenant {
         Some(tenant) => vec![tenant.to_string()],
         None => store.folders(layout::TENANTS).await?,
@@ -178,6 +178,9 @@ struct Checker<'a> {
     deep: bool,
     now_s: i64,
     progress: bool,
+    /// When the tenant that is checked was last claimed, if it moves on order; else 0. Its owner keeps old layers for a
+    /// while after that (H89), so their age counts from there.
+    moved_s: i64,
     report: Report,
 }
 
@@ -199,6 +202,7 @@ impl Checker<'_> {
 
     async fn tenant(&mut self, tenant: TenantId) -> anyhow::Result<()> {
         self.report.tenants += 1;
+        self.moved_s = 0;
         let newest = self.claims(tenant).await?;
         let mut timelines = Vec::new();
         for name in self.store.folders(&layout::timelines(tenant)).await? {
@@ -224,11 +228,12 @@ impl Checker<'_> {
         for generation in (1..=newest).map(Generation) {
             let key = layout::claim(tenant, generation);
             match self.store.get(&key, MAX_CLAIM_BYTES).await {
-                Ok(bytes) => {
-                    if let Err(what) = Claim::decode(&bytes) {
-                        self.problem(key, "damaged", what);
+                Ok(bytes) => match Claim::decode(&bytes) {
+                    Ok(claim) => {
+                        self.moved_s = claim.folder_id.and(claims.get(&key)).map_or(0, |found| found.modified_unix_s)
                     }
-                }
+                    Err(what) => self.problem(key, "damaged", what),
+                },
                 Err(error) if error.is_not_found() => {
                     self.problem(key, "missing", "a later claim is there");
                 }
@@ -393,7 +398,9 @@ impl Checker<'_> {
                 }
             };
             let age_s = self.now_s.saturating_sub(object.modified_unix_s);
-            if !is_looked_after && age_s > ORPHAN_AGE_S {
+            let is_spared =
+                Item::of(key) == Some(Item::Layer) && self.now_s.saturating_sub(self.moved_s) <= ORPHAN_AGE_S;
+            if !is_looked_after && !is_spared && age_s > ORPHAN_AGE_S {
                 let what = format!("no manifest names it; it is {} hours old and can be deleted", age_s / 3600);
                 let written_s = Some(object.modified_unix_s);
                 self.report.problems.push(Problem { written_s, ..Problem::new(key, "orphan", what) });

@@ -92,7 +92,8 @@ impl Pageserver {
         };
         let (staging, written) = tokio::task::spawn_blocking(write).await.map_err(anyhow::Error::from)??;
 
-        let _one_at_a_time = self.branching.lock().await;
+        let entry = self.tenants.get(upgrade.ancestor.timeline.tenant);
+        let _one_at_a_time = entry.branching.lock().await;
         if let Some(existing) = self.finished_upgrade(upgrade).await? {
             return Ok((existing, false));
         }

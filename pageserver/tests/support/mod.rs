@@ -210,6 +210,17 @@ impl PageClient {
         self.answer().await
     }
 
+    /// Asks for a size, and tells whether the server ends the stream or says to ask elsewhere.
+    pub async fn is_sent_away(&mut self, rel: RelFork, lsns: (Lsn, Lsn)) -> bool {
+        const SHUTTING_DOWN: u8 = 7;
+        self.ask(2, 1, lsns, |out| put_rel(rel, out));
+        let answer = async { self.writer.flush().await.and(self.reader.receive().await) };
+        match answer.await {
+            Ok(Some(piece)) => (piece[0], piece[17]) == (199, SHUTTING_DOWN),
+            Ok(None) | Err(_) => true,
+        }
+    }
+
     pub async fn pages(&mut self, rel: RelFork, blocks: &[u32], lsns: (Lsn, Lsn)) -> Answer {
         self.ask(3, 1, lsns, |out| {
             put_rel(rel, out);

@@ -84,6 +84,11 @@ impl ReadError {
         matches!(self, ReadError::Layer(LayerError::WouldBlock))
     }
 
+    /// The object store lacks a layer that the manifest names.
+    pub fn is_missing_layer(&self) -> bool {
+        matches!(self, ReadError::Layer(LayerError::Remote(ogel_object_store::StoreError::NotFound { .. })))
+    }
+
     /// The same read can succeed later.
     pub fn is_passing(&self) -> bool {
         match self {

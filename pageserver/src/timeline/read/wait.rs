@@ -35,6 +35,9 @@ pub enum WaitError {
     /// The server stops.
     #[error("the server is shutting down")]
     ShuttingDown,
+    /// The tenant was closed here; its new owner has the WAL.
+    #[error("the tenant is changing its pageserver")]
+    Moved,
 }
 
 impl Timeline {
@@ -92,6 +95,7 @@ impl Timeline {
                 () = ticket.reached() => return fenced(),
                 _ = terms.changed() => fenced()?,
                 () = shutdown.wait() => return Err(WaitError::ShuttingDown),
+                () = self.store.tenant().until_closed() => return Err(WaitError::Moved),
                 () = &mut deadline => {
                     let because = self.ingest.lock().error.as_ref().map_or(String::new(), |error| format!(": {error}"));
                     let (reached, seconds) = (self.last_record_lsn(), timeout.as_secs());

@@ -1,4 +1,4 @@
-//! The model's view of what is deleted from the object store: archived WAL, layers of earlier lives, and never a claim.
+//! The model's view of what is deleted from the object store: archived WAL, layers of earlier lives, never a claim.
 
 use ogel_object_store::item::wal;
 use wal_decoder::slot_file::{CHECKED_FROM, FILE_BYTES, MAGIC, VERSION};
@@ -22,7 +22,7 @@ pub(super) fn slot_value(name: u8, lsn: Lsn, restart_lsn: Lsn) -> Vec<u8> {
 }
 
 impl World {
-    fn keys(&self, folder: &str) -> BTreeSet<String> {
+    pub(super) fn keys(&self, folder: &str) -> BTreeSet<String> {
         self.runtime.block_on(self.remote.list_all(folder)).unwrap().into_iter().map(|object| object.key).collect()
     }
 
@@ -32,7 +32,7 @@ impl World {
         all.iter().filter(|found| kind.is_none() || Item::of(&found.key) == kind).map(|found| found.size_bytes).sum()
     }
 
-    fn segments(&self, number: usize) -> BTreeSet<u64> {
+    pub(super) fn segments(&self, number: usize) -> BTreeSet<u64> {
         let keys = self.keys(&layout::timeline(TENANT, timeline_id(number)));
         keys.iter().filter_map(|key| wal::segment_of(key, self.segment_bytes)).collect()
     }
@@ -73,14 +73,14 @@ impl World {
         let timeline = &self.timelines[number];
         let holders = Arc::strong_count(timeline);
         let dead = async {
-            while self.last_request.load(Ordering::SeqCst) > 0 {
+            while self.line.last_request.load(Ordering::SeqCst) > 0 {
                 tokio::task::yield_now().await;
             }
         };
         self.runtime.block_on(async {
             tokio::select! {
                 trimmed = timeline.trim_wal(Duration::ZERO) => {
-                    let is_excused = self.last_request.load(Ordering::SeqCst) != NEVER || self.tenant.fenced().is_some();
+                    let is_excused = self.line.last_request.load(Ordering::SeqCst) != NEVER || self.tenant.fenced().is_some();
                     assert!(trimmed.is_ok() || is_excused, "{trimmed:?}");
                 }
                 () = dead => {}
@@ -95,7 +95,7 @@ impl World {
     pub(super) fn usurp(&mut self, number: usize, gives_up: bool) {
         let timeline = self.timelines[number].clone();
         self.runtime.block_on(timeline.store().drained().durable()).unwrap();
-        let other = TenantStore::attach(&self.remote, TENANT, NodeId(1), Insistence::TakeOver);
+        let other = TenantStore::attach(&self.remote, TENANT, self.owner, Insistence::IfOurs);
         let other = self.runtime.block_on(other).unwrap();
         self.runtime.block_on(TimelineStore::open(&other, timeline.id)).unwrap();
         let before = self.segments(number);
@@ -113,7 +113,7 @@ impl World {
         self.runtime.block_on(loaded).unwrap().unwrap().manifest
     }
 
-    /// The first segment that somebody who had only the store could ask for, and those that were archived of all that he could.
+    /// The first segment that a reader of the store alone could ask for, and all archived ones that it could.
     fn needed_wal(&self, number: usize) -> (u64, BTreeSet<u64>) {
         let (manifest, size) = (self.stored_manifest(number), self.segment_bytes);
         let moments = manifest.leases.values().map(|lease| lease.lsn).chain([manifest.gc_cutoff]);

@@ -115,7 +115,11 @@ pub(crate) fn remove_leftovers(folder: &Path, manifest: &Manifest) -> anyhow::Re
         let desc = name.and_then(|name| manifest.layers.get(&name));
         if !desc.is_some_and(|desc| entry.metadata().is_ok_and(|metadata| metadata.len() == desc.size_bytes)) {
             tracing::info!(file = %entry.path().display(), "removing a local layer file that the manifest does not name, or not so");
-            std::fs::remove_file(entry.path())?;
+            match std::fs::remove_file(entry.path()) {
+                // A merge or a download that began under an earlier claim has cleared up after itself.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                removed => removed?,
+            }
         }
     }
     Ok(())

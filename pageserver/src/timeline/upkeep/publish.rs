@@ -55,6 +55,12 @@ impl Timeline {
         Ok(self.store.publish(edit, &manifest, files.iter().map(upload).collect(), gone))
     }
 
+    /// A ticket for all edits that readers see. An edit is queued under the manifest's lock, a moment after it shows.
+    pub fn published(&self) -> Ticket {
+        let _manifest = self.manifest.lock();
+        self.store.drained()
+    }
+
     /// Whether everything ingested is in the object store, the safekeepers know that, and there is nothing more.
     pub(crate) fn is_at_rest(&self) -> bool {
         let last = self.last_record_lsn();

@@ -75,7 +75,8 @@ impl Timeline {
     /// The ids of the leases that are over at `now`.
     pub(crate) fn expired_leases(&self, now: SystemTime) -> Vec<String> {
         let over_s = self.leases_over_s(now);
-        let spares_replicas = self.environment.seen_time.watched() < COME_BACK_WITHIN;
+        let spares_replicas =
+            self.environment.seen_time.watched() < COME_BACK_WITHIN || self.store.tenant().standing().is_moving();
         let expired = self.leases().into_iter().filter(|(_, lease)| lease.expires_s <= over_s).map(|(id, _)| id);
         expired.filter(|id| !(spares_replicas && id.starts_with(REPLICA_LEASE))).collect()
     }

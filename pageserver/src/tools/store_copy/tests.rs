@@ -545,7 +545,15 @@ fn a_copy_that_is_stale_or_not_locked_is_trouble() {
 #[test]
 fn one_safekeeper_does_not_vouch_for_the_last_commit() {
     let at = |lsn| {
-        Ok(Tails { timelines: vec![Tail { tenant: TENANT, timeline: MAIN, stored_lsn: Some(Lsn(lsn)), error: None }] })
+        Ok(Tails {
+            timelines: vec![Tail {
+                tenant: TENANT,
+                timeline: MAIN,
+                stored_lsn: Some(Lsn(lsn)),
+                stopped_at: None,
+                error: None,
+            }],
+        })
     };
     let two = Ends::of(vec![at(8), at(16), Err("away".into())]);
     assert_eq!((two.stored[&(TENANT, MAIN)], two.problems.len()), (Some(Lsn(16)), 0));

@@ -1,0 +1,48 @@
+//! What a pageserver says of itself, each second: from memory, without the object store.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ogel_ids::TenantId;
+use ogel_storage_api::ownership::{Node, OpenTenant};
+
+use super::Pageserver;
+use crate::{remote::TenantStore, timeline::Timeline};
+
+impl Pageserver {
+    /// Who this is and what it serves.
+    pub fn node(&self) -> Node {
+        let tenants = self.open_tenants();
+        Node {
+            node_id: self.node_id,
+            folder_id: self.folder_id,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            advertised_host: self.advertised_host.clone(),
+            pg_port: self.pg_port,
+            is_stopping: self.shutdown.has_begun(),
+            disk: self.disk(tenants.iter().map(|tenant| tenant.disk_bytes).sum()),
+            connections: self.metrics().connections.get().max(0) as u64,
+            pages_served: self.metrics().pages_served.get(),
+            tenants,
+        }
+    }
+
+    fn open_tenants(&self) -> Vec<OpenTenant> {
+        let entry = |claim: &TenantStore| OpenTenant {
+            tenant: claim.tenant,
+            generation: claim.generation,
+            is_paused: claim.standing().is_paused(),
+            disk_bytes: 0,
+        };
+        let paused = self.tenants.claims().into_iter().filter(|claim| claim.standing().is_paused());
+        let mut tenants: BTreeMap<TenantId, OpenTenant> = paused.map(|claim| (claim.tenant, entry(&claim))).collect();
+        // These are no `InUse`: a timeline that is looked at each second would never be idle.
+        let open: Vec<Arc<Timeline>> =
+            self.timelines.read().values().filter_map(|slot| slot.active().cloned()).collect();
+        for timeline in open {
+            let local = timeline.stored_layers().into_iter().filter(|layer| layer.file.is_local());
+            let tenant = tenants.entry(timeline.tenant).or_insert_with(|| entry(timeline.store().tenant()));
+            tenant.disk_bytes += local.map(|layer| layer.desc.size_bytes).sum::<u64>();
+        }
+        tenants.into_values().collect()
+    }
+}
