@@ -3,6 +3,7 @@
 //! - [`budget`]: what a project may use in a month.
 //! - [`catalog`]: names and ids of projects and what they have, and what may be done to a branch.
 //! - [`meter`]: what is billed.
+//! - [`pageservers`]: which pageserver serves which project.
 //! - [`placement`]: which host runs which compute.
 //! - [`tier`]: when a database is awake, and what it may hold.
 
@@ -10,5 +11,6 @@ pub mod budget;
 pub mod catalog;
 pub mod host_power;
 pub mod meter;
+pub mod pageservers;
 pub mod placement;
 pub mod tier;
