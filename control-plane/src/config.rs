@@ -32,9 +32,10 @@ pub struct Config {
     /// Where the API is served; whoever uses it needs a key
     #[arg(long, env = "OGEL_HTTP_LISTEN", value_name = "ADDR:PORT", default_value = "127.0.0.1:8080")]
     pub http_listen: String,
-    /// The pageserver's HTTP address
-    #[arg(long, env = "OGEL_PAGESERVER_HTTP", value_name = "HOST:PORT")]
-    pub pageserver: String,
+    /// The pageservers' HTTP addresses, separated by commas. A name stands for all its addresses
+    #[arg(long = "pageserver", env = "OGEL_PAGESERVER_HTTP", value_name = "HOST:PORT,…")]
+    #[arg(value_delimiter = ',', required = true, value_parser = host_and_port)]
+    pub pageservers: Vec<String>,
     /// The safekeepers' HTTP addresses, separated by commas
     #[arg(long, env = "OGEL_SAFEKEEPERS_HTTP", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
     pub safekeepers: Vec<String>,
@@ -102,6 +103,9 @@ pub struct Config {
     /// tier
     #[arg(long, env = "OGEL_MINUTE_S", default_value_t = 60, hide = true, value_parser = value_parser!(u32).range(1..=60))]
     minute_s: u32,
+    /// For tests: a move waits so many milliseconds before each step
+    #[arg(long, env = "OGEL_MOVE_DWELL_MS", default_value_t = 0, hide = true)]
+    pub move_dwell_ms: u64,
     /// Whose machines the hosts run on.
     #[command(flatten)]
     pub railway: RailwayArgs,
@@ -123,6 +127,16 @@ pub struct Config {
     pub token: TokenArgs,
     #[command(flatten)]
     pub service: ServiceArgs,
+}
+
+fn host_and_port(text: &str) -> Result<String, String> {
+    let address = text.trim();
+    match address.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
+            Ok(address.into())
+        }
+        _ => Err("write each address as HOST:PORT".into()),
+    }
 }
 
 /// Settings of a database that needs no request to be made.

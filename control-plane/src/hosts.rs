@@ -1,5 +1,6 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+mod readers;
 mod slots;
 mod upgrades;
 
@@ -74,16 +75,20 @@ pub struct Hosts {
     doors: Mutex<HashMap<String, local::Compute>>,
     /// How far replicas were behind, and when their hosts said so.
     lags: Mutex<HashMap<String, (Lag, Instant)>>,
+    /// The computes of each host, as it has last reported them.
+    reported: Mutex<HashMap<String, Vec<Compute>>>,
 }
 
 /// What a compute serves.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Serves {
     pub tenant: TenantId,
     pub timeline: TimelineId,
     pub pg_version: PgMajor,
     /// It is a replica that replays the timeline's WAL.
     pub follows: bool,
+    /// The page address of the tenant's pageserver; none where there is only one, which hosts know.
+    pub pageserver: Option<String>,
 }
 
 /// What a host says of a compute that it has stopped.
@@ -120,6 +125,7 @@ impl Hosts {
             first: addresses.first().cloned(),
             doors: Mutex::default(),
             lags: Mutex::default(),
+            reported: Mutex::default(),
         })
     }
 
@@ -198,6 +204,7 @@ impl Hosts {
 
     pub fn remove(&self, address: &str) {
         self.placement.lock().remove(address);
+        self.reported.lock().remove(address);
     }
 
     /// From now on a compute waits for a machine when there is none.
@@ -251,7 +258,7 @@ impl Hosts {
     pub async fn start(
         &self,
         id: &str,
-        Serves { tenant, timeline, pg_version, follows }: Serves,
+        Serves { tenant, timeline, pg_version, follows, pageserver }: Serves,
         sql_port: Option<u16>,
         settings: BTreeMap<String, String>,
         (life, secret): (u64, TicketSecret),
@@ -276,7 +283,7 @@ impl Hosts {
             (host, stays)
         };
         let sql_port = sql_port.filter(|_| stays);
-        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver: None };
+        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver };
         let path = path(id, &format!("?life={life}"));
         let compute: Compute = tokio::select! {
             started = self.http.put_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| not_started(&host, error))?,
@@ -396,6 +403,7 @@ impl Hosts {
                         }
                     }
                     computes.retain(|compute| !strays.contains(&compute.id));
+                    self.reported.lock().insert(host.clone(), computes.clone());
                     running.append(&mut computes);
                 }
                 Err(error) => {
@@ -522,6 +530,11 @@ fn not_started(host: &str, error: ApiError) -> Problem {
     if error.error.contains("unknown field `pg_version`") {
         return Problem::not_now(format!(
             "the host {host} is of an older version, which has PostgreSQL 17 only: update it"
+        ));
+    }
+    if error.error.contains("unknown field `pageserver`") {
+        return Problem::not_now(format!(
+            "the host {host} is of an older version, which knows one pageserver: update it"
         ));
     }
     if !error.error.contains("unknown field `follows`") {

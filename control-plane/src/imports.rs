@@ -7,14 +7,16 @@ use std::{
 };
 
 /// The modules of the crate. Each imports only those of later lines.
-const LAYERS: [&[&str]; 9] = [
+const LAYERS: [&[&str]; 11] = [
     &["api", "duties", "teach"],
     &["console"],
     &["parts"],
     &["sql", "series"],
     &["databases"],
     &["config"],
-    &["store", "hosts", "storage", "prices", "railway", "metrics", "sent"],
+    &["storage"],
+    &["pageservers"],
+    &["store", "hosts", "prices", "railway", "metrics", "sent"],
     &["hours"],
     &["problem"],
 ];

@@ -9,8 +9,9 @@
 //! - [`sql`]: SQL sessions for the console.
 //! - [`series`]: what the charts show.
 //! - [`databases`]: what can be asked for.
+//! - [`storage`]: timelines on safekeepers and pageservers.
+//! - [`pageservers`]: which pageserver serves which project.
 //! - [`hosts`]: the machines that run computes, and which compute runs where.
-//! - [`storage`]: safekeepers and pageserver.
 //! - [`store`]: the catalog.
 //! - [`config`]: the settings.
 //! - [`railway`]: the platform that stops and starts the hosts' machines.
@@ -29,6 +30,7 @@ mod hours;
 #[cfg(test)]
 mod imports;
 mod metrics;
+mod pageservers;
 mod parts;
 mod prices;
 mod problem;
@@ -112,6 +114,7 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let parts = Parts::open(config.clone(), open_catalog(&config, &mut registry).await?).await?;
     parts.metrics.register(&mut registry);
     parts.gauges.register(&mut registry);
+    parts.pageservers.register(&mut registry);
     let readiness = Readiness::starting();
     let base = base_routes(readiness.clone(), Arc::new(registry))
         .wrap(|router| router.layer(from_fn_with_state(parts.gauges.clone(), series::gauges::read_before)))

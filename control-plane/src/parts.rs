@@ -1,7 +1,7 @@
 //! Puts the parts of the control plane together. Each gets those that it needs, and those are made before it, so no two
 //! can need each other.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::anyhow;
 use jiff::tz::TimeZone;
@@ -45,6 +45,7 @@ use crate::{
     },
     hosts::Hosts,
     metrics::Metrics,
+    pageservers::{self, Pageservers},
     prices::PriceList,
     problem::Problem,
     secrets::Vault,
@@ -69,6 +70,7 @@ pub struct Parts {
     pub prices: Arc<PriceList>,
     pub vault: Arc<Vault>,
     pub storage: Arc<Storage>,
+    pub pageservers: Arc<Pageservers>,
     pub hosts: Arc<Hosts>,
     pub metrics: Arc<Metrics>,
     pub turns: Arc<Turns>,
@@ -111,12 +113,22 @@ pub struct Parts {
     pub gauges: Arc<Gauges>,
 }
 
+fn pageserver_settings(config: &Config) -> pageservers::Settings {
+    pageservers::Settings {
+        addresses: config.pageservers.clone(),
+        safekeepers: config.safekeepers.clone(),
+        full_for: config.minutes(2).unsigned_abs(),
+        dwell: Duration::from_millis(config.move_dwell_ms),
+    }
+}
+
 impl Parts {
     /// Makes all parts, and has them read what they must know before anything is started or answered.
     pub async fn open(config: Config, store: Store) -> anyhow::Result<Arc<Self>> {
         let parts = Self::new(Arc::new(config), store)?;
         let failed = |problem: Problem| anyhow!(problem.message);
         parts.host_list.load().await.map_err(failed)?;
+        parts.pageservers.load().await.map_err(failed)?;
         parts.troubles.load().await.map_err(failed)?;
         parts.keys.enter_all().await?;
         // A budget that is used up has to refuse the very first start.
@@ -128,9 +140,10 @@ impl Parts {
     fn new(config: Arc<Config>, store: Store) -> anyhow::Result<Arc<Self>> {
         let key = config.passwords_key.clone().unwrap_or_else(|| config.data_dir.join("passwords.key"));
         let vault = Arc::new(Vault::open(&key)?);
-        let (pageserver, safekeepers) = (config.pageserver.clone(), config.safekeepers.clone());
-        let storage = Arc::new(Storage { http: config.http()?, pageserver, safekeepers });
         let hosts = Arc::new(Hosts::new(&config.hosts, config.signing_key()?, &config.token.checked_source()?)?);
+        let pageservers = Arc::new(Pageservers::new(pageserver_settings(&config), config.http()?, &store, &hosts));
+        let safekeepers = config.safekeepers.clone();
+        let storage = Arc::new(Storage { http: config.http()?, pageservers: pageservers.clone(), safekeepers });
         let (zone, prices) = (config.zone()?, Arc::new(config.prices()?));
         let (metrics, turns) = (Arc::<Metrics>::default(), Arc::<Turns>::default());
         let (looks, state_changes) = (Arc::<Looks>::default(), Arc::<StateChanges>::default());
@@ -150,7 +163,7 @@ impl Parts {
         let local = Arc::new(Local::new(&config, &store, &storage, &hosts, &lives, &removals));
         let known_roles = Arc::new(KnownRoles::new(&store, &hosts, &local, &pauses));
         let troubles = Arc::new(Troubles::new(&config, &store, &hosts));
-        let launcher = part!(Launcher: config, store, vault, hosts, lives, local, pauses, troubles);
+        let launcher = part!(Launcher: config, store, vault, pageservers, hosts, lives, local, pauses, troubles);
         let followers = part!(Followers: store, hosts, making, lives, local, known_roles, launcher);
         let starter = part!(Starter: store, storage, hosts, making, budgets, local, known_roles, launcher, followers);
         let stopper = part!(Stopper: store, hosts, lives, watches, slots, local, known_roles);
@@ -182,7 +195,8 @@ impl Parts {
             part!(Self: config, store, zone, prices, vault, storage, hosts, metrics, turns, state_changes, main_database,
             series, keys, host_list, making, lives, meters, budgets, watches, maintenance, slots, local, known_roles,
             troubles, followers, starter, stopper, waker, states, logins, tiers, roles, endpoints, deletions, branches,
-            restorer, projects, publishing, moments, snapshots, replicas, drills, upgrades, pauses, sql, gauges),
+            restorer, projects, publishing, moments, snapshots, replicas, drills, upgrades, pauses, sql, gauges,
+            pageservers),
         )
     }
 }

@@ -1,8 +1,11 @@
-//! Timelines on safekeepers and pageserver.
+//! Timelines on the safekeepers, and on the pageserver that serves their tenant.
 
 mod log_end;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::http::StatusCode;
 use futures::future::join_all;
@@ -19,21 +22,21 @@ use ogel_api::{
     },
 };
 use ogel_ids::{Lsn, TenantId, TimelineId};
-
+use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 pub use self::log_end::LogEnd;
-use crate::problem::Problem;
+use crate::{pageservers::Pageservers, problem::Problem};
 
 /// Safekeepers tell each other what they have within this time, when nobody writes any more.
 const SETTLED_IN: Duration = Duration::from_secs(2);
 const SETTLE_STEP: Duration = Duration::from_millis(50);
 
-/// The pageserver and the safekeepers, by their HTTP addresses.
 pub struct Storage {
     /// Shows the control plane's token.
     pub http: Http,
-    pub pageserver: String,
+    pub pageservers: Arc<Pageservers>,
+    /// The safekeepers' HTTP addresses.
     pub safekeepers: Vec<String>,
 }
 
@@ -63,8 +66,10 @@ impl Storage {
         // The pageserver is asked first and alone, so that a refusal keeps its kind: a moment that cannot be had is the
         // client's fault, an outage is not.
         let new = NewTimeline { source: source.clone(), pg_version };
-        let made = self.http.put(&self.pageserver, &path(tenant, timeline), &new).await?;
-        let (pageserver, safekeepers) = (self.pageserver.clone(), self.safekeepers.clone());
+        let (path, new) = (&path(tenant, timeline), &new);
+        let made = self.pageservers.ask(tenant, |at| async move { self.http.put(&at, path, new).await }).await?;
+        let lease = self.pageservers.lease(tenant).await?;
+        let (pageserver, safekeepers) = (lease.address.clone(), self.safekeepers.clone());
         let wanted = Wanted { tenant, timeline, pageserver, safekeepers, source, pg_version };
         timelines::create_timeline(&self.http, &wanted)
             .await
@@ -72,31 +77,38 @@ impl Storage {
         Ok(made)
     }
 
+    /// A GET of the tenant's pageserver.
+    pub async fn get<T: DeserializeOwned>(&self, tenant: TenantId, path: &str) -> Result<T, Problem> {
+        self.pageservers.ask(tenant, |at| async move { self.http.get(&at, path).await }).await
+    }
+
+    async fn find(&self, tenant: TenantId, timeline: TimelineId) -> Result<Option<pageserver::Timeline>, Problem> {
+        match self.state(tenant, timeline).await {
+            Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok(None),
+            state => state.map(Some),
+        }
+    }
+
     /// What the pageserver says of a timeline.
     pub async fn state(&self, tenant: TenantId, timeline: TimelineId) -> Result<pageserver::Timeline, Problem> {
-        Ok(self.http.get(&self.pageserver, &path(tenant, timeline)).await?)
+        self.get(tenant, &path(tenant, timeline)).await
     }
 
     /// The major version of a timeline; none if the pageserver does not have it.
     pub async fn pg_version(&self, tenant: TenantId, timeline: TimelineId) -> Result<Option<PgMajor>, Problem> {
-        let found = self.http.get_if_found::<pageserver::Timeline>(&self.pageserver, &path(tenant, timeline)).await?;
-        Ok(found.and_then(|found| found.pg_version_num).map(PgMajor::of_num))
+        Ok(self.find(tenant, timeline).await?.and_then(|found| found.pg_version_num).map(PgMajor::of_num))
     }
 
     /// Where a timeline was at a time; none before what is kept.
     pub async fn moment(&self, tenant: TenantId, timeline: TimelineId, at: Timestamp) -> Result<Option<Lsn>, Problem> {
         let path = format!("{}/lsn_by_time?at={at:.6}", path(tenant, timeline));
-        let found: pageserver::Moment = self.http.get(&self.pageserver, &path).await?;
+        let found: pageserver::Moment = self.get(tenant, &path).await?;
         Ok(found.lsn.filter(|_| found.kind != MomentKind::BeforeHistory))
     }
 
     /// Whether branches read what this timeline has.
     pub async fn is_read(&self, tenant: TenantId, timeline: TimelineId) -> Result<bool, Problem> {
-        match self.http.get::<pageserver::Timeline>(&self.pageserver, &path(tenant, timeline)).await {
-            Ok(state) => Ok(!state.branches.is_empty()),
-            Err(error) if error.status == StatusCode::NOT_FOUND => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+        Ok(self.find(tenant, timeline).await?.is_some_and(|state| !state.branches.is_empty()))
     }
 
     /// Takes a timeline from whoever writes it: nothing is acknowledged to him any more. A compute may run on a host
@@ -148,8 +160,10 @@ impl Storage {
 
     /// Removes a timeline for good. One that is not there is removed already.
     pub async fn remove(&self, tenant: TenantId, timeline: TimelineId) -> Result<(), Problem> {
-        for node in [&self.pageserver].into_iter().chain(&self.safekeepers) {
-            self.http.delete_if_found(node, &path(tenant, timeline)).await?;
+        let path = &path(tenant, timeline);
+        self.pageservers.ask(tenant, |at| async move { self.http.delete_if_found(&at, path).await }).await?;
+        for node in &self.safekeepers {
+            self.http.delete_if_found(node, path).await?;
         }
         Ok(())
     }

@@ -23,6 +23,19 @@ groups:
         annotations:
           summary: The {{ $labels.job }} {{ $labels.instance }} does not answer
           runbook: docs/health.md#a-service-is-away
+      - alert: PageserverNotWell
+        expr: ogel_known_pageserver{state=~"silent|lost|twin"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pageserver {{ $labels.number }} at {{ $labels.address }} has the state {{ $labels.state }}"
+          runbook: docs/pageservers.md#states
+      - alert: MoveHangs
+        expr: ogel_project_move_age_seconds > 3600
+        labels: {severity: warning}
+        annotations:
+          summary: A project has been moving for an hour. `ogel pageserver list` says what it waits for
+          runbook: docs/pageservers.md#the-steps-of-a-move
       - alert: DamagedData
         expr: safekeeper_refused_timelines > 0 or pageserver_damaged_pages_total > 0 or pageserver_stopped_timelines_total > 0
         labels: {severity: critical}

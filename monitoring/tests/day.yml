@@ -67,6 +67,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="pageserver",instance="p"}', values: 0x30}
+      - {series: 'ogel_known_pageserver{number="1",address="p",state="lost"}', values: 1x30}
+      - {series: 'ogel_known_pageserver{number="2",address="q",state="drained"}', values: 1x30}
+      - {series: ogel_project_move_age_seconds, values: 3000+60x30}
       - {series: 'safekeeper_refused_timelines{instance="1"}', values: 0x5 1x30}
       - {series: 'safekeeper_timelines_out_of_space{instance="2"}', values: 0x5 3x30}
       - {series: 'ogel_host_disk_free_bytes{instance="h"}', values: 9x30}
@@ -82,6 +85,8 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="ServiceAway"}', value: 1}
+          - {labels: '{alertname="PageserverNotWell"}', value: 1}
+          - {labels: '{alertname="MoveHangs"}', value: 1}
           - {labels: '{alertname="DamagedData"}', value: 1}
           - {labels: '{alertname="NoRoom"}', value: 1}
           - {labels: '{alertname="DiskFillsUp"}', value: 1}

@@ -126,6 +126,8 @@ enum Command {
     Restore(commands::restore::Args),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
+    /// Show the pageservers, move projects between them, drain one for an update
+    Pageserver(commands::pageserver::Args),
     /// Replace a safekeeper that lost its data
     Safekeeper(commands::safekeeper::Args),
     /// Break things on purpose: kill, freeze or wipe a process
@@ -260,6 +262,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Tier(args) => commands::tier::run(&layout, &args, json).await,
             Command::Role(args) => commands::catalog::role(&layout, &args, json).await,
             Command::Database(args) => commands::catalog::database(&layout, &args, json).await,
+            Command::Pageserver(args) => commands::pageserver::run(&layout, &args, json).await,
             Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
             Command::Key(args) => commands::api::key(&layout, &args, json).await,
             Command::Env => commands::api::env(&layout, json).await,

@@ -13,6 +13,7 @@ mod endpoints;
 mod gate;
 mod overview;
 mod own;
+mod pageservers;
 mod projects;
 mod prometheus;
 mod replicas;
@@ -63,6 +64,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(branches::own_routes())
         .merge(deleted::own_routes())
         .merge(overview::routes())
+        .merge(pageservers::routes())
         .merge(replicas::routes())
         .merge(series::routes())
         .merge(slots::routes())

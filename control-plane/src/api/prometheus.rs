@@ -58,7 +58,7 @@ pub async fn list(State(parts): State<Arc<Parts>>, Reached(own): Reached) -> Res
     let hosts = parts.hosts.known();
     let mut all = vec![
         Targets::new(own.into_iter().collect(), [("job", "control-plane")]),
-        Targets::new(vec![parts.config.pageserver.clone()], [("job", "pageserver")]),
+        Targets::new(parts.pageservers.addresses(), [("job", "pageserver")]),
         Targets::new(parts.config.safekeepers.clone(), [("job", "safekeeper")]),
         Targets::new(hosts.iter().map(|host| host.address.clone()).collect(), [("job", "host")]),
     ];

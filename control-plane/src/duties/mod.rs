@@ -22,6 +22,9 @@
 //! - [`deleted_sizes`]: measures what was deleted.
 //! - [`leftovers`]: removes timelines that are neither whole nor gone.
 //! - [`upgrades`]: finishes major upgrades, also after a crash.
+//! - [`pageserver_watch`]: finds the pageservers, and notices when one is lost.
+//! - [`pageserver_chores`]: gives a lost one's projects to others, has computes follow, and runs moves.
+//! - [`pageserver_census`]: learns who serves each project, and writes that down.
 //! - [`gone_hosts`]: forgets hosts that have not answered for long.
 //! - [`host_power`]: stops and starts the hosts' machines.
 //! - [`main_database`]: makes the database of `OGEL_MAIN`.
@@ -45,6 +48,9 @@ pub mod leftovers;
 mod local;
 mod main_database;
 mod metering;
+mod pageserver_census;
+mod pageserver_chores;
+mod pageserver_watch;
 pub mod purge;
 pub mod roll_call;
 mod series;
@@ -62,6 +68,7 @@ pub mod wanted;
 
 use std::{sync::Arc, time::Duration};
 
+use futures::{StreamExt, stream};
 use ogel_service::Shutdown;
 use tokio::{sync::Notify, task::JoinHandle};
 
@@ -115,6 +122,9 @@ pub fn spawn(
     tasks.spawn(every(SECOND), upgrades::OpenUpgrades::new(parts));
     tasks.spawn(every(SECOND), gone_hosts::GoneHosts::new(parts));
     tasks.spawn(every(SECOND), series::Charts::new(parts));
+    if parts.pageservers.can_be_several() {
+        spawn_for_pageservers(&tasks, parts);
+    }
     if let Some(platform) = platform {
         // The hosts are told before the first start: from now on a compute waits for a machine when there is none.
         parts.hosts.wait_for_machines();
@@ -129,4 +139,19 @@ pub fn spawn(
     }
     tasks.spawn(every(SECOND), caller);
     awaited
+}
+
+fn spawn_for_pageservers(tasks: &Tasks, parts: &Parts) {
+    let once_several = || {
+        let pageservers = parts.pageservers.clone();
+        stream::once(async move { pageservers.until_several().await })
+    };
+    let pageservers = parts.pageservers.clone();
+    let news = move || {
+        let pageservers = pageservers.clone();
+        async move { pageservers.until_news().await }
+    };
+    tasks.spawn(every(SECOND / 2), pageserver_watch::PageserverWatch::new(parts));
+    tasks.spawn(once_several().chain(every_or(SECOND / 4, news)), pageserver_chores::PageserverChores::new(parts));
+    tasks.spawn(once_several().chain(every(SECOND)), pageserver_census::PageserverCensus::new(parts));
 }

@@ -13,6 +13,7 @@
 //! - [`slots`]: replication slots as they were last seen.
 //! - [`followed`]: endpoints that proxies follow, in memory.
 //! - [`timelines`]: whose each timeline is.
+//! - [`pageservers`]: pageservers, whom each serves, and moves.
 //! - [`upgrades`]: major upgrades, as far as each has come.
 //!
 //! These outlive their project:
@@ -31,6 +32,7 @@ pub mod drills;
 pub mod followed;
 mod line;
 pub mod names;
+pub mod pageservers;
 mod records;
 pub mod restore;
 pub mod shorten;
@@ -70,7 +72,7 @@ pub use records::{
 pub use table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 17] = [
+const MIGRATIONS: [&str; 18] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -88,6 +90,7 @@ const MIGRATIONS: [&str; 17] = [
     include_str!("migrations/0016.sql"),
     include_str!("migrations/0017.sql"),
     include_str!("migrations/0018.sql"),
+    include_str!("migrations/0019.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

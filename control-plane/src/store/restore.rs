@@ -17,6 +17,9 @@ use crate::secrets::Vault;
 /// at their usual hours, so that no job or subscription runs before its owner has looked.
 const FORGET_THE_MACHINES: &str = "
     DELETE FROM host;
+    DELETE FROM pageserver;
+    DELETE FROM served;
+    DELETE FROM move;
     UPDATE habit SET planned_at = NULL, look_at = NULL;
     UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND (follows OR NOT is_read_only);";
 const BRANCHES: &str = "

@@ -22,6 +22,7 @@ mod local_branch;
 pub mod login;
 pub mod logs;
 pub mod node;
+pub mod pageserver;
 mod place;
 pub mod project;
 mod project_branch;

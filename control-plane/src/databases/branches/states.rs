@@ -101,7 +101,7 @@ impl Branches {
     /// A commit time on the way to this time: of the newest commit up to it, or of the first one when all are later.
     async fn commit_time(&self, tenant: TenantId, timeline: TimelineId, time: &str) -> Option<String> {
         let path = format!("/v1/tenant/{tenant}/timeline/{timeline}/lsn_by_time?at={time}");
-        let asked = self.storage.http.get::<Moment>(&self.storage.pageserver, &path);
+        let asked = self.storage.get::<Moment>(tenant, &path);
         timeout(TIME_TIMEOUT, asked).await.ok()?.ok()?.newest_commit
     }
 }

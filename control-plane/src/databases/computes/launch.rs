@@ -11,6 +11,7 @@ use crate::{
     config::Config,
     databases::{lives::Lives, local::Local, pauses::Pauses, rows::find},
     hosts::{Hosts, Serves},
+    pageservers::Pageservers,
     problem::Problem,
     secrets::Vault,
     store::{Endpoint, Project, Store, upgrades::rehearsal_settings},
@@ -20,6 +21,7 @@ pub struct Launcher {
     pub config: Arc<Config>,
     pub store: Store,
     pub vault: Arc<Vault>,
+    pub pageservers: Arc<Pageservers>,
     pub hosts: Arc<Hosts>,
     pub lives: Arc<Lives>,
     pub local: Arc<Local>,
@@ -47,8 +49,12 @@ impl Launcher {
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = settings(project, &self.inherited_settings(&endpoint, timeline).await?, &endpoint);
         let life = (self.lives.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
-        let serves = Serves { tenant: project.tenant, timeline, pg_version, follows: endpoint.follows };
-        let start = self.hosts.start(&endpoint.id, serves, port, settings, life);
+        let (tenant, follows) = (project.tenant, endpoint.follows);
+        let start = async {
+            let lease = self.pageservers.lease(tenant).await?;
+            let serves = Serves { tenant, timeline, pg_version, follows, pageserver: lease.page_address.clone() };
+            self.hosts.start(&endpoint.id, serves, port, settings, life).await
+        };
         let compute = match self.lives.note_start(&endpoint, reason, start).await {
             Ok(compute) => compute,
             Err(problem) => return Err(self.troubles.note_failure(project, &endpoint, reason, problem).await),

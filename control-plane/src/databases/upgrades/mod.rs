@@ -166,6 +166,8 @@ impl Upgrades {
         run.step(UpgradeStep::Upgrade).await?;
         let (tenant, ancestor, new) = (plan.project.tenant, plan.branch.timeline, run.stored.timeline);
         let (pg_version, settings) = (plan.to.0, plan.settings());
+        // The host hands the new timeline to this pageserver, so the project must not move meanwhile.
+        let lease = self.storage.pageservers.lease(tenant).await?;
         let spec = UpgradeSpec {
             tenant,
             ancestor,
@@ -174,7 +176,7 @@ impl Upgrades {
             token: None,
             settings,
             time_limit_s: None,
-            pageserver: None,
+            pageserver: lease.page_address.clone(),
         };
         let upgraded = run.unless_cancelled(self.hosts.upgrade(host, new, spec)).await?;
         let told = &mut run.stored.told;

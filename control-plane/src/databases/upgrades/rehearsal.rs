@@ -83,7 +83,9 @@ impl Upgrades {
 
     async fn start_aside(&self, plan: &Plan, id: &str, served: (TimelineId, PgMajor)) -> Result<(), Problem> {
         let (timeline, pg_version) = served;
-        let serves = Serves { tenant: plan.project.tenant, timeline, pg_version, follows: false };
+        let tenant = plan.project.tenant;
+        let lease = self.storage.pageservers.lease(tenant).await?;
+        let serves = Serves { tenant, timeline, pg_version, follows: false, pageserver: lease.page_address.clone() };
         let life = (self.lives.next_number(id).await?, self.vault.ticket_secret(id, timeline));
         self.hosts.start(id, serves, None, plan.settings(), life).await.map(drop)
     }

@@ -6,6 +6,7 @@ use anyhow::Context;
 use ogel_api::{
     host::{HostState, KnownHosts},
     overview::{Overview, ProjectCard, ProjectState},
+    pageservers::{Pageserver, Pageservers},
     platform::Troubles,
     replicas::{Replica, Replicas},
 };
@@ -16,7 +17,7 @@ use serde_json::json;
 use super::{print, shortened};
 use crate::{
     cluster::Cluster,
-    commands::replica,
+    commands::{pageserver, replica},
     layout::Layout,
     platform::{Api, Refused},
 };
@@ -42,6 +43,13 @@ async fn list(api: &Api, only_awake: bool) -> anyhow::Result<Vec<ProjectCard>> {
 async fn replicas(api: &Api) -> Vec<Replica> {
     let asked = tokio::time::timeout(PATIENCE, ask::<Replicas>(api, "replicas")).await;
     asked.ok().and_then(Result::ok).map_or_else(Vec::new, |all| all.replicas)
+}
+
+/// Those of a cluster that has several. An older control plane tells of none, nor does any to a key with limits.
+async fn pageservers(api: &Api) -> Vec<Pageserver> {
+    let asked = tokio::time::timeout(PATIENCE, ask::<Pageservers>(api, "pageservers")).await;
+    let all = asked.ok().and_then(Result::ok).map(|all| all.pageservers);
+    all.filter(|all| all.len() > 1).unwrap_or_default()
 }
 
 /// What follows the other tables; nothing where no replica is awake.
@@ -87,14 +95,20 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     if !projects.is_empty() && projects.iter().all(|project| project.size_bytes.is_none()) {
         complaints.push("the pageserver does not answer: see its log".into());
     }
-    let replicas = replicas(api).await;
+    let (replicas, pageservers) = tokio::join!(replicas(api), pageservers(api));
+    complaints.extend(pageservers.iter().filter_map(|one| one.trouble.clone()));
     let is_healthy = complaints.is_empty();
     let health = if is_healthy { "All is well.".to_owned() } else { complaints.join("\n") };
-    let value = json!({
+    let mut value = json!({
         "address": api.root(), "running": true, "healthy": is_healthy, "health": health, "projects": projects, "hosts": hosts,
         "replicas": replicas,
     });
-    print(json, &value, |_| format!("{}{}\n\n{health}", table(&projects), replica_table(&replicas)));
+    let mut tables = table(&projects) + &replica_table(&replicas);
+    if !pageservers.is_empty() {
+        value["pageservers"] = json!(pageservers);
+        tables = format!("{tables}\n\n{}", pageserver::report::table(&pageservers));
+    }
+    print(json, &value, |_| format!("{tables}\n\n{health}"));
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 

@@ -1,0 +1,37 @@
+//! Learns which pageserver serves each project, and writes down what has changed: once a second, however much that is.
+
+use std::sync::Arc;
+
+use super::task::Duty;
+use crate::{pageservers::Pageservers, parts::Parts, problem::Problem};
+
+/// Every so many rounds read all tenants of the catalog.
+const ROUNDS_PER_CENSUS: u32 = 5;
+
+pub struct PageserverCensus {
+    pageservers: Arc<Pageservers>,
+    /// Rounds until the next census.
+    due_in: u32,
+}
+
+impl Duty for PageserverCensus {
+    const NAME: &'static str = "pageserver_census";
+    const FAILURE: &'static str = "it is not known or not written down which pageserver serves each project";
+    type Cue = ();
+
+    async fn round(&mut self, (): ()) -> Result<(), Problem> {
+        self.pageservers.save(false).await?;
+        if self.due_in == 0 {
+            self.pageservers.take_census().await?;
+            self.due_in = ROUNDS_PER_CENSUS;
+        }
+        self.due_in -= 1;
+        Ok(())
+    }
+}
+
+impl PageserverCensus {
+    pub fn new(parts: &Parts) -> Self {
+        Self { pageservers: parts.pageservers.clone(), due_in: 0 }
+    }
+}

@@ -1,0 +1,142 @@
+//! Reads and orders claims, and has computes and former owners follow them.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use axum::http::StatusCode;
+use fleet::pageservers::ledger::Verdict;
+use jiff::Timestamp;
+use ogel_api::{
+    pageservers::{Move, MoveReason, MoveStep},
+    storage::ownership::{ClaimAnswer, ClaimOrder, Owner, Positions},
+};
+use ogel_ids::{NodeId, TenantId};
+use ogel_service::http::ApiError;
+
+use super::{Pageservers, path};
+use crate::problem::Problem;
+
+/// The time for reading the newest claim: a listing and one small object.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for an order that opens or closes timelines.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A look, a claim, and two more for when others claim at the same time.
+const MOST_TRIES: usize = 4;
+
+impl Pageservers {
+    /// Sees to it that a tenant has an owner that is not lost. That costs nothing while the owner is known.
+    pub(super) async fn settle(&self, tenant: TenantId) -> Result<(), Problem> {
+        let lock = {
+            let mut state = self.state.lock();
+            if state.ledger.owner(tenant).is_some() {
+                return Ok(());
+            }
+            state.settling.retain(|_, lock| lock.strong_count() > 0);
+            let lock = state.settling.get(&tenant).and_then(std::sync::Weak::upgrade).unwrap_or_default();
+            state.settling.insert(tenant, Arc::downgrade(&lock));
+            lock
+        };
+        let _alone = lock.lock().await;
+        for _ in 0..=MOST_TRIES {
+            let verdict = self.state.lock().ledger.decide(tenant);
+            match verdict {
+                Verdict::Serves(_) => return Ok(()),
+                Verdict::Look(at) => self.look(tenant, at).await?,
+                Verdict::Claim { on, after } => {
+                    let open = self.hosts.timelines_read(tenant).into_iter().collect();
+                    self.take_over(tenant, on, &ClaimOrder { after, open }).await?;
+                }
+                Verdict::Nobody => return Err(Problem::not_now("no pageserver answers: see `ogel pageserver list`")),
+            }
+        }
+        Err(Problem::not_now("pageservers take the project from each other: do two control planes give orders?"))
+    }
+
+    /// Has a pageserver read the newest claim of a tenant.
+    pub(super) async fn look(&self, tenant: TenantId, number: NodeId) -> Result<(), ApiError> {
+        let (http, path) = (&self.http.within(LOOK_TIMEOUT), &path(tenant, "owner"));
+        let owner: Owner = self.order(number, |at| async move { http.get(&at, path).await }).await?;
+        self.state.lock().ledger.note_claim(tenant, owner, self.now());
+        Ok(())
+    }
+
+    /// Has a pageserver upload what it has of a tenant, and then nothing more.
+    pub(super) async fn pause(&self, tenant: TenantId, number: NodeId) -> Result<Positions, ApiError> {
+        let (http, path) = (&self.http.within(ORDER_TIMEOUT), &path(tenant, "pause"));
+        self.order(number, |at| async move { http.put(&at, path, &()).await }).await
+    }
+
+    /// Orders a claim. Returns whether it is granted; the ledger has the newest claim either way.
+    pub(super) async fn claim(&self, tenant: TenantId, on: NodeId, order: &ClaimOrder) -> Result<bool, ApiError> {
+        let (http, path) = (&self.http.within(ORDER_TIMEOUT), &path(tenant, "owner"));
+        let answer = self.order(on, |at| async move { http.put::<ClaimAnswer>(&at, path, order).await }).await;
+        let answer = answer.inspect_err(|_| self.state.lock().ledger.doubt(tenant))?;
+        for (timeline, error) in &answer.unopened {
+            tracing::warn!(%tenant, %timeline, pageserver = %on, error, "a timeline is not open on its new pageserver");
+        }
+        self.state.lock().ledger.note_claim(tenant, answer.owner, self.now());
+        Ok(answer.is_granted)
+    }
+
+    async fn take_over(&self, tenant: TenantId, to: NodeId, order: &ClaimOrder) -> Result<(), ApiError> {
+        let (from, began_at) = (self.state.lock().ledger.believed(tenant), Timestamp::now());
+        let has_it_open = self.state.lock().ledger.roster.get(to).is_some_and(|one| one.open.contains_key(&tenant));
+        if from == Some(to) && has_it_open {
+            // A claim that binds a lone pageserver's tenant to its folder opens the timelines anew. What is uploaded
+            // before need not be ingested again while computes wait.
+            let _the_claim_ends_the_pause = self.pause(tenant, to).await;
+        }
+        if self.claim(tenant, to, order).await?
+            && let Some(from) = from.filter(|from| *from != to)
+        {
+            let (reason, step, ended_at) = (MoveReason::Lost, MoveStep::Done, Some(Timestamp::now()));
+            let (project, missing_bytes, error) = (None, None, None);
+            let ended = Move { tenant, project, from, to, reason, step, missing_bytes, began_at, ended_at, error };
+            self.note_ended(&mut self.state.lock(), ended);
+        }
+        Ok(())
+    }
+
+    /// The tenants that [`Pageservers::mend`] has something to do for.
+    pub fn amiss(&self) -> BTreeSet<TenantId> {
+        let readers = self.hosts.readers();
+        self.state.lock().ledger.amiss(&readers, self.now())
+    }
+
+    /// Gives a tenant an owner, has its computes read from that one, and has the other pageservers close it.
+    pub async fn mend(self: &Arc<Self>, tenant: TenantId) -> Result<(), Problem> {
+        self.settle(tenant).await?;
+        let Some(lease) = self.hold(tenant) else { return Ok(()) };
+        let (Some(owner), Some(address)) = (lease.number(), &lease.page_address) else { return Ok(()) };
+        let chores = self.state.lock().ledger.chores(tenant);
+        if chores.resume {
+            let (http, path) = (&self.http.within(ORDER_TIMEOUT), &path(tenant, "pause"));
+            let resumed = self.order(owner, |at| async move { http.delete::<Positions>(&at, path).await }).await;
+            self.note_obeyed(tenant, owner, resumed.map(drop))?;
+        }
+        self.hosts.switch(tenant, address).await?;
+        if !chores.let_go.is_empty() {
+            self.hosts.check_all_read_from(tenant, address).await?;
+        }
+        for number in chores.let_go {
+            self.let_go(tenant, number).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn let_go(&self, tenant: TenantId, number: NodeId) -> Result<(), ApiError> {
+        let (http, path) = (&self.http.within(ORDER_TIMEOUT), &path(tenant, "owner"));
+        let closed = self.order(number, |at| async move { http.delete::<Owner>(&at, path).await }).await;
+        self.note_obeyed(tenant, number, closed.map(drop))
+    }
+
+    /// A pageserver that says an order does not fit it has another idea of the owner than the ledger.
+    fn note_obeyed(&self, tenant: TenantId, by: NodeId, answer: Result<(), ApiError>) -> Result<(), ApiError> {
+        let ledger = &mut self.state.lock().ledger;
+        match &answer {
+            Ok(()) => ledger.note_done(tenant, by),
+            Err(error) if error.status == StatusCode::CONFLICT => ledger.doubt(tenant),
+            Err(_) => {}
+        }
+        answer
+    }
+}
