@@ -23,7 +23,7 @@ N ?= 2000
 FUZZ_SECONDS ?= 60
 
 .PHONY: help say-what-comes reachable venvs build package test-package test-upgrade test-major-upgrade test-older-program test-extensions test-export test-changes build-rust console console-types console-check test-console postgres postgres-all postgres-newer postgres-all-and-ext ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
-	twin twin-proxy twin-replica twin-upgrade test-own-writes mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-upgrade bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-failover bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
+	twin twin-proxy twin-replica twin-upgrade test-own-writes moves mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-upgrade bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-failover bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -208,6 +208,9 @@ twin-replica: postgres-all ext build-rust ## The same lives with a replica besid
 
 test-own-writes: postgres ext build-rust ## 20,000 rounds of a write and a read on a replica, through the proxy: none is stale (N=, SEED=)
 	N=$(if $(filter file,$(origin N)),20000,$(N)) $(PYTHON) -m pytest test_runner/tests/test_own_writes.py -m heavy -s $(PYTEST_ARGS)
+
+moves: postgres ext build-rust ## pgbench and scans through 100 moves between pageservers, then each participant is killed at each step (MOVES=, SEED=)
+	$(MODULE) suites.moves $(if $(MOVES),--moves $(MOVES)) $(if $(SEED),--seed $(SEED))
 
 mutate-replica: postgres ext build-rust ## Each rule of a replica is taken out in turn, and a test must fail; RULES="H59 H62" chooses
 	$(MODULE) suites.mutate_replica $(RULES)

@@ -31,6 +31,7 @@ class Host:
     def __init__(self, servers: Servers) -> None:
         self.servers = servers
         self.token = (servers.keys / "control-plane/admin.token").read_text().strip()
+        self.connections: list[psycopg.Connection[Any]] = []
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
         return self.servers.http("host-1", path, method, body)
@@ -49,7 +50,10 @@ class Host:
         return dict(self.ask("GET", f"/v1/computes/{name}"))
 
     def connect(self, name: str) -> psycopg.Connection[Any]:
-        return self.servers.connect(f"postgresql://postgres:{PASSWORD}@{self.shown(name)['sql_address']}/postgres")
+        """It is closed after the test. `with` would wait for a statement that hangs in another thread."""
+        url = f"postgresql://postgres:{PASSWORD}@{self.shown(name)['sql_address']}/postgres"
+        self.connections.append(self.servers.connect(url))
+        return self.connections[-1]
 
     def postmaster(self, name: str) -> int:
         (pid_file,) = Path(self.servers.dir / "host-1/computes" / name).glob("lives/*/pgdata/postmaster.pid")
@@ -57,7 +61,7 @@ class Host:
 
 
 @pytest.fixture
-def host(make_servers: Callable[..., Servers]) -> Host:
+def host(make_servers: Callable[..., Servers]) -> Iterator[Host]:
     servers = make_servers(pageservers=1).start()
     servers.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 5000) i")
     servers.kill("proxy-1", "control-plane-1")
@@ -65,7 +69,10 @@ def host(make_servers: Callable[..., Servers]) -> Host:
     for compute in host.ask("GET", "/v1/computes")["computes"]:
         assert compute["pageserver"] == servers.wire_address("pageserver-1")
         host.ask("DELETE", f"/v1/computes/{compute['id']}")
-    return host
+    yield host
+    servers.kill("host-1")
+    for connection in host.connections:
+        connection.close()
 
 
 @pytest.fixture
@@ -101,22 +108,22 @@ def test_waiting_and_idle_sessions_go_on_at_the_new_address(
 ):
     with PageProxy(host.servers) as old, PageProxy(host.servers) as new, PageProxy(host.servers) as third:
         life = host.want("c", old.address, follows, **settings)["used"]["life"]
-        with host.connect("c") as busy, host.connect("c") as idle:
-            busy.execute(PARALLEL)
-            assert row(busy, SCAN) == row(idle, SCAN) == SUMS
-            for fail, left, wire in [(fall_silent, old, new), (refuse, new, third)]:
-                address = f"localhost:{wire.port}" if by_name and wire is third else wire.address
-                asked = left.requests + left.connections
-                fail(left)
-                waiting = pool.submit(row, busy, SCAN)
-                wait_until(lambda: left.requests + left.connections > asked, "it asks in vain")  # noqa: B023
-                host.switch("c", address)
-                assert waiting.result(60) == pool.submit(row, idle, SCAN).result(60) == SUMS
-                assert row(idle, "SHOW ogel.page_server") == (address,) == (host.shown("c")["pageserver"],)
-            # Another address in a spec is no reason for a restart.
-            old.silent = ""
-            again = host.want("c", old.address, follows, **settings)
-            assert (again["used"]["life"], again["pageserver"], row(idle, SCAN)) == (life, old.address, SUMS)
+        busy, idle = host.connect("c"), host.connect("c")
+        busy.execute(PARALLEL)
+        assert row(busy, SCAN) == row(idle, SCAN) == SUMS
+        for fail, left, wire in [(fall_silent, old, new), (refuse, new, third)]:
+            address = f"localhost:{wire.port}" if by_name and wire is third else wire.address
+            asked = left.requests + left.connections
+            fail(left)
+            waiting = pool.submit(row, busy, SCAN)
+            wait_until(lambda: left.requests + left.connections > asked, "it asks in vain")  # noqa: B023
+            host.switch("c", address)
+            assert waiting.result(60) == pool.submit(row, idle, SCAN).result(60) == SUMS
+            assert row(idle, "SHOW ogel.page_server") == (address,) == (host.shown("c")["pageserver"],)
+        # Another address in a spec is no reason for a restart.
+        old.silent = ""
+        again = host.want("c", old.address, follows, **settings)
+        assert (again["used"]["life"], again["pageserver"], row(idle, SCAN)) == (life, old.address, SUMS)
 
 
 def test_the_host_tells_what_postgres_uses_and_an_order_outlives_restarts(
@@ -230,10 +237,9 @@ def test_writers_wait_for_the_newest_owner_alone(host: Host, pool: ThreadPoolExe
     wait_until(lambda: lag() < 1 << 20, "the old owner has it all")
     report(behind)
     wait_until(lambda: lag() > 4 << 20, "the new owner's position counts", 30)
-    with host.connect("c") as writer:
-        writing = pool.submit(writer.execute, "INSERT INTO t VALUES (0)")
-        wait_until(lambda: row(watcher, "SELECT writers_slowed FROM ogel.lsn") == (1,), "the writer waits")
-        assert not writing.done()
-        report(position())
-        writing.result(60)
-    watcher.close()
+    writer = host.connect("c")
+    writing = pool.submit(writer.execute, "INSERT INTO t VALUES (0)")
+    wait_until(lambda: row(watcher, "SELECT writers_slowed FROM ogel.lsn") == (1,), "the writer waits")
+    assert not writing.done()
+    report(position())
+    writing.result(60)
