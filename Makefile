@@ -22,7 +22,7 @@ SEED ?=
 N ?= 2000
 FUZZ_SECONDS ?= 60
 
-.PHONY: help say-what-comes reachable venvs build package test-package test-upgrade test-major-upgrade test-older-program test-extensions test-export test-changes build-rust console console-types console-check test-console postgres postgres-all postgres-newer postgres-all-and-ext ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
+.PHONY: help say-what-comes reachable venvs build package test-package test-upgrade test-major-upgrade test-machines test-older-program test-extensions test-export test-changes build-rust console console-types console-check test-console postgres postgres-all postgres-newer postgres-all-and-ext ext up down test test-rust test-cluster test-compose verify lint fix regress regress-proxy regress-drivers tap \
 	twin twin-proxy twin-replica twin-upgrade test-own-writes moves mutate-replica restless walcheck pagecheck sim sim-tiers model chaos fuzz bench bench-decoder bench-redo bench-branch bench-export bench-upgrade bench-pageserver bench-coldstart bench-commit bench-compute bench-ddl bench-election bench-instructions bench-history bench-density bench-catalog bench-failover bench-tenants bench-proxy bench-proxy-release bench-local bench-wake storemodel
 
 help: ## List the targets
@@ -43,6 +43,9 @@ test-upgrade: postgres ext build-rust ## From the released version to this one i
 
 test-major-upgrade: postgres-all ext build-rust ## From PostgreSQL 17 to 18: each participant is killed at each step; the regression database keeps its dump
 	OGEL_PG_MAJOR=17 $(PYTHON) -m pytest test_runner/tests/test_major_upgrade.py test_runner/tests/test_upgrade_operation.py -m heavy -s $(PYTEST_ARGS)
+
+test-machines: postgres-all ext build-rust ## The manual's three servers in network namespaces: each is cut off under load, updated, replaced; needs root
+	$(PYTHON) -m pytest test_runner/tests/test_machines.py -m heavy -s $(PYTEST_ARGS)
 
 test-older-program: postgres ext build-rust ## The last release on a folder that this version has used, and back; builds the old one once
 	$(PYTHON) -m pytest test_runner/tests/test_older_program.py -m heavy $(PYTEST_ARGS)

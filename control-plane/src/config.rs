@@ -116,9 +116,16 @@ pub struct Config {
     /// data folder does not take it [default: passwords.key in the data folder]
     #[arg(long, env = "OGEL_PASSWORDS_KEY_FILE", value_name = "FILE")]
     pub passwords_key: Option<PathBuf>,
-    /// Name of the catalog's copy in the object store: each control plane of a store needs its own
+    /// Name of the catalog's copy in the object store: each control plane of a store needs its own, but for a standby
     #[arg(long, env = "OGEL_CATALOG", value_name = "NAME", default_value = "main")]
     pub catalog: String,
+    /// HTTP address of a second control plane with the same store, catalog and keys, which names this one in turn. One
+    /// of the two is active, and the other takes over when that is gone
+    #[arg(long, env = "OGEL_STANDBY", value_name = "HOST:PORT", requires = "remote", conflicts_with = "local_cluster")]
+    pub standby: Option<String>,
+    /// The standby is active so many seconds after the other's last sign of life; at least 8
+    #[arg(long, env = "OGEL_TAKEOVER_S", value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u32).range(8..))]
+    pub takeover_s: u32,
     /// Where the copy is; without one, the catalog is lost with its disk.
     #[command(flatten)]
     pub remote: RemoteArgs,
@@ -248,6 +255,11 @@ impl Config {
             Ok((serde_json::from_value(scope.into()).with_context(form)?, key.to_owned()))
         });
         keys.collect()
+    }
+
+    /// The file with the key that decrypts the roles' passwords.
+    pub fn passwords_key_file(&self) -> PathBuf {
+        self.passwords_key.clone().unwrap_or_else(|| self.data_dir.join("passwords.key"))
     }
 
     /// Requests to storage and host.

@@ -370,6 +370,13 @@ impl Hosts {
         }
     }
 
+    /// Refuses when a stop has not reached a compute's host. It follows [`Hosts::check_reachable`], which has judged
+    /// the hosts that have never told what they run: after a takeover, the lost machine is one.
+    pub fn check_stopped(&self, id: &str) -> Result<(), Problem> {
+        let has_place = self.placement.lock().place(id).is_some();
+        if has_place { self.check_reachable(id, false) } else { Ok(()) }
+    }
+
     /// Asks all hosts what they run, and has them stop what runs elsewhere by now.
     pub async fn look(&self) -> Result<Vec<Compute>, Problem> {
         let hosts = self.placement.lock().hosts(self.now());

@@ -3,6 +3,7 @@
 //! Each of these imports only what stands below it here; `imports.rs` tests that.
 //!
 //! - [`api`]: `/api/v2` and `/ogel/v1` over HTTP.
+//! - [`standby`]: a second control plane takes over when the first is gone.
 //! - [`console`]: the console's files and its login.
 //! - [`duties`]: what happens by itself, a file and a task each.
 //! - [`parts`]: puts together what stands below.
@@ -39,6 +40,7 @@ mod secrets;
 mod sent;
 mod series;
 mod sql;
+mod standby;
 mod storage;
 mod store;
 mod teach;
@@ -59,11 +61,12 @@ use ogel_service::{
     metrics::registry::Registry,
     privacy,
 };
-use tokio::{sync::Notify, time::timeout};
+use tokio::{net::TcpListener, sync::Notify, time::timeout};
 
 use config::Config;
 use parts::Parts;
 use railway::Railway;
+use standby::Standby;
 use store::{Store, copy::Copies};
 
 /// What a fenced compute ends with, too: whoever supervises this process must not start it again by itself.
@@ -86,17 +89,26 @@ fn main() -> ExitCode {
 }
 
 /// Opens the catalog, after its copy in the object store has told whether it is the newest.
-async fn open_catalog(config: &Config, registry: &mut Registry) -> anyhow::Result<Store> {
-    let (path, requests) = (config.data_dir.join("catalog.sqlite"), StoreMetrics::register(registry));
-    if config.remote.remote.is_none() {
+async fn open_catalog(
+    config: &Config,
+    objects: Option<ObjectStore>,
+    standby: Option<Standby>,
+) -> anyhow::Result<Store> {
+    let path = config.data_dir.join("catalog.sqlite");
+    let Some(objects) = objects else {
         tracing::warn!("no --remote: the catalog has no copy, and is lost with this disk");
         return Store::open(&path, None);
+    };
+    let mut copies = Copies::open(objects, &config.catalog, &path).await?;
+    if let Some(standby) = &standby {
+        copies.backlog = standby.backlog();
     }
-    let objects = ObjectStore::open(&config.remote, &config.data_dir, requests)?;
-    let copies = Copies::open(objects, &config.catalog, &path).await?;
     let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
-    tokio::spawn(async {
+    tokio::spawn(async move {
         if let Err(superseded) = copies.run(changes).await {
+            if let Some(standby) = standby {
+                standby.step_down("another control plane has written the catalog");
+            }
             tracing::error!("{superseded}");
             std::process::exit(EXIT_SUPERSEDED);
         }
@@ -108,22 +120,64 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::on_signals().context("signals cannot be handled")?;
     let _held = DataFolder::take(&config.data_dir)?;
     let listener = listen::bind(&config.http_listen).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
-    let address = listen::bound(&listener)?;
     let mut registry = Registry::default();
     let platform = Railway::new(&config.railway)?;
-    let parts = Parts::open(config.clone(), open_catalog(&config, &mut registry).await?).await?;
+    let requests = StoreMetrics::register(&mut registry);
+    let objects = config.remote.remote.is_some().then(|| ObjectStore::open(&config.remote, &config.data_dir, requests));
+    let objects = objects.transpose()?;
+    let Some((other, store)) = config.standby.as_ref().zip(objects.clone()) else {
+        let parts = Parts::open(config.clone(), open_catalog(&config, objects, None).await?).await?;
+        return work(parts, platform, listener, registry, None, shutdown).await;
+    };
+    let standby = Standby::new(&config, other, store, &shutdown)?;
+    standby.register(&mut registry);
+    let (doorman, listener) = standby.answer_meanwhile(listener)?;
+    // A term that is left here is not handed over: its fence may not have passed.
+    tokio::select! {
+        leads = standby.until_it_leads(&config) => leads?,
+        () = shutdown.wait() => return shutdown.result(),
+    }
+    let worked = async {
+        let parts = Parts::open(config.clone(), open_catalog(&config, objects, Some(standby.clone())).await?).await?;
+        standby.begin_to_serve(doorman).await?;
+        work(parts, platform, listener, registry, Some(&standby), shutdown.clone()).await
+    };
+    tokio::select! {
+        worked = worked => {
+            standby.hand_over().await;
+            worked
+        }
+        // The duties of one that is cut off cannot end their rounds.
+        () = async { shutdown.wait().await; standby.until_cut_off().await } => shutdown.result(),
+    }
+}
+
+/// Answers requests and runs the duties until shutdown.
+async fn work(
+    parts: Arc<Parts>,
+    platform: Option<Railway>,
+    listener: TcpListener,
+    mut registry: Registry,
+    standby: Option<&Standby>,
+    shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let address = listen::bound(&listener)?;
     parts.metrics.register(&mut registry);
     parts.gauges.register(&mut registry);
     parts.pageservers.register(&mut registry);
     let readiness = Readiness::starting();
     let base = base_routes(readiness.clone(), Arc::new(registry))
         .wrap(|router| router.layer(from_fn_with_state(parts.gauges.clone(), series::gauges::read_before)))
-        .merge(version_route())
+        .merge(standby.map_or_else(version_route, Standby::status_route))
         .merge(api::open_routes(parts.clone()));
     let routes = base
         .merge(api::routes(parts.clone()))
         .merge(console::routes(parts.clone()))
         .into_router("OgelBase control plane");
+    let routes = match standby {
+        Some(standby) => standby.guard(routes),
+        None => routes,
+    };
     let served = serve(listener, routes, shutdown.clone());
     let server = shutdown.spawn_lasting("http", async { served.await.expect("the port is served") });
     let settled = Arc::new(Notify::new());

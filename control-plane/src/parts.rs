@@ -138,12 +138,10 @@ impl Parts {
     }
 
     fn new(config: Arc<Config>, store: Store) -> anyhow::Result<Arc<Self>> {
-        let key = config.passwords_key.clone().unwrap_or_else(|| config.data_dir.join("passwords.key"));
-        let vault = Arc::new(Vault::open(&key)?);
+        let vault = Arc::new(Vault::open(&config.passwords_key_file())?);
         let hosts = Arc::new(Hosts::new(&config.hosts, config.signing_key()?, &config.token.checked_source()?)?);
         let pageservers = Arc::new(Pageservers::new(pageserver_settings(&config), config.http()?, &store, &hosts));
-        let safekeepers = config.safekeepers.clone();
-        let storage = Arc::new(Storage { http: config.http()?, pageservers: pageservers.clone(), safekeepers });
+        let storage = Arc::new(Storage::new(config.http()?, &pageservers, &config.safekeepers));
         let (zone, prices) = (config.zone()?, Arc::new(config.prices()?));
         let (metrics, turns) = (Arc::<Metrics>::default(), Arc::<Turns>::default());
         let (looks, state_changes) = (Arc::<Looks>::default(), Arc::<StateChanges>::default());

@@ -108,6 +108,7 @@ impl Railway {
     }
 
     async fn ask(&self, query: &str, variables: &Value) -> Result<Value, Refusal> {
+        ogel_api::client::mandate::until_sure().await;
         let request = self
             .http
             .post(&self.url)

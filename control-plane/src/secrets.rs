@@ -89,6 +89,11 @@ impl Vault {
         TicketSecret(hex::encode(hmac::sign(&self.source, text.as_bytes())))
     }
 
+    /// What tells this key from others, and may be shown to anybody.
+    pub fn fingerprint(&self) -> String {
+        hex::encode(&hmac::sign(&self.source, b"fingerprint").as_ref()[..8])
+    }
+
     /// Encrypts. The nonce is in front; a random one repeats once in 2^48 passwords.
     pub fn close(&self, text: &str) -> Vec<u8> {
         let nonce: [u8; NONCE_LEN] = random();

@@ -1,9 +1,13 @@
 //! Timelines on the safekeepers, and on the pageserver that serves their tenant.
 
+mod left_out;
 mod log_end;
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -30,6 +34,8 @@ use crate::{pageservers::Pageservers, problem::Problem};
 
 /// Safekeepers tell each other what they have within this time, when nobody writes any more.
 const SETTLED_IN: Duration = Duration::from_secs(2);
+/// A safekeeper that takes longer to answer is left out where a majority is enough.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 const SETTLE_STEP: Duration = Duration::from_millis(50);
 
 pub struct Storage {
@@ -38,6 +44,8 @@ pub struct Storage {
     pub pageservers: Arc<Pageservers>,
     /// The safekeepers' HTTP addresses.
     pub safekeepers: Vec<String>,
+    /// A timeline was made without a safekeeper since the duty `left_out` has looked.
+    pub has_left_one_out: AtomicBool,
 }
 
 /// What a timeline is made from.
@@ -56,8 +64,33 @@ fn path(tenant: TenantId, timeline: TimelineId) -> String {
 }
 
 impl Storage {
-    /// Makes a timeline wherever it is missing.
+    pub fn new(http: Http, pageservers: &Arc<Pageservers>, safekeepers: &[String]) -> Self {
+        let (pageservers, safekeepers) = (pageservers.clone(), safekeepers.to_vec());
+        Self { http, pageservers, safekeepers, has_left_one_out: AtomicBool::new(false) }
+    }
+
+    /// Makes a timeline whose id is new. One safekeeper may be away.
     pub async fn make(&self, tenant: TenantId, timeline: TimelineId, source: &Source) -> Result<MadeTimeline, Problem> {
+        self.make_on(tenant, timeline, source, self.can_leave_one_out()).await
+    }
+
+    /// Makes a timeline wherever it is missing. All safekeepers must answer: one that is away may have it already.
+    pub async fn make_everywhere(
+        &self,
+        tenant: TenantId,
+        timeline: TimelineId,
+        source: &Source,
+    ) -> Result<MadeTimeline, Problem> {
+        self.make_on(tenant, timeline, source, false).await
+    }
+
+    async fn make_on(
+        &self,
+        tenant: TenantId,
+        timeline: TimelineId,
+        source: &Source,
+        may_leave_one_out: bool,
+    ) -> Result<MadeTimeline, Problem> {
         let (source, pg_version) = match source {
             Source::Template(version) => (pageserver::Source::Template, version.unless_default()),
             Source::Upgrade => (pageserver::Source::Upgrade, None),
@@ -71,9 +104,12 @@ impl Storage {
         let lease = self.pageservers.lease(tenant).await?;
         let (pageserver, safekeepers) = (lease.address.clone(), self.safekeepers.clone());
         let wanted = Wanted { tenant, timeline, pageserver, safekeepers, source, pg_version };
-        timelines::create_timeline(&self.http, &wanted)
-            .await
-            .map_err(|error| Problem::not_now(format!("{error:#}")))?;
+        let is_one_left_out = match may_leave_one_out {
+            true => timelines::create_new_timeline(&self.http, &wanted).await.map(|(_, is_left_out)| is_left_out),
+            false => timelines::create_timeline(&self.http, &wanted).await.map(|_| false),
+        };
+        let is_one_left_out = is_one_left_out.map_err(|error| Problem::not_now(format!("{error:#}")))?;
+        self.has_left_one_out.fetch_or(is_one_left_out, Ordering::Relaxed);
         Ok(made)
     }
 
@@ -121,10 +157,10 @@ impl Storage {
                 "no majority of the safekeepers answers, so a compute that nobody can reach may go on writing: try again",
             )),
         };
-        let began = Instant::now();
+        let (mut began, http) = (None, self.http.within(MAJORITY_TIMEOUT));
         let found = loop {
             // A safekeeper that does not have the timeline acknowledges nothing of it, so it counts for the majority.
-            let asks = self.safekeepers.iter().map(async |node| match self.http.get::<Timeline>(node, &path).await {
+            let asks = self.safekeepers.iter().map(async |node| match http.get::<Timeline>(node, &path).await {
                 Ok(timeline) => Some((node, Some(timeline))),
                 Err(error) if error.status == StatusCode::NOT_FOUND => Some((node, None)),
                 Err(_) => None,
@@ -135,7 +171,7 @@ impl Storage {
             // later term nobody would say so until the next start.
             let is_settled = |timeline: &Timeline| timeline.flush_lsn == timeline.commit_lsn;
             if found.iter().filter_map(|(_, timeline)| timeline.as_ref()).all(is_settled)
-                || began.elapsed() > SETTLED_IN
+                || began.get_or_insert_with(Instant::now).elapsed() > SETTLED_IN
             {
                 break found;
             }

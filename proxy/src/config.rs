@@ -12,7 +12,8 @@ use ogel_service::{
 
 use crate::certificate::Certificates;
 
-/// One port for all databases of a control plane: logs clients in, wakes the database that they mean, and passes them on.
+/// One port for all databases of a control plane: logs clients in, wakes the database that they mean, and passes them
+/// on.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "proxy", version)]
 pub struct Config {
@@ -25,25 +26,28 @@ pub struct Config {
     /// Where /healthz, /readyz and /metrics are served
     #[arg(long, env = "OGEL_HTTP_LISTEN", value_name = "ADDR:PORT", default_value = "127.0.0.1:7879")]
     pub http_listen: String,
-    /// The control plane's HTTP address
-    #[arg(long, env = "OGEL_CONTROL_PLANE", value_name = "HOST:PORT")]
-    pub control_plane: String,
+    /// The control plane's HTTP address, and its standby's behind a comma
+    #[arg(long, env = "OGEL_CONTROL_PLANE", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+    pub control_plane: Vec<String>,
     /// The key for it.
     #[command(flatten)]
     pub api_key: ApiKeyArgs,
-    /// Certificate chain, PEM [default: one of our own, which encrypts and proves nothing]. A renewed one counts within seconds
+    /// Certificate chain, PEM [default: one of our own, which encrypts and proves nothing]. A renewed one counts within
+    /// seconds
     #[arg(long, env = "OGEL_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
     /// Its private key, PEM
     #[arg(long, env = "OGEL_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Connections come from a load balancer that says whose they are, by the PROXY protocol (1 or 2); others are refused
+    /// Connections come from a load balancer that says whose they are, by the PROXY protocol (1 or 2); others are
+    /// refused
     #[arg(long, env = "OGEL_PROXY_PROTOCOL")]
     pub proxy_protocol: bool,
     /// Let clients of other machines connect without TLS: only on a private network
     #[arg(long, env = "OGEL_ALLOW_PLAINTEXT")]
     pub allow_plaintext: bool,
-    /// Address of the machine on which a container platform publishes this port. When only that machine reaches it, clients need no TLS
+    /// Address of the machine on which a container platform publishes this port. When only that machine reaches it,
+    /// clients need no TLS
     #[arg(long, env = "OGEL_PUBLISHED_ON", value_name = "ADDR")]
     pub published_on: Option<String>,
     /// Connections to a compute from which on its clients share them, each having one for a transaction at a time

@@ -15,13 +15,12 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use ogel_api::{
-    client::http::Http,
+    client::{http::Http, planes::ControlPlanes},
     proxy::{Activity, Awake, KnownPauses, KnownStates, Login, Noted, Pauses, States, THROUGH, Target},
 };
 use ogel_service::{auth::TokenSource, http::ApiError};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use reqwest::Url;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
@@ -30,6 +29,8 @@ const REMEMBERED: usize = 10_000;
 
 /// How long a login waits for a control plane that is away.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// What is added to the patience of clients where a standby takes over from a control plane that is lost.
+const TAKEOVER: Duration = Duration::from_secs(25);
 const PAUSE: Duration = Duration::from_millis(200);
 /// Changes are answered when they are done.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -62,21 +63,22 @@ type Wake = Shared<BoxFuture<'static, Result<Awake, Missing>>>;
 /// Requests to the control plane.
 struct Asker {
     key: TokenSource,
-    address: String,
+    planes: ControlPlanes,
     http: Mutex<Arc<Http>>,
 }
 
 impl Asker {
     async fn ask<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Missing> {
+        let post = |http: Arc<Http>| self.planes.ask(move |plane| async move { http.post(&plane, path, body).await });
         let http = self.http.lock().clone();
-        let answer = http.post(&self.address, path, body).await;
+        let answer = post(http).await;
         match answer {
             // The key was exchanged since it was read.
             Err(error) if error.status == StatusCode::UNAUTHORIZED => {
                 let fresh = Http::new(&self.key).map_err(|error| Missing::NotNow(format!("{error:#}")))?;
                 let http = Arc::new(fresh);
                 *self.http.lock() = http.clone();
-                Ok(http.post(&self.address, path, body).await?)
+                Ok(post(http).await?)
             }
             answer => Ok(answer?),
         }
@@ -93,13 +95,23 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// At this address, where this key is shown.
-    pub fn new(key: TokenSource, address: String) -> anyhow::Result<Self> {
+    /// At the active one of these addresses, where this key is shown.
+    pub fn new(key: TokenSource, addresses: &[String]) -> anyhow::Result<Self> {
         let http = Mutex::new(Arc::new(Http::new(&key)?));
-        let asker = Arc::new(Asker { key, address, http });
+        let asker = Arc::new(Asker { key, planes: ControlPlanes::follow(addresses)?, http });
         // For each part: an answer may last as long as somebody looks at the past.
         let http = reqwest::Client::builder().no_proxy().read_timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { asker, http, known: Cache::new(REMEMBERED), waking: Arc::default() })
+    }
+
+    /// Whether a standby would take over from the control plane.
+    pub fn has_standby(&self) -> bool {
+        !self.asker.planes.is_lone()
+    }
+
+    /// How much longer than usual a client waits for the control plane, since another one may be taking over.
+    pub fn takeover(&self) -> Duration {
+        if self.has_standby() { TAKEOVER } else { Duration::ZERO }
     }
 
     /// What is to be known of a client before it is let in. While nobody answers, what was true last.
@@ -117,7 +129,7 @@ impl Directory {
                         return Ok(known);
                     }
                     // It is started again, mostly within a second.
-                    if began.elapsed() > PATIENCE {
+                    if began.elapsed() > PATIENCE + self.takeover() {
                         return Err(Missing::NotNow(reason));
                     }
                 }
@@ -127,21 +139,20 @@ impl Directory {
         }
     }
 
-    /// Where this path of the control plane is, as it will be asked for: without `..`, for example.
-    pub fn url(&self, path: &str) -> Option<Url> {
-        Url::parse(&format!("http://{}{path}", self.asker.address)).ok()
-    }
-
-    /// Asks something for somebody else, and says so.
+    /// Asks something for somebody else, and says so. `path` has the query.
     pub async fn pass_on(
         &self,
         method: Method,
-        url: Url,
+        path: &str,
         mut headers: HeaderMap,
         body: Bytes,
-    ) -> reqwest::Result<reqwest::Response> {
+    ) -> Result<reqwest::Response, ApiError> {
         headers.insert(THROUGH, HeaderValue::from_static("proxy"));
-        self.http.request(method, url).headers(headers).body(body).send().await
+        let request = |plane| async move {
+            let request = self.http.request(method, format!("http://{plane}{path}")).headers(headers).body(body);
+            request.send().await.map_err(|error| ApiError::unavailable(error.without_url(), "try again"))
+        };
+        self.asker.planes.ask(request).await
     }
 
     /// Tells which computes are used. What is not told in time is told when their clients speak again.

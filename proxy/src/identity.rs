@@ -148,7 +148,7 @@ impl Identity {
                 // The compute's host is lost, or the control plane starts again: both are over soon.
                 Err(why) => (why, ASK_AGAIN_PAUSE),
             };
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > PATIENCE + proxy.directory.takeover() {
                 return Err(not_now(format!("the database does not start: {reason}")).into());
             }
             sleep(pause).await;

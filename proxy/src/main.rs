@@ -21,6 +21,7 @@
 //! - [`identity`]: how a client gets a server.
 //! - [`wake`]: has a sleeping database woken for a client.
 //! - [`pauses`]: clients wait between two transactions while their database is upgraded.
+//! - [`vanished`]: nobody waits for a machine that is lost.
 //! - [`notices`]: what the proxy itself tells clients.
 //! - [`relay`], [`conversation`]: bytes both ways, and what they mean.
 //! - [`pool`], [`slot`], [`key`]: the servers that clients share, and who may share one.
@@ -70,6 +71,7 @@ mod shared;
 mod slot;
 mod states;
 mod target;
+mod vanished;
 mod wake;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};

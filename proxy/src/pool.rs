@@ -335,16 +335,23 @@ impl Pool {
         Some(welcome.clone())
     }
 
-    /// Remembers what the compute says to such a client, and where it is. Servers that are elsewhere have gone, though
-    /// a machine that has vanished says nothing.
-    pub fn note_greeting(&self, server: &Server) {
-        let mut gone = Vec::new(); // they give their places back
+    /// Remembers where the compute is. Servers that are elsewhere have gone, though a machine that has vanished says
+    /// nothing.
+    pub fn note_address(&self, address: &str) {
         let mut state = self.state.lock();
-        if state.address != server.address {
-            state.address.clone_from(&server.address);
-            gone.append(&mut state.free);
+        if state.address != address {
+            address.clone_into(&mut state.address);
+            let gone = std::mem::take(&mut state.free);
             state.let_go();
+            drop(state);
+            drop(gone); // they give their places back
         }
+    }
+
+    /// Remembers what the compute says to such a client, and where it is.
+    pub fn note_greeting(&self, server: &Server) {
+        self.note_address(&server.address);
+        let mut state = self.state.lock();
         if !server.by_ticket {
             state.welcomes.retain(|(at, key, _)| at.elapsed() <= YOUNG && **key != *server.key);
             state.welcomes.push((server.began, server.key.clone(), server.welcome.clone()));
@@ -353,8 +360,6 @@ impl Pool {
         if let Some(ticket) = &server.welcome.ticket {
             state.tickets.push((Arc::downgrade(&server.key), ticket.clone()));
         }
-        drop(state);
-        drop(gone);
     }
 
     /// What lets a client in that was let in before.

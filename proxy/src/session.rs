@@ -28,6 +28,7 @@ use crate::{
     relay::{self, End, Others},
     server::{Server, Welcome},
     shared::Proxy,
+    vanished,
 };
 
 /// SQLSTATE of a statement that its client has cancelled.
@@ -204,7 +205,12 @@ impl<'a> Session<'a> {
         let (mut retry_at, mut pause) = (None, LISTEN_AGAIN_PAUSES.0);
         let end = loop {
             let others = Others { pool, holder: &holder, idle_after, mark, retry_at, is_brief };
-            let end = relay::pass(&mut self.stream, &mut server.stream, talk, mem::take(said), others).await?;
+            let endpoint = &self.identity.target.endpoint;
+            let end = tokio::select! {
+                biased;
+                end = relay::pass(&mut self.stream, &mut server.stream, talk, mem::take(said), others) => end?,
+                lost = vanished::until_replaced(self.proxy, pool, endpoint, &server.address) => return Err(lost.into()),
+            };
             if end != End::Listens {
                 if listener.take().is_some() {
                     talk.lock().keep_channels(0);

@@ -80,7 +80,7 @@ impl Proxy {
         // with this key, as real roles do.
         let secret = key.current()?.map_or_else(|| random::<32>().to_vec(), String::into_bytes);
         Ok(Self {
-            directory: Directory::new(config.key()?, config.control_plane.clone())?,
+            directory: Directory::new(config.key()?, &config.control_plane)?,
             certificates,
             cancels: Cancels::default(),
             metrics: Metrics::new(registry),

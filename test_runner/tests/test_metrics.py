@@ -13,8 +13,8 @@ from harness import metrics
 from harness.api import Api, Refused
 from harness.cluster import Cluster, wait_until
 
-# They have no value before the first error, or without an extension.
-RARE = re.compile(r"(pageserver_)?object_store_errors_total|pg_stat_statements_\w+")
+# They have no value before the first error, without an extension, or without a standby.
+RARE = re.compile(r"(pageserver_)?object_store_errors_total|pg_stat_statements_\w+|ogel_control_plane_\w+")
 
 
 @pytest.fixture

@@ -49,9 +49,10 @@ pub struct Args {
     /// System users, by number, that computes run as when the host is root: one for each tenant, without an entry in the list of users
     #[arg(long, env = "OGEL_RUN_UIDS", value_name = "FIRST-LAST", default_value = "200000-265535")]
     pub run_uids: Uids,
-    /// HTTP address of the control plane that this host makes itself known to [default: the control plane is told of it, by --host]
-    #[arg(long, env = "OGEL_CONTROL_PLANE", value_name = "HOST:PORT")]
-    pub control_plane: Option<String>,
+    /// HTTP address of the control plane that this host makes itself known to, and of its standby behind a comma
+    /// [default: the control plane is told of it, by --host]
+    #[arg(long, env = "OGEL_CONTROL_PLANE", value_name = "HOST:PORT,…", value_delimiter = ',')]
+    pub control_plane: Option<Vec<String>>,
     /// The key for that.
     #[command(flatten)]
     pub api_key: ApiKeyArgs,
@@ -122,9 +123,9 @@ impl TryFrom<Args> for Config {
         let registration = match args.control_plane.clone() {
             // Its control plane was told of it.
             None => None,
-            Some(control_plane) => {
+            Some(control_planes) => {
                 let address = args.advertise.clone().unwrap_or_else(|| listen.clone());
-                Some(Registration { control_plane, key: args.api_key.checked_source()?, address })
+                Some(Registration { control_planes, key: args.api_key.checked_source()?, address })
             }
         };
         let safekeepers = args.safekeepers.iter().map(|node| format!("{}={}", node.node_id, node.address));

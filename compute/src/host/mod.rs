@@ -109,13 +109,10 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let server = shutdown.spawn_lasting("http", async { served.await.expect("the port is served") });
     readiness.set_ready();
     tracing::info!(%address, "runs the computes that it is told");
-    let registered = async {
-        match &registration {
-            Some(registration) => registration.run(shutdown.clone()).await,
-            None => shutdown.wait().await,
-        }
-    };
-    registered.await;
+    match &registration {
+        Some(registration) => registration.run(shutdown.clone()).await?,
+        None => shutdown.wait().await,
+    }
     readiness.set_not_ready("shutting down");
     let own = async {
         if let Some(doors) = &doors {

@@ -6,7 +6,10 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use ogel_api::{client::http::Http, host::NewHost};
+use ogel_api::{
+    client::{http::Http, planes::ControlPlanes},
+    host::NewHost,
+};
 use ogel_service::{Shutdown, auth::TokenSource};
 use serde_json::Value;
 
@@ -18,8 +21,8 @@ const NAME_INTERVAL: Duration = Duration::from_millis(500);
 /// Where a host makes itself known, and as what.
 #[derive(Debug, Clone)]
 pub struct Registration {
-    /// Where the control plane is reached.
-    pub control_plane: String,
+    /// Where the control plane is reached, and its standby.
+    pub control_planes: Vec<String>,
     /// Shown to the control plane.
     pub key: TokenSource,
     /// Where this host is reached.
@@ -27,18 +30,19 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// A host that listens everywhere is reached at the address that it has on the way to the control plane. Returns that, when it had to be found out.
+    /// A host that listens everywhere is reached at the address that it has on the way to the control plane. Returns
+    /// that, when it had to be found out.
     pub async fn find_out(&mut self) -> anyhow::Result<Option<IpAddr>> {
         let Some(port) = ["[::]:", "0.0.0.0:"].iter().find_map(|all| self.address.strip_prefix(all)) else {
             return Ok(None);
         };
         let began = Instant::now();
         let own = loop {
-            match on_the_way_to(&self.control_plane) {
+            match on_the_way_to_any(&self.control_planes) {
                 Ok(own) => break own,
                 Err(error) if began.elapsed() > NAME_TIMEOUT => {
                     let text = "there is no way to it: correct OGEL_CONTROL_PLANE (--control-plane), or say where this host is reached in OGEL_ADVERTISE";
-                    return Err(error).with_context(|| format!("{}: {text}", self.control_plane));
+                    return Err(error).with_context(|| format!("{}: {text}", self.control_planes.join(",")));
                 }
                 Err(_) => tokio::time::sleep(NAME_INTERVAL).await,
             }
@@ -47,11 +51,12 @@ impl Registration {
         Ok(Some(own))
     }
 
-    /// Repeats it until shutdown.
-    pub async fn run(&self, shutdown: Shutdown) {
-        let mut said = None;
+    /// Repeats it until shutdown, and at once when another control plane has taken over.
+    pub async fn run(&self, shutdown: Shutdown) -> anyhow::Result<()> {
+        let (planes, mut said) = (ControlPlanes::follow(&self.control_planes)?, None);
         while !shutdown.has_begun() {
-            let outcome = self.tell(false).await;
+            let active = planes.active();
+            let outcome = self.tell(&planes, false).await;
             match &outcome {
                 _ if said.as_ref() == Some(&outcome) => {}
                 Ok(()) => tracing::info!(address = self.address, "the control plane knows this host"),
@@ -60,25 +65,38 @@ impl Registration {
             said = Some(outcome);
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
+                () = planes.until_other_than(active) => {}
                 () = shutdown.wait() => {}
             }
         }
+        Ok(())
     }
 
     /// Says that the host goes. One that nobody hears is missed after some seconds.
     pub async fn take_leave(&self) {
-        if let Err(error) = self.tell(true).await {
+        let told = match ControlPlanes::follow(&self.control_planes) {
+            Ok(planes) => self.tell(&planes, true).await,
+            Err(error) => Err(format!("{error:#}")),
+        };
+        if let Err(error) = told {
             tracing::info!(error, "the control plane is not told that this host goes");
         }
     }
 
-    async fn tell(&self, leaves: bool) -> Result<(), String> {
+    async fn tell(&self, planes: &ControlPlanes, leaves: bool) -> Result<(), String> {
         // Each time: the key may have been exchanged.
-        let http = Http::new(&self.key).map_err(|error| format!("{error:#}"))?;
-        let host = NewHost { address: self.address.clone(), leaves };
-        let told = http.post::<Value>(&self.control_plane, "/ogel/v1/hosts", &host).await;
+        let http = &Http::new(&self.key).map_err(|error| format!("{error:#}"))?;
+        let host = &NewHost { address: self.address.clone(), leaves };
+        let told = planes.ask(|plane| async move { http.post::<Value>(&plane, "/ogel/v1/hosts", host).await }).await;
         told.map(drop).map_err(|error| format!("{}: {}", error.error, error.next))
     }
+}
+
+/// The address that this machine has for control planes. Loopback comes last: only one of two may be on this machine.
+fn on_the_way_to_any(addresses: &[String]) -> anyhow::Result<IpAddr> {
+    let ways = addresses.iter().map(|address| on_the_way_to(address));
+    let best = ways.min_by_key(|way| way.as_ref().map_or(2, |own| u8::from(own.is_loopback())));
+    best.context("no control plane is named")?
 }
 
 /// The address that this machine has there. Nothing is sent for that.
@@ -96,7 +114,7 @@ mod tests {
     #[tokio::test]
     async fn a_host_that_listens_everywhere_finds_its_address() {
         let registration = |address: &str| Registration {
-            control_plane: "127.0.0.1:8080".into(),
+            control_planes: vec!["no port".into(), "127.0.0.1:8080".into()],
             key: TokenSource::None,
             address: address.into(),
         };

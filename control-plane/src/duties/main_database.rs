@@ -97,7 +97,8 @@ impl MakeMain {
             tracing::warn!(project = hidden.id, "OGEL_MAIN names a project that was deleted: it is taken back");
         }
         if self.store.with(move |tx| find::project_of_tenant(tx, tenant)).await?.is_none() {
-            let made = self.storage.make(tenant, timeline, &Source::Template(self.config.pg_version)).await?;
+            let made =
+                self.storage.make_everywhere(tenant, timeline, &Source::Template(self.config.pg_version)).await?;
             // Data that was there already keeps its version, whatever the setting says by now.
             let pg_version = PgMajor::of_num(made.pg_version_num);
             let sleeps_after_s = self.config.main.sleeps_after_s;

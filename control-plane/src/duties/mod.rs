@@ -21,6 +21,7 @@
 //! - [`purge`]: lets go of what was deleted long enough ago.
 //! - [`deleted_sizes`]: measures what was deleted.
 //! - [`leftovers`]: removes timelines that are neither whole nor gone.
+//! - [`left_out`]: gives a safekeeper the timelines that were made while it was away.
 //! - [`upgrades`]: finishes major upgrades, also after a crash.
 //! - [`pageserver_watch`]: finds the pageservers, and notices when one is lost.
 //! - [`pageserver_chores`]: gives a lost one's projects to others, has computes follow, and runs moves.
@@ -44,6 +45,7 @@ mod drills;
 mod expiry;
 mod gone_hosts;
 mod host_power;
+mod left_out;
 pub mod leftovers;
 mod local;
 mod main_database;
@@ -120,6 +122,7 @@ pub fn spawn(
     tasks.spawn(every(60 * SECOND), budgets::BudgetReviews::new(parts));
     tasks.spawn(every(SECOND), deleted_sizes::DeletedSizes::new(parts));
     tasks.spawn(every(SECOND), upgrades::OpenUpgrades::new(parts));
+    tasks.spawn(every(SECOND), left_out::LeftOut::new(parts));
     tasks.spawn(every(SECOND), gone_hosts::GoneHosts::new(parts));
     tasks.spawn(every(SECOND), series::Charts::new(parts));
     if parts.pageservers.can_be_several() {

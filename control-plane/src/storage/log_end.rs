@@ -28,7 +28,7 @@ fn end_of(logs: &[Timeline]) -> Option<LogEnd> {
 }
 
 impl Storage {
-    /// What the safekeepers have of a timeline. Every one must answer, as for each timeline that is made.
+    /// What the safekeepers have of a timeline. Every one must answer.
     pub async fn logs(&self, tenant: TenantId, timeline: TimelineId) -> Result<Vec<Timeline>, Problem> {
         let (http, path) = (self.http.within(ANSWER_TIMEOUT), path(tenant, timeline));
         let asks = self.safekeepers.iter().map(|node| http.get_if_found::<Timeline>(node, &path));

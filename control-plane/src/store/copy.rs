@@ -12,12 +12,15 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::Duration,
+    sync::Arc,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, ensure};
+use ogel_api::client::mandate;
 use ogel_object_store::{ObjectStore, StoreError, item};
 use ogel_service::durable_file;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::secrets;
@@ -47,6 +50,17 @@ pub enum Piece {
 /// A piece, and who waits until it is in the store.
 pub type Change = (Piece, oneshot::Sender<()>);
 
+/// Since when a change has been on its way into the store. Clones share that.
+#[derive(Clone, Default)]
+pub struct Backlog(Arc<Mutex<Option<Instant>>>);
+
+impl Backlog {
+    /// Zero while nothing is on its way.
+    pub fn age(&self) -> Duration {
+        self.0.lock().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
 /// Where the copies are.
 pub struct Copies {
     store: ObjectStore,
@@ -54,6 +68,7 @@ pub struct Copies {
     writer: [u8; WRITER_BYTES],
     /// Number of the next object.
     next: u32,
+    pub backlog: Backlog,
 }
 
 /// Beside the catalog: who has written the objects that it is in.
@@ -79,7 +94,7 @@ impl Copies {
         let mut objects: Vec<(u32, bool)> =
             store.list_all(&folder).await?.iter().filter_map(|object| number(&object.key)).collect();
         objects.sort_unstable();
-        let mut copies = Self { store, folder, writer: secrets::random(), next: 1 };
+        let mut copies = Self { store, folder, writer: secrets::random(), next: 1, backlog: Backlog::default() };
         // A listing may be late.
         while let Some(kind) = copies.kind_of(objects.last().map_or(1, |(last, _)| last + 1)).await? {
             objects.push((objects.last().map_or(1, |(last, _)| last + 1), kind));
@@ -160,7 +175,11 @@ impl Copies {
                     }
                 }
             }
+            *self.backlog.0.lock() = Some(Instant::now());
             self.put(&piece).await?;
+            *self.backlog.0.lock() = None;
+            // A standby that has read the catalog before this object came would lack a change that was answered (H97).
+            mandate::until_sure().await;
             waiting.into_iter().for_each(|done| _ = done.send(()));
         }
         Ok(())
@@ -178,6 +197,7 @@ impl Copies {
         // Two names can have this number: the other kind is another's.
         let superseded = || Superseded(self.folder.clone());
         loop {
+            mandate::until_sure().await;
             let other = self.store.head(&self.key(self.next, !is_base)).await;
             let put = match other {
                 Ok(_) => return Err(superseded()),

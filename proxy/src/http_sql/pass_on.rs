@@ -1,5 +1,5 @@
-//! The control plane's interface and console, for those who reach the proxy only: requests go there and back as they are. Whoever asks shows a key there.
-//! What it tells its own network without a key, such as its metrics, stays there.
+//! The control plane's interface and console, for those who reach the proxy only: requests go there and back as they
+//! are. Whoever asks shows a key there. What it tells its own network without a key, such as its metrics, stays there.
 
 use axum::{
     body::{Body, Bytes},
@@ -7,12 +7,13 @@ use axum::{
     http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use reqwest::Url;
 
 use super::caller::Caller;
 use crate::greeting;
 
-/// What concerns one connection only (RFC 9110, 7.6.1), and what is set anew. The name of the host stays: the control plane compares it with the page
-/// that a browser's request comes from.
+/// What concerns one connection only (RFC 9110, 7.6.1), and what is set anew. The name of the host stays: the control
+/// plane compares it with the page that a browser's request comes from.
 const OF_THE_CONNECTION: [HeaderName; 6] = [
     header::CONNECTION,
     header::CONTENT_LENGTH,
@@ -48,11 +49,12 @@ pub async fn pass_on(
     }
     OF_THE_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    let Some(url) = caller.proxy.directory.url(path).filter(|url| is_for_all(url.path())) else {
+    // The path is judged as it will be asked for: without `..`, for example.
+    if !Url::parse(&format!("http://control-plane{path}")).is_ok_and(|url| is_for_all(url.path())) {
         return (StatusCode::NOT_FOUND, "there is nothing here: /api/v2 is the interface, / the console")
             .into_response();
-    };
-    let asked = caller.proxy.directory.pass_on(method, url, headers, body).await;
+    }
+    let asked = caller.proxy.directory.pass_on(method, path, headers, body).await;
     match asked {
         Ok(answer) => {
             let (status, mut headers) = (answer.status(), answer.headers().clone());
@@ -60,7 +62,7 @@ pub async fn pass_on(
             (status, headers, Body::from_stream(answer.bytes_stream())).into_response()
         }
         Err(error) => {
-            tracing::warn!(error = %error.without_url(), "the control plane does not answer a request");
+            tracing::warn!(error = error.error, "the control plane does not answer a request");
             (StatusCode::BAD_GATEWAY, "the control plane does not answer: try again").into_response()
         }
     }

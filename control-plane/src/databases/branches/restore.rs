@@ -194,7 +194,7 @@ impl Restorer {
             // A follower writes nothing, and the duty `wanted` moves one that was left on the old timeline.
             if !endpoint.follows {
                 ended?;
-                self.hosts.check_reachable(&endpoint.id, false)?;
+                self.hosts.check_stopped(&endpoint.id)?;
             }
         }
         Ok(())

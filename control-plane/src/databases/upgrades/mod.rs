@@ -197,7 +197,7 @@ impl Upgrades {
             return Err(Problem::not_now(problem).into());
         }
         run.step(UpgradeStep::Safekeepers).await?;
-        self.storage.make(tenant, new, &Source::Upgrade).await?;
+        self.storage.make_everywhere(tenant, new, &Source::Upgrade).await?;
         Ok(())
     }
 

@@ -1,0 +1,51 @@
+//! Gives a safekeeper that is back the timelines that were made without it. Until then they bear no further loss.
+
+use std::sync::{Arc, atomic::Ordering};
+
+use super::task::Duty;
+use crate::{
+    databases::making::InTheMaking,
+    parts::Parts,
+    problem::Problem,
+    storage::Storage,
+    store::{Store, Unfinished},
+};
+
+pub struct LeftOut {
+    store: Store,
+    storage: Arc<Storage>,
+    making: Arc<InTheMaking>,
+    /// A safekeeper may lack something. At the start nobody knows: the control plane before may have left one out.
+    is_due: bool,
+}
+
+impl LeftOut {
+    pub fn new(parts: &Parts) -> Self {
+        Self { store: parts.store.clone(), storage: parts.storage.clone(), making: parts.making.clone(), is_due: true }
+    }
+}
+
+impl Duty for LeftOut {
+    const NAME: &'static str = "left_out";
+    const FAILURE: &'static str = "a safekeeper may lack timelines that were made while it was away";
+    type Cue = ();
+
+    async fn round(&mut self, (): ()) -> Result<(), Problem> {
+        self.is_due |= self.storage.has_left_one_out.swap(false, Ordering::Relaxed);
+        if !self.is_due {
+            return Ok(());
+        }
+        let (mut closed, mut is_put_off) = (Ok(()), false);
+        for gap in self.storage.gaps().await? {
+            let timeline = gap.timeline;
+            if self.making.contains(timeline) {
+                is_put_off = true;
+            } else if !self.store.with(move |tx| Unfinished::is_there(tx, timeline)).await? {
+                // A timeline that cannot be pulled keeps no other from it.
+                closed = closed.and(self.storage.close(gap).await);
+            }
+        }
+        self.is_due = is_put_off || closed.is_err();
+        closed
+    }
+}

@@ -1,0 +1,192 @@
+//! Two control planes with one catalog: one is active, and the other takes over when that is gone (H97).
+//!
+//! Both start as the standby. The one that claims the next term in the object store reads the catalog from there and
+//! starts as a lone control plane would. One that is replaced executes its program anew, so nothing of what it knew
+//! or had begun survives, and is the standby again.
+//!
+//! - [`vigil`]: the standby's part.
+//! - [`hold`]: the part of the one that holds a term.
+//! - [`pair`]: what both need.
+//! - [`state`]: what this one is at the moment.
+//! - [`terms`]: the claims in the object store.
+//! - [`witnesses`]: the safekeepers tell who is cut off.
+//! - [`rules`]: who may do what, and when.
+
+mod hold;
+mod pair;
+mod rules;
+mod state;
+mod terms;
+mod vigil;
+mod witnesses;
+
+use std::{os::unix::process::CommandExt, path::PathBuf, process::Command, sync::Arc, time::Duration};
+
+use anyhow::Context;
+use axum::{
+    Json, Router,
+    extract::{self, Request},
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse, Response},
+};
+use futures::FutureExt;
+use ogel_api::{
+    client::mandate,
+    standby::{PlaneRole, PlaneStatus},
+};
+use ogel_object_store::ObjectStore;
+use ogel_service::{
+    Shutdown,
+    http::{
+        Readiness, base_routes,
+        described::{Routes, get},
+        serve,
+    },
+    metrics::registry::Registry,
+};
+use tokio::{
+    net::TcpListener,
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+
+use self::{
+    pair::{INTERVAL, Pair, STORE_TIMEOUT},
+    state::Phase,
+};
+use crate::{config::Config, problem::Problem, store::copy::Backlog};
+
+/// The paths that are served in every role.
+const ALWAYS_SERVED: [&str; 3] = ["/healthz", "/metrics", "/v1/status"];
+/// A request waits so long for a control plane that is unsure, which a slow answer may have caused.
+const DOUBT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// This control plane as one of two.
+#[derive(Clone)]
+pub struct Standby {
+    pair: Arc<Pair>,
+    shutdown: Shutdown,
+    /// Noted at the start: the system names it otherwise once an update has replaced the file.
+    program: PathBuf,
+}
+
+/// What serves the port until this control plane is active.
+pub struct Doorman {
+    leave: Shutdown,
+    served: JoinHandle<std::io::Result<()>>,
+}
+
+impl Standby {
+    /// From here on, the orders of this process wait until it is sure to be the active one.
+    pub fn new(config: &Config, other: &str, store: ObjectStore, shutdown: &Shutdown) -> anyhow::Result<Self> {
+        let pair = Arc::new(Pair::new(config, other, store)?);
+        let asked = pair.clone();
+        mandate::require(move || {
+            let pair = asked.clone();
+            async move { pair.state.until_sure().await }.boxed()
+        });
+        let program = std::env::current_exe().context("this program's own file is not found")?;
+        Ok(Self { pair, shutdown: shutdown.clone(), program })
+    }
+
+    /// Answers on the port meanwhile. Returns the port again, for whoever serves it afterwards.
+    pub fn answer_meanwhile(&self, listener: TcpListener) -> anyhow::Result<(Doorman, TcpListener)> {
+        let listener = listener.into_std()?;
+        let mut registry = Registry::default();
+        self.register(&mut registry);
+        let routes = base_routes(Readiness::starting(), Arc::new(registry)).merge(self.status_route());
+        let (router, leave) = (self.guard(routes.into_router("OgelBase control plane")), self.shutdown.child());
+        let served = tokio::spawn(serve(TcpListener::from_std(listener.try_clone()?)?, router, leave.clone()));
+        Ok((Doorman { leave, served }, TcpListener::from_std(listener)?))
+    }
+
+    /// Stands by until this control plane holds a term, and the one before it can act no more.
+    pub async fn until_it_leads(&self, config: &Config) -> anyhow::Result<()> {
+        self.pair.witnesses.check_keys(config).await?;
+        let fence = vigil::until_claimed(&self.pair).await?;
+        tracing::info!(term = self.pair.state.term(), after_s = fence.as_secs(), "this control plane takes over");
+        let this = self.clone();
+        // It outlasts the beginning of a shutdown, which still gives orders.
+        let held = tokio::spawn(async move { hold::until_replaced(&this.pair).await });
+        let this = self.clone();
+        tokio::spawn(async move { this.step_down(&held.await.unwrap_or_else(|panic| panic.to_string())) });
+        sleep(fence).await;
+        self.pair.state.until_sure().await;
+        Ok(())
+    }
+
+    /// Calls this control plane active, once the doorman has answered its last request.
+    pub async fn begin_to_serve(&self, doorman: Doorman) -> anyhow::Result<()> {
+        doorman.leave.begin();
+        doorman.served.await??;
+        self.pair.state.set_phase(Phase::Serving);
+        Ok(())
+    }
+
+    /// Returns when this control plane cannot tell whether it is still the active one.
+    pub async fn until_cut_off(&self) {
+        while self.pair.state.role() != PlaneRole::CutOff {
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Gives the term back, so that the other need not wait.
+    pub async fn hand_over(&self) {
+        let Pair { state, terms, .. } = &*self.pair;
+        state.set_phase(Phase::Ended);
+        if !matches!(timeout(STORE_TIMEOUT, terms.end(state.term())).await, Ok(Ok(()))) {
+            tracing::warn!("the object store does not answer: the other control plane takes over after its usual time");
+        }
+    }
+
+    /// Ends everything that this process does, and starts it again as the standby.
+    pub fn step_down(&self, reason: &str) -> ! {
+        self.pair.state.set_phase(Phase::Ended);
+        if self.shutdown.has_begun() {
+            std::process::exit(0);
+        }
+        tracing::warn!(reason, "this control plane is replaced, and starts again as the standby");
+        let error = Command::new(&self.program).args(std::env::args_os().skip(1)).exec();
+        tracing::error!(%error, "{} cannot be executed: start it again", self.program.display());
+        std::process::exit(1)
+    }
+
+    /// Where the catalog's copy notes that it waits.
+    pub fn backlog(&self) -> Backlog {
+        self.pair.state.backlog.clone()
+    }
+
+    pub fn register(&self, registry: &mut Registry) {
+        self.pair.state.register(registry);
+    }
+
+    /// `/v1/status`, which the other control plane, hosts and proxies ask.
+    pub fn status_route(&self) -> Routes {
+        let pair = self.pair.clone();
+        let status = move || async move {
+            Json(PlaneStatus { version: env!("CARGO_PKG_VERSION").into(), lead: Some(pair.state.lead()) })
+        };
+        Routes::default().at("/v1/status", get("Its version, and whether it is the active one of two.", status))
+    }
+
+    /// Has all requests refused while this control plane is not the active one.
+    pub fn guard(&self, router: Router) -> Router {
+        router.layer(from_fn_with_state(self.pair.clone(), pass_if_active))
+    }
+}
+
+async fn pass_if_active(extract::State(pair): extract::State<Arc<Pair>>, request: Request, next: Next) -> Response {
+    if ALWAYS_SERVED.contains(&request.uri().path()) {
+        return next.run(request).await;
+    }
+    if pair.state.role() == PlaneRole::CutOff {
+        let _it_is_refused_then = timeout(DOUBT_TIMEOUT, pair.state.until_sure()).await;
+    }
+    let refusal = match pair.state.role() {
+        PlaneRole::Active => return next.run(request).await,
+        PlaneRole::Standby => format!("this control plane stands by: ask {}, or any proxy", pair.other),
+        PlaneRole::TakingOver => "this control plane is taking over: ask again in a few seconds".into(),
+        PlaneRole::CutOff => format!("this control plane is cut off, and may have been replaced: ask {}", pair.other),
+    };
+    Problem::not_now(refusal).into_response()
+}

@@ -1,0 +1,71 @@
+//! What a control plane has in order to be one of two.
+
+use std::{
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::Context;
+use ogel_api::{client::http::Http, standby::PlaneStatus};
+use ogel_object_store::ObjectStore;
+use ogel_service::{auth::TokenSource, durable_file};
+
+use super::{state::State, terms::Terms, witnesses::Witnesses};
+use crate::{
+    config::Config,
+    secrets::{self, Vault},
+};
+
+/// The pause between two questions to the other control plane.
+pub const INTERVAL: Duration = Duration::from_millis(250);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The store's own client tries for minutes, with growing pauses. Here a new question is worth more than a late answer.
+pub const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub struct Pair {
+    /// The address of the other control plane.
+    pub other: String,
+    pub takeover: Duration,
+    pub passwords_key_file: PathBuf,
+    pub state: State,
+    pub terms: Terms,
+    pub witnesses: Witnesses,
+    http: Http,
+}
+
+impl Pair {
+    pub fn new(config: &Config, other: &str, store: ObjectStore) -> anyhow::Result<Self> {
+        let passwords_key_file = config.passwords_key_file();
+        let id_file = config.data_dir.join("standby.id");
+        let id = read_or_make_id(&id_file).with_context(|| format!("{} cannot be used", id_file.display()))?;
+        Ok(Self {
+            other: other.to_owned(),
+            takeover: Duration::from_secs(config.takeover_s.into()),
+            state: State::new(id, Vault::open(&passwords_key_file)?.fingerprint()),
+            passwords_key_file,
+            terms: Terms::new(store, &config.catalog),
+            witnesses: Witnesses::new(config)?,
+            http: Http::new(&TokenSource::None)?.within(ANSWER_TIMEOUT),
+        })
+    }
+
+    /// What the other control plane says of itself, if it answers.
+    pub async fn ask_other(&self) -> Option<PlaneStatus> {
+        let status = self.http.get::<PlaneStatus>(&self.other, "/v1/status").await.ok();
+        self.state.note_other(status.is_some());
+        status
+    }
+}
+
+fn read_or_make_id(file: &Path) -> anyhow::Result<String> {
+    match fs::read_to_string(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let id = secrets::uuid();
+            durable_file::replace(file, id.as_bytes())?;
+            Ok(id)
+        }
+        read => Ok(read?.trim().to_owned()),
+    }
+}

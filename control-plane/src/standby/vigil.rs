@@ -1,0 +1,133 @@
+//! The standby's part: it watches the other control plane until a term is its own.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use ogel_api::standby::{Lead, PlaneRole, PlaneStatus};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    pair::{INTERVAL, Pair, STORE_TIMEOUT},
+    rules::{Due, Newest, Vigil, is_well},
+    state::Phase,
+    terms::Claim,
+};
+use crate::secrets;
+
+/// The pause between two looks at the store, which is only looked at while the other control plane is not well.
+const LOOK_PAUSE: Duration = Duration::from_millis(250);
+
+/// Returns when a term is claimed, with the time that has to pass before the first act. Fails when the two control
+/// planes do not belong together.
+pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
+    let (state, process) = (&pair.state, secrets::uuid());
+    let claim = Claim { holder: state.id.clone(), process, passwords_key: state.passwords_key.clone() };
+    let (mut vigil, mut said) = (Vigil::new(&state.id, pair.takeover, Instant::now()), None);
+    loop {
+        sleep(INTERVAL).await;
+        let other = pair.ask_other().await;
+        let lead = other.as_ref().and_then(|other| other.lead.as_ref());
+        lead.map_or(Ok(()), |lead| check_other(pair, lead))?;
+        let is_well = other.as_ref().is_some_and(is_well);
+        let waits_for = if is_well && lead.is_none_or(|lead| lead.term == vigil.term()) {
+            vigil.note_life(Instant::now());
+            reason_to_stand_by(pair, other.as_ref())
+        } else {
+            match look(pair, &mut vigil, lead).await {
+                Ok(term) => {
+                    check_store(pair, lead, term)?;
+                    match vigil.due(Instant::now()).filter(|_| !is_well) {
+                        Some(due) if take(pair, due, &claim).await => return Ok(due.fence),
+                        _ => sleep(LOOK_PAUSE).await,
+                    }
+                    format!("{} is not seen to be active; this one takes over if it shows no life", pair.other)
+                }
+                Err(error) => {
+                    vigil.note_blindness(Instant::now());
+                    format!("this one cannot take over: {error:#}")
+                }
+            }
+        };
+        state.set_term(vigil.term());
+        if said.as_ref() != Some(&waits_for) {
+            tracing::info!(term = vigil.term(), "standing by: {waits_for}");
+        }
+        said = Some(waits_for);
+    }
+}
+
+fn reason_to_stand_by(pair: &Pair, other: Option<&PlaneStatus>) -> String {
+    match other.is_some_and(|other| other.lead.is_none()) {
+        true => format!("{} runs without OGEL_STANDBY, and would take the catalog back at its next start", pair.other),
+        false => format!("{} is active", pair.other),
+    }
+}
+
+fn check_other(pair: &Pair, other: &Lead) -> anyhow::Result<()> {
+    ensure!(
+        other.id != pair.state.id,
+        "OGEL_STANDBY (--standby) names {}, which is this control plane or has a copy of its data folder: name the \
+         other one, and give each a folder of its own",
+        pair.other
+    );
+    ensure!(
+        other.role == PlaneRole::Standby || other.passwords_key == pair.state.passwords_key,
+        "the control plane {} has another passwords.key, so this one could not read the roles' passwords after a \
+         takeover: copy that file to {}",
+        pair.other,
+        pair.passwords_key_file.display()
+    );
+    Ok(())
+}
+
+/// The other has named its term before the store was read, so that has it.
+fn check_store(pair: &Pair, other: Option<&Lead>, newest: u64) -> anyhow::Result<()> {
+    match other {
+        Some(other) if other.role != PlaneRole::Standby && other.term > newest => bail!(
+            "the control plane {} keeps another catalog than this one: give both the same OGEL_REMOTE and OGEL_CATALOG",
+            pair.other
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Tells the vigil what the store has, and returns the newest term. Fails when this one could not do the work.
+async fn look(pair: &Pair, vigil: &mut Vigil, other: Option<&Lead>) -> anyhow::Result<u64> {
+    let newest = timeout(STORE_TIMEOUT, newest_term(pair, vigil.term()));
+    let (newest, has_witnesses) = tokio::join!(newest, pair.witnesses.are_reached());
+    let newest = newest.context("the object store does not answer")??;
+    // Two that have the same new key have been given it on purpose.
+    let keys = [newest.as_ref().map(|newest| &newest.passwords_key), other.map(|other| &other.passwords_key)];
+    let has_key = newest.is_none() || keys.contains(&Some(&pair.state.passwords_key));
+    vigil.note_newest(newest, Instant::now());
+    ensure!(
+        has_key,
+        "the last active control plane had another passwords.key: copy that file to {}",
+        pair.passwords_key_file.display()
+    );
+    ensure!(has_witnesses, "it does not reach a majority of the safekeepers");
+    Ok(vigil.term())
+}
+
+/// A term of this folder is ended on the way: this process has the folder's lock, so its holder is gone.
+async fn newest_term(pair: &Pair, known: u64) -> anyhow::Result<Option<Newest>> {
+    let mut newest = pair.terms.newest(known).await?;
+    if let Some(own) = newest.as_mut().filter(|newest| newest.holder == pair.state.id && !newest.has_ended) {
+        pair.terms.end(own.term).await?;
+        own.has_ended = true;
+    }
+    Ok(newest)
+}
+
+/// Returns whether the term is this control plane's now.
+async fn take(pair: &Pair, Due { term, .. }: Due, claim: &Claim) -> bool {
+    // The holder must hear no confirmation from the moment at which the claim may exist.
+    pair.state.set_term(term);
+    let asked_at = Instant::now();
+    let is_taken = matches!(timeout(STORE_TIMEOUT, pair.terms.claim(term, claim)).await, Ok(Ok(true)));
+    if is_taken {
+        pair.state.note_sure(asked_at);
+        pair.state.set_phase(Phase::TakingOver);
+    }
+    is_taken
+}

@@ -1,0 +1,55 @@
+//! Ends the wait for a server whose machine has vanished, as soon as its database runs on another one.
+//!
+//! The kernel gives such a connection up after half a minute. Only a proxy of two control planes looks sooner: it is
+//! part of a cluster that is meant to lose machines, and a lone control plane is asked nothing more for it.
+
+use std::{io, time::Duration};
+
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
+
+use crate::{pool::Pool, shared::Proxy};
+
+/// Most clients have a server for less than this, and cost nothing here.
+const QUIET_START: Duration = Duration::from_secs(1);
+/// A machine that is there accepts or refuses a connection within this time, also when the first packet is lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Clients that are between two transactions let go of their servers within this time, and keep their sessions.
+const LET_GO_TIME: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Returns when the server at this address is of no use any more.
+pub async fn until_replaced(proxy: &Proxy, pool: &Pool, endpoint: &str, address: &str) -> io::Error {
+    if !proxy.directory.has_standby() {
+        return std::future::pending().await;
+    }
+    sleep(QUIET_START).await;
+    // The future stays small for the clients that never come here.
+    Box::pin(watch(proxy, pool, endpoint, address)).await;
+    io::Error::new(io::ErrorKind::TimedOut, "the database's machine has vanished, and it runs on another one")
+}
+
+async fn watch(proxy: &Proxy, pool: &Pool, endpoint: &str, address: &str) {
+    let mut followed = proxy.states.follow(endpoint);
+    loop {
+        let place = followed.borrow_and_update().as_ref().and_then(|state| state.place.clone());
+        match place.filter(|place| place.address != address) {
+            // The catalog may be the one that is behind, so the server's silence decides.
+            Some(place) if timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.is_ok_and(is_answer) => {
+                tracing::debug!(endpoint, address, place.address, "the catalog has another address than a server");
+                sleep(PAUSE).await;
+            }
+            Some(place) => {
+                pool.note_address(&place.address);
+                return sleep(LET_GO_TIME).await;
+            }
+            None => _ = followed.changed().await,
+        }
+    }
+}
+
+fn is_answer(connected: io::Result<TcpStream>) -> bool {
+    connected.map_or_else(|error| error.kind() == io::ErrorKind::ConnectionRefused, |_| true)
+}

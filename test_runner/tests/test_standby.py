@@ -1,0 +1,175 @@
+"""Two control planes with one catalog: one is active, and the other takes over when that is gone (H97)."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import urllib.error
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from harness.cluster import RELEASE, wait_until
+from harness.servers import Servers
+
+PLANES = ["control-plane-1", "control-plane-2"]
+
+
+def paired(make_servers: Callable[..., Servers]) -> Servers:
+    servers = make_servers(pageservers=1, control_planes=2)
+    key = servers.keys / "control-plane/passwords.key"
+    key.write_bytes(os.urandom(32))
+    for name, other in zip(PLANES, reversed(PLANES), strict=True):
+        servers.env[name] = {"OGEL_STANDBY": servers.http_address(other), "OGEL_TAKEOVER_S": "8"}
+    return servers
+
+
+def lead(servers: Servers, name: str) -> dict[str, Any]:
+    """Empty while it starts again."""
+    try:
+        return dict(servers.http(name, "/v1/status")["lead"])
+    except OSError:
+        return {}
+
+
+def until_role(servers: Servers, name: str, role: str) -> None:
+    wait_until(lambda: servers.is_alive(name) and lead(servers, name).get("role") == role, f"{name} is {role}")
+
+
+def until_agreed(servers: Servers) -> tuple[str, str]:
+    """The active control plane and the standby, when both know the same term."""
+
+    def agreed() -> tuple[str, str] | None:
+        leads = {name: lead(servers, name) for name in PLANES}
+        by_role = {one.get("role"): name for name, one in leads.items()}
+        if by_role.keys() != {"active", "standby"} or len({one["term"] for one in leads.values()}) > 1:
+            return None
+        return by_role["active"], by_role["standby"]
+
+    active, standby = wait_until(agreed, "one is active and the other stands by")
+    return active, standby
+
+
+def project_names(servers: Servers, plane: str) -> set[str]:
+    return {project["name"] for project in servers.http(plane, "/api/v2/projects")["projects"]}
+
+
+def create(servers: Servers, plane: str, name: str) -> str:
+    """Makes a project; its connection string."""
+    wait_until(lambda: any(host["state"] == "answers" for host in hosts(servers, plane)), "a host is known")
+    made = servers.http(plane, "/api/v2/projects", "POST", {"project": {"name": name}})
+    return str(made["connection_uris"][0]["connection_uri"])
+
+
+def hosts(servers: Servers, plane: str) -> list[dict[str, Any]]:
+    return list(servers.http(plane, "/ogel/v1/hosts")["hosts"])
+
+
+def test_the_standby_takes_over_and_the_replaced_one_becomes_the_standby(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers).start()
+    first, second = until_agreed(servers)
+    with pytest.raises(urllib.error.HTTPError) as refusal:
+        project_names(servers, second)
+    assert refusal.value.code == 503
+    assert f"stands by: ask {servers.http_address(first)}" in refusal.value.read().decode()
+    shop = create(servers, first, "shop")
+    servers.sql("CREATE TABLE kept AS SELECT 42 AS answer", shop)
+    projects = servers.http(first, "/api/v2/projects")["projects"]
+    (path,) = [f"/api/v2/projects/{one['id']}/endpoints" for one in projects if one["name"] == "shop"]
+    (endpoint,) = servers.http(first, path)["endpoints"]
+    servers.http(first, f"{path}/{endpoint['id']}/suspend", "POST")
+
+    # A frozen process answers nothing and closes nothing, and later goes on with all that it knew.
+    servers.freeze(first)
+    assert servers.sql("SELECT answer FROM kept", shop) == [(42,)], "the client waits, and its database wakes"
+    assert lead(servers, second)["role"] == "active"
+    assert "ogel_control_plane_active 1" in servers.http(second, "/metrics")
+    late = create(servers, second, "late")
+    with servers.connect(late) as session:
+        servers.thaw(first)
+        assert until_agreed(servers) == (second, first)
+        assert session.execute("SELECT 1").fetchall() == [(1,)], "a compute that the replaced one did not know runs on"
+        term = lead(servers, second)["term"]
+
+        # A restart with the old folder takes nothing back.
+        servers.kill(first)
+        servers.start(first)
+        assert until_agreed(servers) == (second, first)
+        assert lead(servers, second)["term"] == term
+
+        # One that is stopped hands over, and the old folder's catalog counts for nothing.
+        servers.stop(second)
+        until_role(servers, first, "active")
+        assert "after_s=0" in servers.log(first).rpartition("takes over")[2], "no time is waited"
+        assert {"shop", "late"} <= project_names(servers, first)
+        assert session.execute("SELECT 1").fetchall() == [(1,)]
+    assert servers.sql("SELECT answer FROM kept", shop) == [(42,)]
+
+
+def test_one_that_may_have_been_replaced_gives_no_orders(make_servers: Callable[..., Servers]):
+    """Without the standby and most safekeepers it is as if cut off, with a host and a proxy on its machine."""
+    servers = paired(make_servers).start()
+    active, standby = until_agreed(servers)
+    servers.sql("SELECT 1")
+    (compute,) = wait_until(lambda: computes(servers), "main runs")
+    away = [standby, "safekeeper-2", "safekeeper-3"]
+    servers.kill(*away)
+    until_role(servers, active, "cut_off")
+    with pytest.raises(urllib.error.HTTPError, match="503"):
+        project_names(servers, active)
+
+    # The catalog wants this compute, and its host has lost it.
+    servers.kill("host-1")
+    servers.start("host-1")
+    before = rounds(servers, active)
+    wait_until(lambda: rounds(servers, active) >= before + 3 or computes(servers), "it has looked at the host")
+    assert computes(servers) == []
+
+    servers.start(*away)
+    wait_until(lambda: computes(servers) == [compute], "it goes on, since nobody has taken over")
+    assert servers.sql("SELECT 1") == [(1,)]
+
+
+def computes(servers: Servers) -> list[str]:
+    token = servers.run("token", "--key", str(servers.keys / "control-plane/key"), "--scope", "host").stdout.strip()
+    command = ["curl", "-sf", "-H", f"Authorization: Bearer {token}", f"{servers.http_address('host-1')}/v1/computes"]
+    return [compute["id"] for compute in json.loads(subprocess.check_output(command))["computes"]]
+
+
+def rounds(servers: Servers, plane: str) -> int:
+    (count,) = re.findall(r'ogel_duty_rounds_total{duty="wanted"} (\d+)', servers.http(plane, "/metrics"))
+    return int(count)
+
+
+def test_a_control_plane_that_could_not_take_over_is_refused(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers)
+    first, second = PLANES
+    servers.start(*servers.of_kind("safekeeper"), "pageserver-1", first)
+    until_role(servers, first, "active")
+    strange = servers.dir / "strange"
+    servers.run("keys", "platform", str(strange))
+    for wrong, said in [
+        ({"OGEL_PASSWORDS_KEY_FILE": f"{strange}/passwords.key"}, "has another passwords.key"),
+        ({"OGEL_AUTH_SIGNING_KEY": f"{strange}/control-plane/key"}, "do not accept OGEL_AUTH_SIGNING_KEY"),
+        ({"OGEL_AUTH_TOKEN_FILE": f"{strange}/control-plane/admin.token"}, "do not accept OGEL_AUTH_TOKEN_FILE"),
+        ({"OGEL_CATALOG": "other"}, "keeps another catalog"),
+        ({"OGEL_STANDBY": servers.http_address(second)}, "which is this control plane"),
+        ({"OGEL_TAKEOVER_S": "1"}, "OGEL_TAKEOVER_S (--takeover-s) cannot be"),
+    ]:
+        env = dict(os.environ) | servers.variables(second) | wrong
+        done = subprocess.run([RELEASE / "control-plane"], env=env, capture_output=True, text=True, timeout=60)
+        assert done.returncode != 0
+        assert said in done.stderr
+    assert (lead(servers, first)["role"], lead(servers, first)["term"]) == ("active", 1)
+
+
+def test_a_lone_control_plane_claims_no_term(make_servers: Callable[..., Servers]):
+    servers = make_servers(pageservers=1).start()
+    servers.sql("SELECT 1")
+    assert "lead" not in servers.http("control-plane-1", "/v1/status")
+    names = [path.name for path in (servers.dir / "remote/control/main").iterdir()]
+    assert names
+    assert not [name for name in names if name.startswith("lead")]
