@@ -23,6 +23,7 @@ use compute::{
     propose::Progress,
     upgrade,
 };
+use ogel_api::storage::restore::NO_WRITES;
 use ogel_service::{Shutdown, config, freed_memory, listen, logging, metrics::registry::Registry, names, privacy};
 
 const HELP: &str = "\
@@ -105,8 +106,9 @@ fn run(arguments: &[OsString]) -> i32 {
         Err(error) => {
             let text = format!("{error:#}");
             eprintln!("{}{text}", exit_code::LAST_WORDS);
-            // Another start with the same PostgreSQL would end the same way.
-            if branch_version_in(&text).is_some() { exit_code::BAD_CONFIGURATION } else { exit_code::FAILED }
+            // Another start with the same PostgreSQL, or in the same cluster, would end the same way.
+            let is_final = branch_version_in(&text).is_some() || text.contains(NO_WRITES);
+            if is_final { exit_code::BAD_CONFIGURATION } else { exit_code::FAILED }
         }
     }
 }

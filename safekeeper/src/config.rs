@@ -54,6 +54,9 @@ pub struct Config {
     /// Do not flush anything to disk. ONLY FOR TESTS: a crash of the machine loses commits
     #[arg(long, env = "OGEL_NO_SYNC", hide_env = true)]
     pub no_sync: bool,
+    /// Take no WAL: the cluster follows the copies of another one (`ogel up --follow`)
+    #[arg(long, env = "OGEL_FOLLOWS_COPIES", hide = true)]
+    pub follows_copies: bool,
     /// Who may do what.
     #[command(flatten)]
     pub auth: AuthArgs,

@@ -42,6 +42,7 @@ mod restore;
 mod timeline;
 mod timeline_key;
 mod wire;
+mod writes;
 
 use std::{sync::Arc, time::Duration};
 
@@ -186,6 +187,7 @@ impl Safekeeper {
                 floor_bytes: config.free_space_floor_bytes,
             },
             archive,
+            writes: Arc::new(writes::WriteGate::open(&config.data_dir, config.follows_copies)?),
         };
         let folder = Arc::new(folder);
         let registry = Arc::new(Registry::new(folder.clone(), node.clone(), shared.clone()));
@@ -203,12 +205,10 @@ impl Safekeeper {
         shutdown.spawn_lasting("closing", close_resting(registry.clone(), shutdown.clone()));
         shutdown.spawn_lasting("memory", keep_memory_in_bounds(registry.clone(), shutdown.clone()));
         let rejoin = Rejoin::new(registry.clone(), shutdown.clone());
-        let router = base_routes(readiness.clone(), Arc::new(metrics_registry)).merge(http::routes(
-            registry.clone(),
-            me,
-            rejoin,
-        ));
-        let router = router.merge(restore::tails::routes(registry.clone()));
+        let router = base_routes(readiness.clone(), Arc::new(metrics_registry))
+            .merge(http::routes(registry.clone(), me, rejoin))
+            .merge(restore::tails::routes(registry.clone()))
+            .merge(writes::routes(shared.writes.clone()));
         let router = auth::protect(router.into_router("OgelBase safekeeper"), verifier.clone());
         let http_shutdown = shutdown.clone();
         let http_server = async move {

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ogel_api::storage::restore::NO_WRITES;
 use ogel_ids::{CandidateId, Lsn, NodeId, Term};
 use ogel_pgwire::WireError;
 use quorum::{
@@ -189,6 +190,10 @@ impl Driver {
                     AcceptorMessage::AppendAnswer(answer) => link.progresses(answer.flush_lsn),
                     AcceptorMessage::Refused(refused) if refused.code == RefusalCode::OutOfSpace => {
                         link.waits_for_space()
+                    }
+                    // Another cluster has taken over: not even reads are right here any more (H98).
+                    AcceptorMessage::Refused(refused) if refused.text.starts_with(NO_WRITES) => {
+                        return self.end(ReignEnd::Failed(refused.text.clone()));
                     }
                     _ => {}
                 }

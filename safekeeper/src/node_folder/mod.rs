@@ -4,6 +4,7 @@
 //! DIR/lock                                     held by the running process
 //! DIR/store.json                               format version, node id, store uuid
 //! DIR/object-store.json                        which object store its WAL is in (archive/home.rs)
+//! DIR/writes.json                              whether it takes WAL; absent: it does (writes.rs)
 //! DIR/tenants/TENANT/timelines/TIMELINE/       one folder per timeline
 //! DIR/tenants/TENANT/timelines/.making-…       a timeline being made; swept at start
 //! DIR/tenants/TENANT/timelines/.deleting-…     a timeline being removed; swept at start

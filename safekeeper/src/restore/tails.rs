@@ -1,5 +1,5 @@
-//! `POST /v1/tails`: the beginning of each timeline's last segment goes into the object store now, although the timeline is not idle. The copier of a
-//! second store asks for that, so that a copy lacks no commit from before it.
+//! `POST /v1/tails`: the beginning of each timeline's last segment goes into the object store now, although the
+//! timeline is not idle. The copier of a second store asks for that, so that a copy lacks no commit from before it.
 
 use std::{
     collections::HashMap,
@@ -61,17 +61,33 @@ async fn tell(registry: Arc<Registry>, key: TimelineKey, before: Option<Lsn>) ->
         stored = store(&registry, key, before).await;
     }
     let error = stored.as_ref().err().map(|error| format!("{error:#}"));
-    Tail { tenant: key.tenant, timeline: key.timeline, stored_lsn: stored.ok(), error, stopped_at: None }
+    let stopped_at = stopped_at(&registry, key).await;
+    Tail { tenant: key.tenant, timeline: key.timeline, stored_lsn: stored.ok(), error, stopped_at }
+}
+
+/// Where the log ends for good, if this node is stopped and its last proposer has gone.
+async fn stopped_at(registry: &Registry, key: TimelineKey) -> Option<Lsn> {
+    if !registry.shared().writes.is_stopped() {
+        return None;
+    }
+    if let Some(end) = end_at_rest(registry, key).await {
+        return Some(end);
+    }
+    let timeline = registry.get(key).await.ok()?;
+    (!timeline.connected().0).then(|| timeline.watch().borrow().flush_lsn)
+}
+
+/// Of a timeline whose WAL is all in the object store. It is not opened for this.
+async fn end_at_rest(registry: &Registry, key: TimelineKey) -> Option<Lsn> {
+    let path = registry.path(key);
+    let state = tokio::task::spawn_blocking(move || control_file::read(&path)).await.ok()?.ok()?;
+    Some(state.archived_tail?.end)
 }
 
 async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> anyhow::Result<Lsn> {
     let archive = registry.shared().archive.as_ref().context("this safekeeper has no object store (--remote)")?;
-    // One at rest is not opened for this.
-    let path = registry.path(key);
-    if let Ok(state) = tokio::task::spawn_blocking(move || control_file::read(&path)).await?
-        && let Some(tail) = state.archived_tail
-    {
-        return Ok(tail.end);
+    if let Some(end) = end_at_rest(registry, key).await {
+        return Ok(end);
     }
     let timeline = registry.get(key).await.map_err(|refused| anyhow!(refused.text))?;
     let flushed = timeline.watch().borrow().flush_lsn;

@@ -95,6 +95,8 @@ pub struct Shared {
     pub limits: SpaceLimits,
     /// The object store, if there is one: without it all WAL stays here.
     pub archive: Option<Arc<Archive>>,
+    /// Whether proposers are served at all.
+    pub writes: Arc<crate::writes::WriteGate>,
 }
 
 impl Shared {

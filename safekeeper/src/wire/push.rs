@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::BufMut;
+use ogel_ids::Lsn;
 use ogel_pgwire::{BlockingReader, Connection, FrontendMessage, Received, WireError, wait_to_send};
 use quorum::{AcceptorEvent, AcceptorMessage, ConnectionId, ProposerMessage, Refused};
 use tokio::{runtime::Handle, sync::oneshot};
@@ -26,6 +27,7 @@ use super::{
 use crate::{
     metrics::{Metrics, Present},
     timeline::{Outbox, Timeline},
+    writes::WriteGate,
 };
 
 /// A proposer that is not elected yet may have nothing to say for so long.
@@ -36,6 +38,8 @@ const SILENCE: Duration = Duration::from_secs(10);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a thread that waits looks whether it still should.
 const LOOK_AROUND: Duration = Duration::from_secs(1);
+/// A proposer whose WAL is not taken any more is heard for so long: it has yet to say what a quorum has acknowledged.
+const LAST_WORDS: Duration = Duration::from_millis(500);
 /// Of a connection's thread.
 const STACK_BYTES: usize = 1 << 20;
 /// Bytes received at most before they are worked on.
@@ -46,6 +50,7 @@ pub async fn serve(
     mut connection: Connection,
     timeline: Result<Arc<Timeline>, Refused>,
     feedback: Option<Arc<ReplicaFeedback>>,
+    gate: Arc<WriteGate>,
     metrics: &Metrics,
 ) -> Result<(), WireError> {
     connection.writer().copy_both_response();
@@ -68,7 +73,7 @@ pub async fn serve(
     let thread = thread::Builder::new().name("push".into()).stack_size(STACK_BYTES).spawn(move || {
         let _entered = runtime.enter();
         let _session_is_gone =
-            result.send(Push::new(reader, timeline, feedback, wants_generations).and_then(Push::run));
+            result.send(Push::new(reader, timeline, feedback, wants_generations, gate).and_then(Push::run));
     });
     match thread {
         Ok(_) => ended.await.unwrap_or(Err(WireError::Closed)),
@@ -96,6 +101,9 @@ struct Push {
     last_heard: Instant,
     silence: Duration,
     crowd: Crowd,
+    gate: Arc<WriteGate>,
+    /// When the gate was found closed. This connection takes no WAL from then on.
+    barred_since: Option<Instant>,
     _feedback: Option<Subscription>,
 }
 
@@ -117,6 +125,7 @@ impl Push {
         timeline: Arc<Timeline>,
         feedback: Option<Arc<ReplicaFeedback>>,
         wants_generations: bool,
+        gate: Arc<WriteGate>,
     ) -> Result<Self, WireError> {
         reader.socket().set_read_timeout(Some(LOOK_AROUND))?;
         let (id, outbox) = timeline.connect(reader.socket().clone());
@@ -131,6 +140,8 @@ impl Push {
             last_heard: Instant::now(),
             silence: SILENCE_BEFORE_WAL,
             crowd: Crowd::default(),
+            gate,
+            barred_since: None,
         })
     }
 
@@ -141,6 +152,11 @@ impl Push {
             timeline.write_here();
             if ended {
                 return Ok(());
+            }
+            if self.barred_since.is_some_and(|since| since.elapsed() >= LAST_WORDS) {
+                let refusal = self.gate.refusal();
+                self.outbox.push(AcceptorMessage::Refused(refusal.clone()));
+                self.outbox.close(refusal.text);
             }
             self.answer()?;
             if let Some(reason) = self.outbox.closed() {
@@ -180,6 +196,10 @@ impl Push {
     /// Gives all whole messages to the acceptor; `true` when the proposer has ended the stream.
     fn take_in(&mut self) -> Result<bool, WireError> {
         let mut appends = 0;
+        // Asked after the bytes were received: what is taken was sent before the gate closed (H98).
+        if self.gate.is_closed() {
+            self.barred_since.get_or_insert_with(Instant::now);
+        }
         while let Some(frame) = self.reader.next_frame()? {
             let data = match FrontendMessage::try_from(frame)? {
                 FrontendMessage::CopyData(data) => data,
@@ -190,8 +210,12 @@ impl Push {
             };
             let Connected { timeline, id } = &self.connected;
             match ProposerMessage::decode(data) {
-                Ok(message) => {
-                    if let ProposerMessage::Append(append) = &message {
+                Ok(mut message) => {
+                    if let ProposerMessage::Append(append) = &mut message {
+                        if self.barred_since.is_some() {
+                            // Only its commit position is heard. Any place in the log will do, and 0 has a meaning.
+                            (append.begin, append.wal) = (append.begin.min(Lsn(1)), Default::default());
+                        }
                         self.silence = SILENCE;
                         appends += u16::from(!append.wal.is_empty());
                     }
