@@ -95,6 +95,9 @@ pub struct Config {
     /// Keep all archived WAL as long as its timeline, whether somebody needs it or not
     #[arg(long, env = "OGEL_KEEP_WAL")]
     pub keep_wal: bool,
+    /// No log grows: the cluster follows the copies of another one (`ogel up --follow`)
+    #[arg(long, env = "OGEL_FOLLOWS_COPIES", hide = true)]
+    pub follows_copies: bool,
     /// Write layer files without compression
     #[arg(long, env = "OGEL_NO_COMPRESSION")]
     pub no_compression: bool,

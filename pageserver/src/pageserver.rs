@@ -113,6 +113,8 @@ pub struct Pageserver {
     retention: Retention,
     /// How long archived WAL stays that nobody needs; `None`: for ever.
     pub(crate) wal_margin: Option<Duration>,
+    /// No log grows here, so replicas begin at its end.
+    pub(crate) follows_copies: bool,
     /// Merges step back for reads and ingest.
     background: Background,
     /// A timeline that nothing happens to is closed after this.
@@ -220,6 +222,7 @@ impl Pageserver {
                     wal_bytes: config.retention_bytes,
                 },
                 wal_margin: (!config.keep_wal).then_some(Duration::from_secs(config.wal_margin_s)),
+                follows_copies: config.follows_copies,
                 background: Background::start("merges", StepBack::Far)
                     .context("the threads for merges cannot be started")?,
             });

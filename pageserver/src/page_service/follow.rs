@@ -40,8 +40,9 @@ async fn begin(
 ) -> Result<(), Failure> {
     // The replica opens at the head, which must have all that was acknowledged (H25).
     catch_up(pageserver, &timeline).await.map_err(|error| not_now(&error.into()))?;
-    let leased = timeline.clone();
-    let Some(point) = blocking(move || leased.lease_start_point(&lease)).await? else {
+    let (leased, has_ended) = (timeline.clone(), pageserver.follows_copies);
+    let choose = move || if has_ended { leased.lease_end(&lease).map(Some) } else { leased.lease_start_point(&lease) };
+    let Some(point) = blocking(choose).await? else {
         let text = "a replica starts from the last checkpoint, which lies before the history that is kept: run CHECKPOINT on the branch";
         return Err(ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text).into());
     };

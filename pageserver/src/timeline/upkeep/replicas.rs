@@ -39,6 +39,15 @@ impl Timeline {
         Ok(point)
     }
 
+    /// The same for a log that never goes on. What is open at its end will not commit, so the replica begins there as
+    /// after a crash: it replays nothing, and no lock of such a transaction keeps readers out. Blocks.
+    pub fn lease_end(&self, id: &str) -> anyhow::Result<StartPoint> {
+        let _guard = self.history_lock();
+        let head = self.head();
+        self.move_lease(id, head.lsn)?;
+        Ok(StartPoint { lsn: head.lsn, state: head.state.clone(), has_checkpoint: head.state.clean_shutdown })
+    }
+
     /// Keeps the history from `lsn` on instead, for a while longer; false when that is gone already. Blocks.
     pub fn lease_history(&self, id: &str, lsn: Lsn) -> anyhow::Result<bool> {
         let _guard = self.history_lock();

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::{
     carrier::{Carried, Carrier},
     inventory::{self, COPIES, Inventory},
+    numbers::{self, Numbered},
     pass::Pass,
     safekeepers::Safekeepers,
     survey::Depth,
@@ -14,7 +15,8 @@ use super::{
 };
 use crate::keyspace::Timestamp;
 
-/// Both stores are listed, and the lock is tried, so often. In between, requests are made for timelines that were written to only.
+/// Both stores are listed, and the lock is tried, so often. In between, requests are made for timelines that were
+/// written to only.
 const LISTED_EVERY_US: i64 = 86_400 * 1_000_000;
 
 /// A finished copy.
@@ -27,6 +29,8 @@ pub struct Made {
     /// What the second store did not have before.
     pub new: Carried,
     pub problems: Vec<String>,
+    /// The cluster has stopped for good, and this copy has every commit that it has acknowledged.
+    pub is_final: bool,
 }
 
 pub struct Copier<S> {
@@ -39,14 +43,19 @@ pub struct Copier<S> {
     pub newest: Option<Inventory>,
     /// Whether the second store has refused a deletion, or why that is not known. None: not tried yet.
     pub lock: Option<Result<bool, String>>,
+    /// The deadline that safekeepers keep to, as the next copy tells its readers.
+    pub stops_after_s: Option<u64>,
+    /// The highest number that a copy was seen to have, or 0.
+    number: u64,
 }
 
 impl<S: Safekeepers> Copier<S> {
     pub fn new(first: ObjectStore, second: ObjectStore, safekeepers: S) -> Self {
-        Self { first, second, safekeepers, listed: None, newest: None, lock: None }
+        Self { first, second, safekeepers, listed: None, newest: None, lock: None, stops_after_s: None, number: 0 }
     }
 
-    /// Makes one. Whenever this is cut short, the copies before it stay whole, and the next one goes on with what is there.
+    /// Makes one. Whenever this is cut short, the copies before it stay whole, and the next one goes on with what is
+    /// there.
     pub async fn copy(&mut self, shows_progress: bool) -> anyhow::Result<Made> {
         self.prepare().await?;
         self.finish(shows_progress).await
@@ -97,7 +106,11 @@ impl<S: Safekeepers> Copier<S> {
         }
         let copy = copied?;
         self.second.put_new(&copy.key(), copy.encode()).await?;
+        let is_whole = copy.problems.is_empty();
+        let numbered = Numbered::new(&copy.began_at, is_whole && copy.has_last_ends, self.stops_after_s);
+        self.number = numbers::give(&self.second, self.number, &numbered).await?;
         let made = Made {
+            is_final: numbered.is_final,
             began_at: copy.began_at.clone(),
             tenants: copy.tenants.len(),
             timelines: copy.tenants.values().map(|tenant| tenant.timelines.len()).sum(),

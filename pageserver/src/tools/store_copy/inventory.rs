@@ -34,6 +34,9 @@ pub struct Inventory {
     pub began_at: String,
     /// What it lacks, or has in an older state, in words.
     pub problems: Vec<String>,
+    /// No log of the cluster will ever go on. The copy's number says so in the store.
+    #[serde(skip)]
+    pub has_last_ends: bool,
     /// The catalogs.
     pub control: Objects,
     pub tenants: BTreeMap<TenantId, Tenant>,
@@ -49,7 +52,8 @@ pub struct Tenant {
 /// A timeline's part of an [`Inventory`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The end of its log as safekeepers told it, if the objects reach there. While they tell the same, the entry holds for the next copy.
+    /// The end of its log as safekeepers told it, if the objects reach there. While they tell the same, the entry holds
+    /// for the next copy.
     pub stored_lsn: Option<Lsn>,
     pub ancestor: Option<TimelineId>,
     /// Those for which its manifest keeps history.
@@ -60,7 +64,8 @@ pub struct Entry {
 impl Inventory {
     pub fn empty(began_at: Timestamp) -> Self {
         let began_at = began_at.to_string();
-        Self { version: VERSION, began_at, problems: Vec::new(), control: Objects::new(), tenants: BTreeMap::new() }
+        let (problems, control, tenants) = Default::default();
+        Self { version: VERSION, began_at, problems, has_last_ends: false, control, tenants }
     }
 
     /// Every object with its size.
@@ -73,7 +78,7 @@ impl Inventory {
     }
 
     pub fn key(&self) -> String {
-        format!("{COPIES}/{}{ENDING}", self.began_at.replace(':', "-"))
+        key(&self.began_at)
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -94,6 +99,11 @@ impl Inventory {
         text.and_then(|text| Self::from_json(&text))
             .with_context(|| format!("{key} of {} cannot be read", second.url()))
     }
+}
+
+/// That of the copy that was begun then.
+pub fn key(began_at: &str) -> String {
+    format!("{COPIES}/{}{ENDING}", began_at.replace(':', "-"))
 }
 
 /// When the copy with this key was begun; none for other keys.
@@ -126,8 +136,8 @@ pub async fn original_of(second: &ObjectStore) -> anyhow::Result<Option<ObjectSt
     Ok(Some(found.id))
 }
 
-/// Refuses a store that is somebody else's, and tells whether it is `first`'s second one already. Nothing is written. A restored cluster has the
-/// names of its original for other objects, so two must never share one (H56).
+/// Refuses a store that is somebody else's, and tells whether it is `first`'s second one already. Nothing is written. A
+/// restored cluster has the names of its original for other objects, so two must never share one (H56).
 pub async fn is_bound(second: &ObjectStore, first: ObjectStoreId) -> anyhow::Result<bool> {
     let (url, original) = (second.url(), original_of(second).await?);
     ensure!(

@@ -1,4 +1,5 @@
-//! `pageserver store …`: a second store that only grows, and a new first one from either. It is here because it reads manifests.
+//! `pageserver store …`: a second store that only grows, and a new first one from either. It is here because it reads
+//! manifests.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -8,16 +9,22 @@
 //! | `carrier.rs` | objects into another store |
 //! | `pass.rs` | all of that, for all tenants |
 //! | `copier.rs`, `service.rs` | copy after copy |
+//! | `numbers.rs` | which copy is the newest |
+//! | `readers.rs` | followers' notes and the marker of a takeover |
+//! | `writers.rs` | safekeepers stop when another cluster has taken over |
 //! | `prune.rs` | old copies go |
-//! | `restore.rs` | a new first store |
+//! | `restore.rs`, `mirror.rs` | a new first store |
 //!
 //! What must never be: a file in `copies/` that names an object which is not there; a write to the store that is read.
 
 mod carrier;
 mod copier;
 mod inventory;
+mod mirror;
+mod numbers;
 mod pass;
 mod prune;
+mod readers;
 mod restore;
 mod safekeepers;
 mod service;
@@ -25,8 +32,13 @@ mod survey;
 #[cfg(test)]
 mod tests;
 mod wal_names;
+mod writers;
 
-use std::{path::Path, process::ExitCode, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Duration,
+};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -42,6 +54,7 @@ use crate::keyspace::Timestamp;
 use carrier::Carrier;
 use copier::Copier;
 use safekeepers::OverHttp;
+use writers::Writers;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -82,6 +95,18 @@ pub(super) enum StoreCommand {
     /// A step of `ogel restore`
     #[command(hide = true)]
     Restore(RestoreArgs),
+    /// A step of `ogel up --follow` and `ogel takeover`: tells of the newest copy
+    #[command(hide = true)]
+    Newest {
+        #[command(flatten)]
+        second: SecondArgs,
+        /// A number that a copy was seen to have
+        #[arg(long, default_value_t = 0)]
+        known: u64,
+        /// Leave the note of this follower
+        #[arg(long, value_name = "ID")]
+        follower: Option<String>,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -96,6 +121,15 @@ pub(super) struct CopyArgs {
     safekeepers_http: Vec<String>,
     #[command(flatten)]
     token: TokenArgs,
+    /// Commits wait when the newest whole copy was begun so many seconds ago, so that a takeover loses no more; 0:
+    /// never
+    #[arg(long, env = "OGEL_STOP_WITHOUT_COPY_S", value_name = "SECONDS", default_value = "0", value_parser = seconds)]
+    stop_without_copy_s: u32,
+}
+
+/// docker-compose hands on what is not set as empty.
+fn seconds(text: &str) -> Result<u32, &'static str> {
+    if text.is_empty() { Ok(0) } else { text.parse().map_err(|_| "write a whole number of seconds, or 0 for never") }
 }
 
 #[derive(Debug, Args)]
@@ -130,6 +164,12 @@ pub(super) struct RestoreArgs {
     /// The newest copy up to then
     #[arg(long, value_name = "TIME")]
     at: Option<Timestamp>,
+    /// A follower's folder with the objects of its last copy; without --borrow it gets those of this one
+    #[arg(long, value_name = "DIR")]
+    mirror: Option<PathBuf>,
+    /// Leave layers and whole segments in the copy, for the cluster to bring over
+    #[arg(long)]
+    borrow: bool,
 }
 
 fn open_first(remote: &RemoteArgs) -> anyhow::Result<ObjectStore> {
@@ -151,11 +191,13 @@ fn require_folder(url: &str) -> anyhow::Result<()> {
 }
 
 impl CopyArgs {
-    fn copier(&self) -> anyhow::Result<Copier<OverHttp>> {
+    fn open(&self) -> anyhow::Result<(Copier<OverHttp>, Writers)> {
         let first = open_first(&self.remote)?;
         let second = ObjectStore::open_second(&self.second, StoreMetrics::default())?;
         let safekeepers = OverHttp { addresses: self.safekeepers_http.clone(), token: self.token.checked_source()? };
-        Ok(Copier::new(first, second, safekeepers))
+        let stops_after_s = Some(self.stop_without_copy_s.into()).filter(|seconds| *seconds > 0);
+        let copier = Copier::new(first.clone(), second.clone(), safekeepers.clone());
+        Ok((copier, Writers { first, second, safekeepers, stops_after_s }))
     }
 }
 
@@ -199,11 +241,23 @@ pub(super) fn run(command: &StoreCommand) -> anyhow::Result<ExitCode> {
                 service::run(copy, (listen_http, *every_s)).await?;
             }
             StoreCommand::Copies { second, json } => list(&open_existing(second)?, *json).await?,
+            StoreCommand::Newest { second, known, follower } => {
+                let newest = readers::newest(&open_existing(second)?, *known, follower.as_deref()).await?;
+                println!("{}", serde_json::to_string(&newest)?);
+            }
             StoreCommand::Prune(args) => prune_old(args).await?,
             StoreCommand::Restore(args) => {
                 let (from, into) = (&open_existing(&args.second)?, &open_first(&args.remote)?);
                 ensure!(into.identity().await? == Some(args.into), "{} is not the store {}", into.url(), args.into);
-                let wanted = restore::Wanted { from, into, at: args.at, owner: args.owner, shows_progress: true };
+                let wanted = restore::Wanted {
+                    from,
+                    into,
+                    at: args.at,
+                    owner: args.owner,
+                    shows_progress: true,
+                    mirror: args.mirror.as_deref(),
+                    borrows: args.borrow,
+                };
                 println!("{}", serde_json::to_string(&restore::restore(&wanted).await?)?);
             }
         }
@@ -212,8 +266,15 @@ pub(super) fn run(command: &StoreCommand) -> anyhow::Result<ExitCode> {
 }
 
 async fn copy_once(args: &CopyArgs, is_json: bool) -> anyhow::Result<ExitCode> {
-    let mut copier = args.copier()?;
+    let (mut copier, writers) = args.open()?;
+    if let Some(marker) = writers.marker().await? {
+        writers.stop(&marker).await;
+    }
+    copier.stops_after_s = writers.bound().await;
     let made = copier.copy(true).await?;
+    if made.problems.is_empty() {
+        writers.extend(&made.began_at).await?;
+    }
     let url = args.second.second_remote.as_deref().unwrap_or_default();
     let mut lines = vec![format!(
         "the copy of {} is in {url}: {} timelines, {}, of which {} are new",
@@ -244,7 +305,7 @@ async fn list(second: &ObjectStore, is_json: bool) -> anyhow::Result<()> {
 async fn prune_old(args: &PruneArgs) -> anyhow::Result<()> {
     let second = open_existing(&args.second)?;
     let pruned = prune::prune(&second, args.keep_days, Timestamp::now(), args.dry_run).await?;
-    let text = format!(
+    let mut text = format!(
         "{} copies and {} objects {} removed, {}; {} copies stay{}",
         pruned.copies,
         pruned.objects,
@@ -253,6 +314,9 @@ async fn prune_old(args: &PruneArgs) -> anyhow::Result<()> {
         pruned.copies_kept,
         pruned.oldest_kept.map_or(String::new(), |oldest| format!(", the oldest of {oldest}"))
     );
+    if pruned.copies_spared > 0 {
+        text += &format!("; {} of them only because a follower or a takeover reads them", pruned.copies_spared);
+    }
     answer(args.json, &serde_json::to_value(&pruned)?, &text);
     Ok(())
 }

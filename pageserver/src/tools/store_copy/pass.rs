@@ -67,6 +67,7 @@ impl<S: Safekeepers> Pass<'_, S> {
             .map(|(id, all)| async move { self.tenant(id, all, told).await.map(|done| (id, done)) });
         let outcomes: BTreeMap<_, _> = tenants.buffer_unordered(PARALLEL_TENANTS).try_collect().await?;
         inventory.problems.extend(ends.problems);
+        inventory.has_last_ends = ends.are_final;
         self.enter(outcomes, &ends.alive, &mut inventory).await;
         ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
         self.keep_lost_catalogs(&mut inventory);

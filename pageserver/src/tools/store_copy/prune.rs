@@ -1,12 +1,17 @@
 //! The only thing that deletes in a second store. It is run by hand, with another key than the copier's (H53).
 
-use std::{collections::BTreeSet, time::UNIX_EPOCH};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, ensure};
 use ogel_object_store::{ObjectStore, item::Item};
+use ogel_storage_api::restore::numbered_key;
 use serde::Serialize;
 
-use super::inventory::{self, Inventory};
+use super::{
+    inventory::{self, Inventory},
+    numbers::{self, Numbered},
+    readers,
+};
 use crate::keyspace::Timestamp;
 
 const DAY_S: i64 = 86_400;
@@ -19,10 +24,12 @@ pub struct Pruned {
     pub bytes: u64,
     pub copies_kept: usize,
     pub oldest_kept: Option<Timestamp>,
+    /// Those of `copies_kept` that stay only for a follower or a takeover.
+    pub copies_spared: usize,
 }
 
-/// Removes copies that are older than `keep_days`, and the objects that only those name. The one that was the newest `keep_days` ago stays, and
-/// so the newest of all does.
+/// Removes copies that are older than `keep_days`, and the objects that only those name. The one that was the newest
+/// `keep_days` ago stays, and so the newest of all does. So do those that another cluster reads (H99).
 pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry: bool) -> anyhow::Result<Pruned> {
     ensure!(
         inventory::original_of(second).await?.is_some(),
@@ -31,7 +38,10 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
     );
     let kept_s = i64::from(keep_days) * DAY_S;
     let copies = inventory::copies(second).await?;
-    let first_kept = copies.iter().rposition(|(time, _)| time.0 <= now.0 - kept_s * 1_000_000).unwrap_or(0);
+    let first_young = copies.iter().rposition(|(time, _)| time.0 <= now.0 - kept_s * 1_000_000).unwrap_or(0);
+    let needs = readers::needs(second, now).await?;
+    let first_read = needs.oldest_copy.map(|oldest| copies.partition_point(|(time, _)| *time < oldest));
+    let first_kept = first_read.map_or(first_young, |first_read| first_read.min(first_young));
     let (old, kept) = copies.split_at(first_kept);
     let Some((oldest_kept, oldest_file)) = kept.first() else { return Ok(Pruned::default()) };
     let mut named = BTreeSet::new();
@@ -39,9 +49,9 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
         let copy = Inventory::read(second, &file.key).await.context("nothing was removed")?;
         named.extend(copy.objects().map(|(key, _)| key.clone()));
     }
-    // What came since that one was begun may belong to a copy that is not finished yet. The copier's clock may be ahead of the store's.
-    let began_unix_s = (oldest_kept.0 - Timestamp::from_unix(UNIX_EPOCH).0) / 1_000_000;
-    let settled_s = oldest_file.modified_unix_s.min(began_unix_s);
+    // What came since that one was begun may belong to a copy that is not finished yet. The copier's clock may be ahead
+    // of the store's.
+    let settled_s = oldest_file.modified_unix_s.min(readers::unix_s(*oldest_kept));
     let mut unnamed = second.list_all("").await?;
     unnamed.retain(|object| {
         // Old probes show whether the lock holds for old objects (H55).
@@ -55,6 +65,7 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
         bytes: unnamed.iter().chain(old.iter().map(|(_, file)| file)).map(|object| object.size_bytes).sum(),
         copies_kept: kept.len(),
         oldest_kept: Some(*oldest_kept),
+        copies_spared: first_young - first_kept,
     };
     if !is_dry {
         let refused =
@@ -62,6 +73,21 @@ pub async fn prune(second: &ObjectStore, keep_days: u32, now: Timestamp, is_dry:
         // In this order no copy is ever there without its objects.
         second.delete_all(old.iter().map(|(_, file)| file.key.clone())).await.context(refused)?;
         second.delete_all(unnamed.into_iter().map(|object| object.key)).await.context(refused)?;
+        second.delete_all(spent_numbers(second, *oldest_kept).await?).await.context(refused)?;
+        second.delete_all(needs.spent_notes).await.context(refused)?;
     }
     Ok(pruned)
+}
+
+/// Keys of the lowest numbers, whose copies were begun before `oldest_kept`. The highest stays: the next copy counts on
+/// from there (H100).
+async fn spent_numbers(second: &ObjectStore, oldest_kept: Timestamp) -> anyhow::Result<Vec<String>> {
+    let listed = numbers::listed(second).await?;
+    let (mut low, mut high) = (0, listed.len().saturating_sub(1));
+    while low < high {
+        let middle = low.midpoint(high);
+        let began_at: Timestamp = Numbered::read(second, listed[middle]).await?.began_at.parse()?;
+        if began_at < oldest_kept { low = middle + 1 } else { high = middle }
+    }
+    Ok(listed[..low].iter().copied().map(numbered_key).collect())
 }

@@ -1,12 +1,17 @@
-//! The pageserver's part of `ogel restore`: a new first store gets the objects of a copy, or of a store whose cluster is gone.
+//! The pageserver's part of `ogel restore`: a new first store gets the objects of a copy, or of a store whose cluster
+//! is gone.
 //!
-//! Every timeline gets a manifest of a new generation, as after a restart. What safekeepers need to give it a log is returned as a [`Plan`].
+//! Every timeline gets a manifest of a new generation, as after a restart. What safekeepers need to give it a log is
+//! returned as a [`Plan`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
-use ogel_object_store::{ObjectStore, item::Item};
+use ogel_object_store::{ObjectStore, StoreError, item::Item};
 use ogel_storage_api::{
     pageserver::TermStart,
     restore::{Landmark, Orphan, Plan, PlannedTimeline},
@@ -14,8 +19,10 @@ use ogel_storage_api::{
 
 use super::{
     carrier::Carrier,
-    inventory::{self, Entry, Inventory, Tenant},
+    inventory::{self, Entry, Inventory, Objects, Tenant},
+    mirror, numbers,
     pass::Pass,
+    readers,
     safekeepers::Gone,
     survey,
     survey::Depth,
@@ -43,19 +50,37 @@ pub struct Wanted<'a> {
     /// The pageserver that gets the tenants.
     pub owner: NodeId,
     pub shows_progress: bool,
+    /// A follower's folder with objects of this second store, which need not be fetched again.
+    pub mirror: Option<&'a Path>,
+    /// Layers and whole segments of a copy stay there, and the new store reads them from it.
+    pub borrows: bool,
 }
 
 pub async fn restore(wanted: &Wanted<'_>) -> anyhow::Result<Plan> {
     let (from, into) = (wanted.from, wanted.into);
     let copy = choose_copy(from, wanted.at).await?;
+    ensure!(
+        copy.is_some() || !from.is_borrowing().await?,
+        "{} has not all its objects yet, since its cluster was still bringing them over after a takeover: restore from \
+         that cluster's second store, or from the one that it has taken over from",
+        from.url()
+    );
     forget_attempt(from, into).await?;
+    let objects: Objects = copy.iter().flat_map(Inventory::objects).map(|(key, size)| (key.clone(), *size)).collect();
+    if let Some(folder) = wanted.mirror {
+        if !wanted.borrows {
+            mirror::fill(folder, from, &objects, wanted.shows_progress).await?;
+        }
+        mirror::link(folder, into, &objects)?;
+    }
     let carrier = Carrier::new(from, into).await?;
     let copied_at = copy.as_ref().map(|copy| copy.began_at.clone());
+    let is_large = |key: &str| wanted.borrows && matches!(Item::of(key), Some(Item::Layer | Item::Segment));
+    let (borrowed, objects): (Objects, Objects) = objects.into_iter().partition(|(key, _)| is_large(key));
     let carried = async {
         let Some(copy) = copy else {
             return Pass { carrier: &carrier, safekeepers: &Gone, before: None, depth: Depth::Everything }.run().await;
         };
-        let objects = copy.objects().map(|(key, size)| (key.clone(), *size)).collect();
         match carrier.carry(&objects).await {
             Err(error) if error.is_not_found() => {
                 bail!("the copy of {} is not whole any more ({error}): take an older one with --at", copy.began_at)
@@ -70,6 +95,12 @@ pub async fn restore(wanted: &Wanted<'_>) -> anyhow::Result<Plan> {
         !named.contains(&object.key) && Item::of(&object.key).is_some_and(|item| item != Item::Identity)
     });
     into.delete_all(others.into_iter().map(|object| object.key)).await?;
+    let into = &if carrier.has(&borrowed) {
+        into.clone()
+    } else {
+        into.borrow(&borrowed, readers::unix_s(Timestamp::now())).await?;
+        into.with_behind(from.clone())
+    };
     let mut plan = Plan {
         copied_at,
         objects: named.len() as u64,
@@ -95,17 +126,29 @@ async fn choose_copy(from: &ObjectStore, at: Option<Timestamp>) -> anyhow::Resul
         );
         return Ok(None);
     }
-    let copies = inventory::copies(from).await?;
+    // A listing may lack the newest ones (H100), so they are asked for by name.
+    if let Some(at) = at {
+        match Inventory::read(from, &inventory::key(&at.to_string())).await {
+            Err(error) if error.downcast_ref().is_some_and(StoreError::is_not_found) => {}
+            exact => return exact.context("take an older copy with --at").map(Some),
+        }
+    }
+    let mut copies: Vec<_> = inventory::copies(from).await?.into_iter().map(|(time, file)| (time, file.key)).collect();
+    // A damaged number keeps nobody from a restore.
+    let newest = numbers::newest(from, 0).await.ok().flatten();
+    copies.extend(newest.and_then(|newest| Some((inventory::time_of(&newest.key)?, newest.key))));
+    copies.sort();
     let (oldest, _) =
         copies.first().with_context(|| format!("no copy in {url} was finished: there is nothing to restore"))?;
     let chosen = copies.iter().rfind(|(time, _)| at.is_none_or(|at| *time <= at));
-    let (_, file) = chosen.with_context(|| format!("the oldest copy in {url} is of {oldest}: take a later moment"))?;
-    Inventory::read(from, &file.key).await.context("take an older copy with --at").map(Some)
+    let (_, key) = chosen.with_context(|| format!("the oldest copy in {url} is of {oldest}: take a later moment"))?;
+    Inventory::read(from, key).await.context("take an older copy with --at").map(Some)
 }
 
-/// An earlier attempt has written manifests and the ends of logs of its own, under names that `from` may have for others. Layers stay, and
-/// segments that are as they were.
+/// An earlier attempt has written manifests and the ends of logs of its own, under names that `from` may have for
+/// others. Layers stay, and segments that are as they were.
 async fn forget_attempt(from: &ObjectStore, into: &ObjectStore) -> anyhow::Result<()> {
+    into.stop_borrowing().await?;
     let mut stale = Vec::new();
     for object in into.list_all("").await? {
         let stays = match Item::of(&object.key) {

@@ -5,14 +5,20 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
-use ogel_ids::{Lsn, TenantId, TimelineId};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
+use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
 use ogel_service::auth::TokenSource;
-use ogel_storage_api::restore::Tails;
+use ogel_storage_api::{
+    restore::{Tails, Writes},
+    safekeeper::Status,
+};
+use reqwest::{Method, RequestBuilder};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A safekeeper uploads up to a segment for each timeline that was written to.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+/// For what a safekeeper knows without work.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For the others when a majority has answered: one that hangs does not make copies late.
 const LAST_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -25,10 +31,14 @@ pub struct Ends {
     pub alive: BTreeSet<(TenantId, TimelineId)>,
     /// Why commits may be missing in the first store.
     pub problems: Vec<String>,
+    /// Of each timeline, a majority is stopped for good and has no WAL beyond `stored`. Any quorum has one of these
+    /// nodes, so no later commit was acknowledged, or will be.
+    pub are_final: bool,
 }
 
 impl Ends {
-    /// From the answer of each safekeeper, or why there is none. One alone may lag behind: only a majority has each commit.
+    /// From the answer of each safekeeper, or why there is none. One alone may lag behind: only a majority has each
+    /// commit.
     pub fn of(answers: Vec<Result<Tails, String>>) -> Ends {
         let majority = answers.len() / 2 + 1;
         let (mut ends, mut silent) = (Ends::default(), Vec::new());
@@ -48,8 +58,13 @@ impl Ends {
             ends.problems
                 .push(format!("the last commits may be missing: no majority of safekeepers has answered ({why})"));
         }
+        ends.are_final = !told.is_empty();
         for ((tenant, timeline), tails) in told {
             let stored: Vec<Lsn> = tails.iter().filter_map(|tail| tail.stored_lsn).collect();
+            let end = stored.iter().max().copied();
+            let ended = tails.iter().filter(|tail| tail.stopped_at.is_some() && tail.stopped_at <= end).count();
+            // A node that answers without the timeline acknowledges nothing of it either.
+            ends.are_final &= ended + (asked - silent.len()).saturating_sub(tails.len()) >= majority;
             if tails.len() >= majority {
                 ends.alive.insert((tenant, timeline));
                 if let Some(why) = tails.iter().find_map(|tail| tail.error.as_ref()).filter(|_| stored.len() < majority)
@@ -58,7 +73,7 @@ impl Ends {
                         .push(format!("the last commits of timeline {tenant}/{timeline} may be missing: {why}"));
                 }
             }
-            ends.stored.insert((tenant, timeline), stored.into_iter().max());
+            ends.stored.insert((tenant, timeline), end);
         }
         ends
     }
@@ -80,19 +95,43 @@ impl Safekeepers for Gone {
 }
 
 /// By their HTTP ports.
+#[derive(Clone)]
 pub struct OverHttp {
     pub addresses: Vec<String>,
     pub token: TokenSource,
 }
 
 impl OverHttp {
+    fn request(&self, method: Method, address: &str, path: &str, limit: Duration) -> anyhow::Result<RequestBuilder> {
+        let client = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_TIMEOUT).timeout(limit);
+        let request = client.build()?.request(method, format!("http://{address}{path}"));
+        Ok(match self.token.current()? {
+            Some(token) => request.bearer_auth(token),
+            None => request,
+        })
+    }
+
     async fn ask(&self, address: &str) -> anyhow::Result<Tails> {
-        let client = reqwest::Client::builder().no_proxy().connect_timeout(CONNECT_TIMEOUT).timeout(ANSWER_TIMEOUT);
-        let mut request = client.build()?.post(format!("http://{address}/v1/tails"));
-        if let Some(token) = self.token.current()? {
-            request = request.bearer_auth(token);
-        }
+        let request = self.request(Method::POST, address, "/v1/tails", ANSWER_TIMEOUT)?;
         Ok(request.send().await?.error_for_status()?.json().await?)
+    }
+
+    /// Whether a safekeeper takes WAL, after it was told `wanted`.
+    pub async fn writes(&self, address: &str, wanted: Option<&Writes>) -> anyhow::Result<Writes> {
+        let request = match wanted {
+            Some(wanted) => self.request(Method::POST, address, "/v1/writes", SHORT_TIMEOUT)?.json(wanted),
+            None => self.request(Method::GET, address, "/v1/writes", SHORT_TIMEOUT)?,
+        };
+        Ok(request.send().await?.error_for_status()?.json().await?)
+    }
+
+    /// The first stores that those which answer archive to.
+    pub async fn stores(&self) -> Vec<ObjectStoreId> {
+        let ask = async |address: &String| {
+            let request = self.request(Method::GET, address, "/v1/status", SHORT_TIMEOUT).ok()?;
+            request.send().await.ok()?.json::<Status>().await.ok()?.object_store
+        };
+        join_all(self.addresses.iter().map(ask)).await.into_iter().flatten().collect()
     }
 }
 

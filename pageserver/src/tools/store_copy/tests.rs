@@ -1,5 +1,7 @@
 //! The copier beside a store that changes, killed anywhere. Objects are tiny and no real layers or WAL: `test_restore.py` has those.
 
+mod elsewhere;
+
 use std::{
     collections::BTreeMap,
     sync::{
@@ -239,7 +241,9 @@ async fn restored(from: &ObjectStore, at: Option<Timestamp>) -> anyhow::Result<P
         None
     });
     let (from, into) = (&from.with_faults_for_tests(faults), &memory());
-    let plan = restore(&Wanted { from, into, at, owner: NodeId(1), shows_progress: false }).await?;
+    let plan =
+        restore(&Wanted { from, into, at, owner: NodeId(1), shows_progress: false, mirror: None, borrows: false })
+            .await?;
     assert!(super::super::check(into, None, false, 0, false).await?.problems.is_empty());
     assert_eq!(into.list_all("control").await?.len(), 2);
     Ok(plan)
