@@ -73,6 +73,9 @@ pub struct Config {
     /// The tenant of that database
     #[arg(long, value_name = "ID", requires = "local_cluster")]
     pub local_tenant: Option<TenantId>,
+    /// Change nothing, and run replicas only: the cluster follows the copies of another one (`ogel up --follow`)
+    #[arg(long, env = "OGEL_FOLLOWS_COPIES", hide = true)]
+    pub follows_copies: bool,
     /// Whoever uses this machine needs no login for the console. Refused unless --http-listen is an address that only
     /// this machine reaches
     #[arg(long, env = "OGEL_CONSOLE_OPEN", value_parser = BoolishValueParser::new())]

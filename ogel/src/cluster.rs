@@ -135,6 +135,9 @@ pub struct Cluster {
     /// What serves projects; none until the first one is wanted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub platform: Option<Platform>,
+    /// The second store whose copies it serves, read-only. Earlier releases refuse the field, and would write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
     /// What it was made with; none while nothing is stored yet, and in files of an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     environment: Option<Environment>,
@@ -144,7 +147,7 @@ pub struct Cluster {
 }
 
 /// 16 bytes of the system's randomness.
-fn random_id() -> anyhow::Result<[u8; 16]> {
+pub fn random_id() -> anyhow::Result<[u8; 16]> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| anyhow::anyhow!("the system gives no random bytes: {error}"))?;
     Ok(bytes)
@@ -185,6 +188,7 @@ impl Cluster {
             running: Vec::new(),
             console_port: None,
             platform: None,
+            follows: None,
             environment: None,
             started_with: None,
         })
@@ -210,6 +214,7 @@ impl Cluster {
 
     /// Settles with which settings it is started in this shell, or refuses those that would harm its data. `accept` takes them all the same.
     pub fn start_with(&mut self, layout: &Layout, now: Environment, accept: bool) -> anyhow::Result<()> {
+        let now = self.heeded(now);
         // What the last start had is not kept before the store has answered. Its passwords must count all the same.
         let now = now.or_auth_of(&self.started_with.clone().unwrap_or_default());
         let made_with = match &self.environment {
@@ -226,6 +231,12 @@ impl Cluster {
         let now = if accept { made_with.replaced_by(&now) } else { made_with.with(&now, layout.root())? };
         self.started_with = (self.environment.as_ref() != Some(&now)).then_some(now);
         Ok(())
+    }
+
+    /// What counts of a shell's settings. A follower stores in its folder, and copies nowhere: the shell's stores are
+    /// the one that it reads, and the one that a takeover will make.
+    pub fn heeded(&self, shell: Environment) -> Environment {
+        if self.follows.is_some() { shell.without_stores() } else { shell }
     }
 
     /// Refuses settings of this shell with which it could not have been started.

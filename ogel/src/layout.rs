@@ -19,6 +19,9 @@
 //!   ogel-extensions/NAME/  extensions that were added, with their sources
 //!   ogel-postgresql/     a copy of PostgreSQL 17 that has them; ogel-postgresql-18/ likewise
 //!   ogel-restore/        while `ogel restore` is not finished
+//!   ogel-follow/         a follower's copies, and the key to their store (commands/restore/follow.rs)
+//!   ogel-takeover/       while `ogel takeover` is not finished
+//!   ogel-behind.json     after a takeover, until all is brought over: what opens the store that has the rest
 //!   logs/NODE.log        what each process printed; ogel.log is the daemon's
 //! ```
 
@@ -111,6 +114,21 @@ impl Layout {
     /// What a restore has done so far.
     pub fn restoring(&self) -> PathBuf {
         self.root.join("ogel-restore")
+    }
+
+    /// What makes it a follower.
+    pub fn following(&self) -> PathBuf {
+        self.root.join("ogel-follow")
+    }
+
+    /// What a takeover has done so far.
+    pub fn taking_over(&self) -> PathBuf {
+        self.root.join("ogel-takeover")
+    }
+
+    /// Opens the store from which its own one reads what is not brought over yet.
+    pub fn behind(&self) -> PathBuf {
+        self.root.join("ogel-behind.json")
     }
 
     /// Locked by the daemon.

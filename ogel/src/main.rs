@@ -124,6 +124,8 @@ enum Command {
     Store(commands::store::Args),
     /// Make a new cluster from a bucket alone, when all else is gone
     Restore(commands::restore::Args),
+    /// Make this the cluster that writes, from the copies of one that is lost; says first what is lost with it
+    Takeover(commands::restore::takeover::Args),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
     /// Show the pageservers, move projects between them, drain one for an update
@@ -178,6 +180,7 @@ impl Command {
                 | Self::Down(_)
                 | Self::Check(_)
                 | Self::Restore(_)
+                | Self::Takeover(_)
                 | Self::Store(_)
                 | Self::Extension(_)
                 | Self::Safekeeper(_)
@@ -270,6 +273,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             Command::Check(args) => commands::check::run(&layout, &args, json).await,
             Command::Store(args) => commands::store::run(&layout, &args, json).await,
             Command::Restore(args) => commands::restore::run(&layout, &args, json).await,
+            Command::Takeover(args) => commands::restore::takeover::run(&layout, &args, json).await,
             Command::Url(args) => commands::psql::url(&layout, &args, json).await,
             Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
             Command::Compute(args) => commands::compute::run(&layout, &args, json).await,

@@ -42,7 +42,7 @@ def test_each_block_of_the_manual_is_followed_somewhere():
     assert len(runbooks.blocks()) == text.count("```sh"), "a block without a name"
     tests = "".join(
         (Path(__file__).parent / name).read_text()
-        for name in ("test_runbooks.py", "test_compose.py", "test_upgrade.py", "test_restore.py")
+        for name in ("test_runbooks.py", "test_compose.py", "test_upgrade.py", "test_restore.py", "test_regions.py")
     )
     for name in runbooks.blocks():
         assert re.search(rf'"{name}"', tests), f"nobody follows {name}"

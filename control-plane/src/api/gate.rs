@@ -59,6 +59,9 @@ impl Gate {
 
     /// Refuses a request that the key of this task does not open.
     async fn check(&self, request: &mut Request) -> Result<(), Problem> {
+        if self.parts.config.follows_copies {
+            super::follower::check(request)?;
+        }
         let Some(key) = asker::key().filter(|key| !key.opens_everything()) else { return Ok(()) };
         let closed = || Problem::forbidden(format!("key {:?} does not open this: take another one", key.name));
         if key.scope != KeyScope::All {

@@ -10,6 +10,7 @@ mod account;
 mod branches;
 mod deleted;
 mod endpoints;
+mod follower;
 mod gate;
 mod overview;
 mod own;

@@ -99,14 +99,18 @@ pub fn spawn(
     let mut awaited = vec![
         tasks.spawn(roll_calls(), unwanted::Unwanted::new(parts)),
         tasks.spawn(roll_calls(), metering::Metering::new(parts)),
-        tasks.spawn(every(SECOND), expiry::Expiry::new(parts)),
-        tasks.spawn(every(SECOND), purge::Purge::new(parts)),
         tasks.spawn(every_or(SECOND, given_up), leftovers::Leftovers::new(parts)),
     ];
     tasks.spawn(roll_calls(), wanted::Wanted::new(parts, settled));
     tasks.spawn(roll_calls(), slots::SlotLooks::new(parts));
     tasks.spawn(roll_calls(), data_metering::DataMetering::new(parts));
-    tasks.spawn(roll_calls(), drills::DueDrills::new(parts));
+    // A follower shows a copy as it is, and the original does these.
+    if !parts.config.follows_copies {
+        awaited.push(tasks.spawn(every(SECOND), expiry::Expiry::new(parts)));
+        awaited.push(tasks.spawn(every(SECOND), purge::Purge::new(parts)));
+        tasks.spawn(roll_calls(), drills::DueDrills::new(parts));
+        tasks.spawn(every(SECOND), upgrades::OpenUpgrades::new(parts));
+    }
     // Without a proxy nobody would wake a compute, or tell of its use.
     if parts.config.proxy.is_some() {
         awaited.push(tasks.spawn(roll_calls(), sleep::Sleep::new(parts)));
@@ -121,7 +125,6 @@ pub fn spawn(
     }
     tasks.spawn(every(60 * SECOND), budgets::BudgetReviews::new(parts));
     tasks.spawn(every(SECOND), deleted_sizes::DeletedSizes::new(parts));
-    tasks.spawn(every(SECOND), upgrades::OpenUpgrades::new(parts));
     tasks.spawn(every(SECOND), left_out::LeftOut::new(parts));
     tasks.spawn(every(SECOND), gone_hosts::GoneHosts::new(parts));
     tasks.spawn(every(SECOND), series::Charts::new(parts));

@@ -1,5 +1,6 @@
-//! Settings of the environment that a cluster's data depends on. They are written down when it is made, and in force from then on, whatever
-//! the shell says in which it is started the next time: another object store lacks the data, another retention deletes history.
+//! Settings of the environment that a cluster's data depends on. They are written down when it is made, and in force
+//! from then on, whatever the shell says in which it is started the next time: another object store lacks the data,
+//! another retention deletes history.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -22,6 +23,7 @@ const NONE: &str = "none";
 const SECOND: &str = "OGEL_SECOND_";
 const EVERY: &str = "OGEL_SECOND_EVERY_S";
 const KEEP_DAYS: &str = "OGEL_SECOND_KEEP_DAYS";
+const STOP_WITHOUT_COPY: &str = "OGEL_STOP_WITHOUT_COPY_S";
 /// Only the copier sees them.
 const SECOND_KEYS: [&str; 4] = [
     "OGEL_SECOND_S3_ACCESS_KEY_ID",
@@ -35,7 +37,7 @@ const ELSEWHERE: &str = "in another store its data is missing, and WAL that goes
 const LESS_HISTORY: &str = "with a shorter history, what is older is deleted for good";
 const LESS_WAL: &str = "archived WAL that is not kept is deleted for good";
 
-const KEPT: [Variable; 15] = [
+const KEPT: [Variable; 16] = [
     Variable { name: REMOTE, default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_REGION", default: "", consequence: None },
@@ -57,6 +59,7 @@ const KEPT: [Variable; 15] = [
     Variable { name: "OGEL_SECOND_S3_REGION", default: "", consequence: None },
     Variable { name: EVERY, default: "900", consequence: None },
     Variable { name: KEEP_DAYS, default: "35", consequence: None },
+    Variable { name: STOP_WITHOUT_COPY, default: "0", consequence: None },
 ];
 
 /// The kept variables that are set, by name.
@@ -82,6 +85,9 @@ impl Environment {
             {
                 bail!("{name} is {value}: it must be a whole number above 0");
             }
+            if name == STOP_WITHOUT_COPY && value.parse::<u32>().is_err() {
+                bail!("{name} is {value}: it must be a whole number of seconds, or 0 for never");
+            }
             if name == SECOND_REMOTE && value != NONE && !value.starts_with("s3://") && !value.starts_with("file:") {
                 bail!("{name} is {value}: it can be s3://bucket/prefix, file:///folder or {NONE}");
             }
@@ -96,8 +102,8 @@ impl Environment {
         Environment::read(|name| std::env::var(name).ok())
     }
 
-    /// What is in force when a cluster that was made with these is started with `now`: these, and what does no harm of the others. A value
-    /// that would harm is refused.
+    /// What is in force when a cluster that was made with these is started with `now`: these, and what does no harm of
+    /// the others. A value that would harm is refused.
     pub fn with(&self, now: &Environment, root: &Path) -> anyhow::Result<Environment> {
         let mut together = self.clone();
         for Variable { name, default, consequence } in KEPT {
@@ -134,13 +140,13 @@ impl Environment {
 
     /// What holds for a cluster that is restored elsewhere.
     pub fn without_stores(mut self) -> Environment {
-        self.0.retain(|name, _| !name.starts_with(SECOND));
+        self.0.retain(|name, _| !is_of_copies(name));
         self.without_remote()
     }
 
     /// These, with what `now` says of the second store.
     pub fn with_second_store_of(&self, now: &Environment) -> Environment {
-        let second = now.0.iter().filter(|(name, _)| name.starts_with(SECOND));
+        let second = now.0.iter().filter(|(name, _)| is_of_copies(name));
         self.replaced_by(&Environment(second.map(|(name, value)| (name.clone(), value.clone())).collect()))
     }
 
@@ -181,6 +187,10 @@ impl Environment {
     pub fn remote(&self) -> Option<&str> {
         self.0.get(REMOTE).map(String::as_str)
     }
+}
+
+fn is_of_copies(name: &str) -> bool {
+    name.starts_with(SECOND) || name == STOP_WITHOUT_COPY
 }
 
 /// The store as it is written down: a folder with its whole path, since the next `ogel up` may come from another one.

@@ -10,8 +10,9 @@ use anyhow::Context;
 use clap::Parser;
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::{ObjectStore, RemoteArgs, StoreError, StoreMetrics, item};
+use ogel_process::ports;
 
-use super::{Cluster, environment::Environment};
+use super::{Branch, Cluster, environment::Environment};
 use crate::{cluster::Life, layout::Layout};
 
 /// How the names of these catalogs begin.
@@ -94,7 +95,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// For a store without a copy of the file: `main` alone. The control plane enters the other branches that its catalog has.
+    /// For a store without a copy of the file: `main` alone. The control plane enters the other branches that its
+    /// catalog has.
     pub fn around(tenant: TenantId, main: TimelineId, sql_port: u16) -> anyhow::Result<Cluster> {
         let mut cluster = Cluster { tenant, created: true, ..Cluster::generate(sql_port)? };
         (cluster.branches[0].timeline, cluster.branches[0].life) = (main, Life::default());
@@ -107,10 +109,39 @@ impl Cluster {
         self.started_with = None;
     }
 
+    /// A follower's next copy runs with the nodes, and so the settings, of the one before.
+    pub fn keep_environment_of(&mut self, before: &Cluster) {
+        (self.environment, self.started_with) = (before.environment.clone(), before.started_with.clone());
+    }
+
+    /// It takes the place of `before`, whose ports clients know. A branch that is new here keeps the original's if that
+    /// is free.
+    pub fn keep_ports_of(&mut self, before: &Cluster) -> anyhow::Result<()> {
+        let mut free = ports::FreePorts::besides([before.ports(), self.ports()].concat());
+        let (taken, names) = (before.ports(), self.branches.iter().map(|one| one.name.clone()).collect::<Vec<_>>());
+        (self.safekeepers, self.pageserver) = (before.safekeepers.clone(), before.pageserver.clone());
+        (self.platform, self.console_port) = (before.platform.clone(), before.console_port);
+        for branch in &mut self.branches {
+            let is_renamed = |old: &&Branch| old.timeline == branch.timeline && !names.contains(&old.name);
+            let old = before.branches.iter().find(|old| old.name == branch.name);
+            if let Some(old) = old.or_else(|| before.branches.iter().find(is_renamed)) {
+                (branch.sql_port, branch.http_port, branch.compute_port) =
+                    (old.sql_port, old.http_port, old.compute_port);
+                continue;
+            }
+            for port in [&mut branch.sql_port, &mut branch.http_port].into_iter().chain(&mut branch.compute_port) {
+                if taken.contains(port) || !ports::is_free(*port) {
+                    *port = free.take()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// All its ports become free ones, so that no client of the original comes here.
     pub fn choose_ports_anew(&mut self) -> anyhow::Result<()> {
         let before = self.ports();
-        let mut free = ogel_process::ports::FreePorts::besides(before);
+        let mut free = ports::FreePorts::besides(before);
         (self.platform, self.console_port) = (None, None);
         for node in self.safekeepers.iter_mut().chain([&mut self.pageserver]) {
             (node.pg_port, node.http_port) = (free.take()?, free.take()?);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{print, say};
-use crate::{cluster::Cluster, install::Install, layout::Layout};
+use crate::{cluster::Cluster, daemon::node_variables, install::Install, layout::Layout};
 
 /// Options of `ogel check`.
 #[derive(clap::Args)]
@@ -40,7 +40,7 @@ pub fn remote(layout: &Layout, cluster: &Cluster) -> String {
 pub fn tool(layout: &Layout, cluster: &Cluster, program: &str, words: &[&str]) -> anyhow::Result<Command> {
     let mut command = Command::new(Install::find()?.program(program)?);
     command.args(words).args(["--remote", &remote(layout, cluster)]).stdin(Stdio::null());
-    ogel_process::node::give(&mut command, &cluster.environment().for_nodes());
+    ogel_process::node::give(&mut command, &node_variables(layout, cluster));
     Ok(command)
 }
 

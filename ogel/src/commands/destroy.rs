@@ -64,7 +64,7 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
         match name.to_str().unwrap_or_default() {
             "auth" => delete_files(&path, |name| name == "key" || name == "key.pub" || name.ends_with(".token"))?,
             "extension" => delete_libraries(&path)?,
-            "ogel-extensions" | "ogel-restore" => remove(&path)?,
+            "ogel-extensions" | "ogel-restore" | "ogel-follow" | "ogel-takeover" | "ogel-behind.json" => remove(&path)?,
             name if Layout::is_server(name) => remove(&path)?,
             COPIER => remove_if_empty(&path)?,
             "logs" => delete_files(&path, is_log)?,
@@ -136,6 +136,7 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
     // The store's identity is for those who still have data in it.
     if !store.join("tenants").exists() {
         remove(&store.join("identity.json"))?;
+        remove(&store.join("behind"))?;
     }
     remove_if_empty(store)
 }

@@ -1,4 +1,4 @@
-//! `ogel store copy`, `copies`, `prune` and `drill`: the second store, by hand.
+//! `ogel store copy`, `copies`, `prune`, `drill` and `allow-writes`: the second store, by hand.
 
 use std::{
     fs,
@@ -9,21 +9,28 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
+use ogel_api::{
+    client::http::Http,
+    storage::restore::{TAKEN_OVER, Writes},
+};
+use ogel_object_store::BEHIND_VARIABLE;
+use ogel_service::auth::TokenSource;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{down, print, say, text::ago};
+use super::{confirm, down, print, say, text::ago};
 use crate::{
+    client::Client,
     cluster::{Cluster, environment::Environment},
     daemon::copier_settings,
     install::Install,
     layout::Layout,
     platform::Api,
-    protocol::Request,
+    protocol::{Request, answers::Status},
 };
 
-/// What a drill's cluster sees of the shell's `OGEL_…`: how to read the second store, and where the programs are. All else could lead it to the
-/// cluster that is in use.
+/// What a drill's cluster sees of the shell's `OGEL_…`: how to read the second store, and where the programs are. All
+/// else could lead it to the cluster that is in use.
 const OF_A_DRILL: [&str; 5] =
     ["OGEL_SECOND_S3_", "OGEL_PORT_RANGE", "OGEL_PG_MANIFEST", "OGEL_EXT_DIR", "OGEL_CACHE_DIR"];
 
@@ -43,6 +50,12 @@ pub enum Verb {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Have a cluster write again that a takeover has stopped; only when the cluster that took over is given up
+    AllowWrites {
+        /// Do not ask
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Restore all projects from the second store alone, read them to the end, and throw them away
     Drill {
         /// A folder with room for all that is stored [default: that of temporary files]
@@ -53,6 +66,9 @@ pub enum Verb {
 
 /// Only a copy needs a cluster in the folder; without one the shell says where the second store is.
 pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
+    if let Verb::AllowWrites { yes } = verb {
+        return allow_writes(layout, *yes, json).await;
+    }
     let cluster =
         if matches!(verb, Verb::Copy) { Some(Cluster::load_existing(layout)?) } else { Cluster::load(layout)? };
     let kept = cluster.as_ref().map(Cluster::environment).unwrap_or_default();
@@ -64,7 +80,9 @@ pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<Exi
     };
     let mut command = Command::new(Install::find()?.program("pageserver")?);
     ogel_process::node::give(&mut command, &environment.for_copier());
+    command.env(BEHIND_VARIABLE, layout.behind());
     match verb {
+        Verb::AllowWrites { .. } => unreachable!("it needs no second store, and was taken out before"),
         Verb::Drill { within } => return drill(layout, (url, &environment), within.as_deref(), json).await,
         Verb::Copy => {
             command.args(["store", "copy"]).args(cluster.iter().flat_map(|cluster| copier_settings(layout, cluster)))
@@ -78,6 +96,31 @@ pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<Exi
     let status =
         command.args(json.then_some("--json")).stdin(Stdio::null()).status().await.context("cannot run pageserver")?;
     Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(2)))
+}
+
+/// Ends the stop on all safekeepers. The copier would put it back while it finds the marker.
+async fn allow_writes(layout: &Layout, yes: bool, json: bool) -> anyhow::Result<ExitCode> {
+    let cluster = Cluster::load_existing(layout)?;
+    ensure!(cluster.follows.is_none(), "this cluster is a follower: `ogel takeover` has it write");
+    let status: Option<Status> = Client::ask_if_running(layout, &Request::Status, say).await?;
+    let status = status.context("the safekeepers do not run: `ogel up` starts them, although it then refuses")?;
+    ensure!(
+        status.second_store["taken_over"].is_null(),
+        "the marker is still in the second store, and would stop this cluster again: delete {TAKEN_OVER} there, or \
+         `ogel restart` with another OGEL_SECOND_REMOTE; then repeat the command"
+    );
+    if !yes && status.writes_stopped.is_some() {
+        let risk = "If the cluster that has taken over still runs, both write, and their data drifts apart.";
+        ensure!(confirm::can_ask(), "{risk} Say so with --yes");
+        ensure!(confirm::is_agreed(&format!("{risk} Go on?"))?, "nothing was changed");
+    }
+    let http = Http::new(&layout.token("admin").map_or(TokenSource::None, TokenSource::File))?;
+    for node in &cluster.safekeepers {
+        let allowed = http.delete::<Writes>(&format!("127.0.0.1:{}", node.http_port), "/v1/writes").await;
+        allowed.with_context(|| format!("safekeeper-{} is not told: start it, and repeat the command", node.id))?;
+    }
+    print(json, &json!({ "writes_allowed": true }), |_| "the safekeepers take WAL again: `ogel restart`".into());
+    Ok(ExitCode::SUCCESS)
 }
 
 /// A cluster that is thrown away.

@@ -17,7 +17,7 @@ use crate::{
     platform::{Api, is_here},
     protocol::{
         Request,
-        answers::{BranchStatus, NodeStatus, Status},
+        answers::{BranchStatus, BringingOver, Following, NodeStatus, Status},
     },
 };
 
@@ -70,7 +70,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         shown += &projects::replica_table(&replicas);
         // To be behind is no fault of the cluster's: the exit code does not tell.
         let newer = status.postgres.as_ref().map(|newer| format!("\n{newer}: update OgelBase when its release has it"));
-        let (console, copy) = (console_line(console.as_deref()), copy_line(&status.second_store));
+        let (console, copy) =
+            (console_line(console.as_deref()), copy_line(&status.second_store) + &source_lines(&status));
         format!("{shown}\n\n{console}{copy}{}{}", status.health, newer.unwrap_or_default())
     });
     Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
@@ -81,6 +82,20 @@ fn copy_line(second: &Value) -> String {
     let Some(age_s) = second["age_s"].as_i64() else { return String::new() };
     let lock = if second["is_locked"] == true { ", locked" } else { "" };
     format!("second store: {}{lock}; the newest whole copy is of {}\n", text(&second["store"]), ago(age_s))
+}
+
+/// Which other cluster's copies it serves, or still needs.
+fn source_lines(status: &Status) -> String {
+    let mut lines = String::new();
+    if let Some(Following { store, copied_at: Some(copied_at), age_s: Some(age_s), warning, .. }) = &status.follows {
+        lines += &format!("follows: {store}, read-only; reads are of {copied_at:.0}, {}\n", ago(*age_s));
+        lines.extend(warning.iter().map(|warning| format!("warning: {warning}\n")));
+    }
+    if let Some(BringingOver { store, left_bytes, .. }) = &status.bringing_over {
+        let left = left_bytes.map_or("pages".into(), |bytes| format!("{:.1} MB", bytes as f64 / 1e6));
+        lines += &format!("bringing over: {left} are still read from {store}, which must stay until then\n");
+    }
+    lines
 }
 
 /// A line for each branch, then those processes that complain.

@@ -84,6 +84,8 @@ pub struct Args {
     /// made with other values
     #[arg(long)]
     accept_environment: bool,
+    #[command(flatten)]
+    follower: restore::follow::FollowArgs,
     /// A step of `ogel restore`
     #[arg(long, hide = true, requires = "no_compute")]
     restoring: bool,
@@ -121,6 +123,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             layout.root().display()
         ));
     }
+    args.follower.begin(layout, args.port).await?;
     let request = Request::Up { compute: !args.no_compute };
     let up: Started = loop {
         let (mut client, started) = {
@@ -144,7 +147,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             }
         }
     };
-    let console = Cluster::load_existing(layout)?.console();
+    let cluster = Cluster::load_existing(layout)?;
+    let (console, follows) = (cluster.console(), cluster.follows);
     let mut value = serde_json::to_value(&up)?;
     if let Some(console) = &console {
         value["console"] = console.as_str().into();
@@ -155,7 +159,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
         let url = up.main.map(|main| main.connection_string).unwrap_or_default();
         let (data, logs) = (up.data.display(), up.logs.display());
-        format!("{url}\n\n{}data: {data}\nlogs: {logs}", console_line(console.as_deref()))
+        let follows = follows.map_or(String::new(), |store| format!("follows: {store}, read-only\n"));
+        format!("{url}\n\n{follows}{}data: {data}\nlogs: {logs}", console_line(console.as_deref()))
     });
     Ok(ExitCode::SUCCESS)
 }
@@ -164,6 +169,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 /// settings gets the old ones back.
 pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let before = Cluster::load(layout)?;
+    args.follower.check(layout, before.as_ref())?;
     if before.is_some() {
         let planned = plan(layout, &Install::find()?, before.clone(), args)?;
         let port = args.port.filter(|port| ![0, before.as_ref().map_or(0, sql_port)].contains(port));
@@ -240,7 +246,7 @@ fn check_running(layout: &Layout, args: &Args) -> anyhow::Result<()> {
              command"
         );
     }
-    let shell = Environment::of_this_process()?;
+    let shell = cluster.heeded(Environment::of_this_process()?);
     if shell.asks_for_passwords() && !cluster.environment().asks_for_passwords() {
         say(
             "the cluster runs, and takes OGEL_AUTH at its start only: its ports may ask for no password until `ogel restart` in this shell",
@@ -348,6 +354,12 @@ fn plan(layout: &Layout, install: &Install, existing: Option<Cluster>, args: &Ar
     install.postgres(cluster.pg_version())?;
     cluster.start_with(layout, Environment::of_this_process()?, args.accept_environment)?;
     let settings = cluster.settings.with(&args.pg_settings)?;
+    if cluster.follows.is_some() && (settings != cluster.settings || args.sleep_after.is_some()) {
+        bail!(
+            "a follower has the settings of its original, anew with each copy: change them there, or start this one \
+             with OGEL_PG_SETTINGS=\"NAME=VALUE …\""
+        );
+    }
     if settings != cluster.settings {
         let mut own = install.clone();
         extensions::use_own_server(layout, &mut own);

@@ -34,7 +34,7 @@ pub fn local(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-fn is_storage(name: &str) -> bool {
+pub fn is_storage(name: &str) -> bool {
     name == "pageserver" || name.starts_with("safekeeper-")
 }
 
@@ -87,7 +87,8 @@ impl Daemon {
             .collect::<anyhow::Result<Vec<_>>>()?;
 
         let mut cluster = self.cluster.lock().await;
-        if !cluster.created {
+        let (is_new, follows) = (!cluster.created, cluster.follows.is_some());
+        if is_new {
             say("creating the first timeline");
             self.create(&mut cluster).await.context("the first timeline could not be made; `ogel up` tries again")?;
         }
@@ -95,6 +96,13 @@ impl Daemon {
         let main = cluster.branch("main")?.clone();
         drop(cluster);
         self.remove_unfinished().await;
+        if follows {
+            self.complete_copy().await?;
+        } else if !is_new {
+            // It looks whether another cluster has taken over while this one was away (H98).
+            self.start_copier(&say).await;
+            self.await_writes(&say).await?;
+        }
         if compute {
             self.host.serves_main.store(true, Ordering::Relaxed);
         }

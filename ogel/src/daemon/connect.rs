@@ -73,6 +73,9 @@ impl Daemon {
         let branch = self.cluster.lock().await.branch(name)?.clone();
         let settings = branch.settings.with(changes)?;
         if settings != branch.settings {
+            if self.cluster.lock().await.follows.is_some() {
+                bail!("a follower has the settings of its original, anew with each copy: change them there");
+            }
             if self.door(&branch).await.process.phase.is_awake() {
                 bail!(
                     "the compute of {name} runs, and takes other settings at its start only: stop it with `ogel compute stop {name}`, then \

@@ -54,6 +54,9 @@ impl Daemon {
     async fn store_file(&self) -> anyhow::Result<()> {
         let mut last = self.stored_file.0.lock().await;
         let cluster = self.cluster.lock().await.clone();
+        if cluster.follows.is_some() {
+            return Ok(());
+        }
         let (store, stored) = match &mut *last {
             Some(last) => last,
             none => none.insert((stored::open_store(&self.layout, &cluster.environment())?, Vec::new())),

@@ -1,12 +1,15 @@
 //! Whether all is well, told from what `ogel status` is given: one sentence, and for each trouble its cause and the
 //! next command.
 
-use ogel_api::{process::Phase, storage::safekeeper::NOT_BROUGHT_BACK};
+use ogel_api::{
+    process::Phase,
+    storage::{restore::TakenOver, safekeeper::NOT_BROUGHT_BACK},
+};
 use serde_json::Value;
 
 use crate::{
     layout::{CONTROL_PLANE, COPIER, HOST, PROXY},
-    protocol::answers::{NodeStatus, Status},
+    protocol::answers::{BringingOver, Following, NodeStatus, Status},
 };
 
 /// With less free space than this, the databases of a cluster may end at any moment.
@@ -30,6 +33,26 @@ impl Health {
             let problems = vec!["its first start was not finished: go on with `ogel up`".to_owned()];
             return Health { consequence: Some("there is no database yet".to_owned()), problems, is_lost: false };
         }
+        // All else that is wrong follows from it.
+        if let Some(stop) = &status.writes_stopped {
+            let consequence = Some("another cluster has taken over, so this one takes no writes".to_owned());
+            return Health { consequence, problems: vec![stop.clone()], is_lost: false };
+        }
+        let mut health = Self::of_nodes(status);
+        for (consequence, problem) in of_copies(status) {
+            health.consequence.get_or_insert_with(|| consequence.to_owned());
+            health.problems.push(problem);
+        }
+        if status.is_copy_overdue {
+            health.consequence = Some("commits wait for the next copy, as OGEL_STOP_WITHOUT_COPY_S demands".to_owned());
+            health
+                .problems
+                .push("mend what keeps the copier, or `ogel restart` with OGEL_STOP_WITHOUT_COPY_S=0".into());
+        }
+        health
+    }
+
+    fn of_nodes(status: &Status) -> Health {
         let nodes = &status.nodes;
         let problems: Vec<(&str, String)> =
             nodes.iter().filter_map(|node| Some((node.name.as_str(), problem(node)?))).collect();
@@ -97,6 +120,24 @@ impl Health {
         let consequence = self.consequence.as_deref().unwrap_or("a branch cannot be used");
         format!("Not all is well: {consequence}.\n{}", self.problems.join("\n"))
     }
+}
+
+/// What is wrong with another cluster's copies that this one reads, each with its consequence.
+fn of_copies(status: &Status) -> Vec<(&'static str, String)> {
+    let mut all = Vec::new();
+    if let Some(Following { store, failure, taken_over, lacks, .. }) = &status.follows {
+        let stale = "reads grow older";
+        all.extend(failure.iter().map(|failure| (stale, format!("no newer copy in {store} is opened: {failure}"))));
+        all.extend(taken_over.iter().map(|TakenOver { by, at, .. }| {
+            (stale, format!("{by} has taken over at {at}: follow its second store from a new folder"))
+        }));
+        all.extend(lacks.iter().map(|lack| ("reads may lack commits", format!("in the open copy, {lack}"))));
+    }
+    if let Some(BringingOver { store, failure: Some(failure), .. }) = &status.bringing_over {
+        let problem = format!("not all is brought over from {store}, and it is tried again: {failure}");
+        all.push(("pages that only the copy has may not be readable", problem));
+    }
+    all
 }
 
 /// A database of a project for which its control plane has given up for now.

@@ -5,12 +5,14 @@ mod bring_up;
 mod connect;
 mod console_door;
 mod copies;
+mod follow;
 mod health;
 mod host;
 mod platform;
 mod replace;
 mod specs;
 mod status;
+mod takeover;
 mod why;
 
 use std::{
@@ -43,16 +45,17 @@ use tokio::{
 
 use crate::{
     cluster::{Branch, Cluster},
+    commands::restore,
     extensions,
     install::Install,
     layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
     protocol::{
         NodeAction, Reply, Request, UNKNOWN_REQUEST,
-        answers::{Answer, NodeState, Stopped},
+        answers::{Answer, BringingOver, NodeState, Stopped},
     },
 };
 use platform::Needs;
-pub use specs::copier_settings;
+pub use specs::{copier_settings, node_variables};
 
 /// Longest request line; ours are far shorter.
 const MAX_REQUEST_BYTES: u64 = 64 * 1024;
@@ -78,6 +81,9 @@ pub struct Daemon {
     releases: OnceCell<BTreeMap<PgMajor, String>>,
     /// `ogel.json` as the object store has it.
     stored_file: copies::StoredFile,
+    follower: follow::Follower,
+    /// After a takeover.
+    bringing_over: parking_lot::Mutex<BringingOver>,
     /// For what it does by itself.
     me: Weak<Daemon>,
 }
@@ -89,7 +95,11 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
     if lock.try_lock().is_err() {
         bail!("another ogel runs the cluster in {}", layout.root().display());
     }
-    let cluster = Cluster::load_existing(&layout)?;
+    let cluster = match restore::follow::is_next_ready(&layout) {
+        // The last daemon may have been killed while it changed copies.
+        true => restore::follow::put_in_place(&layout)?,
+        false => Cluster::load_existing(&layout)?,
+    };
     let token = layout.token("admin").map_or(TokenSource::None, TokenSource::File);
     let mut install = Install::find()?;
     install.share_extension(&layout.extension())?;
@@ -120,12 +130,16 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
         began: Timestamp::now(),
         releases: OnceCell::new(),
         stored_file: copies::StoredFile::default(),
+        follower: follow::Follower::default(),
+        bringing_over: parking_lot::Mutex::default(),
         me: me.clone(),
     });
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::spawn(Arc::clone(&daemon).follow_host());
     tokio::spawn(Arc::clone(&daemon).keep_file_stored());
+    tokio::spawn(Arc::clone(&daemon).follow_copies());
+    tokio::spawn(Arc::clone(&daemon).bring_over());
     loop {
         tokio::select! {
             connection = listener.accept() => {
@@ -304,6 +318,7 @@ impl Daemon {
     /// Stops computes first, so that their last WAL finds a quorum, then the pageserver, then the safekeepers. Before
     /// all, the control plane: it would start them again. Tells which computes took too long.
     async fn stop_all(&self, immediate: bool) -> Vec<String> {
+        let _not_while_copies_change = self.follower.changing.lock().await;
         if !immediate {
             self.store_file_soon().await;
         }

@@ -80,7 +80,7 @@ impl Daemon {
         self.wait_until_ready(name).await
     }
 
-    async fn prepare_platform(&self) -> anyhow::Result<Platform> {
+    pub(super) async fn prepare_platform(&self) -> anyhow::Result<Platform> {
         let mut cluster = self.cluster.lock().await;
         if let Some(platform) = &cluster.platform {
             return Ok(platform.clone());

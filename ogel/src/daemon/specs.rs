@@ -3,10 +3,12 @@
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
 use ogel_api::doors::WantedDoor;
+use ogel_object_store::BEHIND_VARIABLE;
 use ogel_process::{node::Spec, ports::FreePorts};
 
 use crate::{
     cluster::{Branch, Cluster, Platform, StorageNode, environment::Environment},
+    commands::restore::follow::FOLLOWS_COPIES,
     install::Install,
     layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
     tokens,
@@ -18,6 +20,7 @@ const HOST_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A host is told by the daemon alone, whatever the shell has for another one.
 const OF_OTHER_HOSTS: [&str; 3] = ["OGEL_CONTROL_PLANE", "OGEL_ADVERTISE", "OGEL_SQL_HOST"];
+const FIRST_KEYS: [&str; 3] = ["OGEL_S3_ACCESS_KEY_ID", "OGEL_S3_SECRET_ACCESS_KEY", "OGEL_S3_SECRET_ACCESS_KEY_FILE"];
 
 /// All nodes of the cluster. The host is told what to run at this port.
 pub fn all(layout: &Layout, cluster: &Cluster, install: &Install, host_port: u16) -> anyhow::Result<Vec<Spec>> {
@@ -27,7 +30,7 @@ pub fn all(layout: &Layout, cluster: &Cluster, install: &Install, host_port: u16
         let (data, log) = (layout.data(&name), layout.log(&name));
         let args = [OsString::from("--data-dir"), data.clone().into()].into_iter().chain(args).collect();
         let program = install.program(program)?;
-        let environment = environment.for_nodes();
+        let environment = node_variables(layout, cluster);
         specs.push(Spec { name, program, args, environment, data, log, stop_timeout: STOP_TIMEOUT, http_port });
         Ok(())
     };
@@ -75,6 +78,19 @@ pub fn all(layout: &Layout, cluster: &Cluster, install: &Install, host_port: u16
     Ok(specs)
 }
 
+/// What the services, and their tools, see of the variables: each with its value, or none to hide the shell's.
+pub fn node_variables(layout: &Layout, cluster: &Cluster) -> Vec<(&'static str, Option<String>)> {
+    let mut all = cluster.environment().for_nodes();
+    all.extend([behind(layout), (FOLLOWS_COPIES, cluster.follows.as_ref().map(|_| "true".to_owned()))]);
+    // Its store is a folder, beside which they would be refused.
+    all.extend(FIRST_KEYS.map(|name| (name, None)).into_iter().filter(|_| cluster.follows.is_some()));
+    all
+}
+
+fn behind(layout: &Layout) -> (&'static str, Option<String>) {
+    (BEHIND_VARIABLE, Some(layout.behind()).filter(|file| file.exists()).map(|file| file.display().to_string()))
+}
+
 /// Only the daemon asks it anything, so its port is another one each time.
 fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16) -> anyhow::Result<Spec> {
     let mut args = vec!["store".into(), "copier".into(), format!("--listen-http=127.0.0.1:{http_port}").into()];
@@ -83,7 +99,7 @@ fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16)
         name: COPIER.into(),
         program: install.program("pageserver")?,
         args,
-        environment: cluster.environment().for_copier(),
+        environment: [cluster.environment().for_copier(), vec![behind(layout)]].concat(),
         data: layout.data(COPIER),
         log: layout.log(COPIER),
         stop_timeout: STOP_TIMEOUT,
@@ -122,7 +138,7 @@ fn platform_node(
     let verb = verb.map(OsString::from).into_iter();
     let args = verb.chain(["--data-dir".into(), data.clone().into()]).chain(args).collect();
     let program = install.program(program)?;
-    let environment = cluster.environment().for_nodes();
+    let environment = node_variables(layout, cluster);
     Ok(Spec { name: name.into(), program, args, environment, data, log, stop_timeout, http_port })
 }
 
@@ -144,6 +160,8 @@ fn host(layout: &Layout, cluster: &Cluster, install: &Install, port: u16) -> any
     let mut spec =
         platform_node(layout, cluster, install, (HOST, "compute", Some("host")), (port, HOST_STOP_TIMEOUT), args)?;
     spec.environment.extend(OF_OTHER_HOSTS.map(|name| (name, None)));
+    // The computes of branches inherit it, and are replicas. Those of projects are made so by the control plane.
+    spec.environment.push(("OGEL_FOLLOW", cluster.follows.as_ref().map(|_| "true".to_owned())));
     Ok(spec)
 }
 
@@ -213,8 +231,8 @@ pub fn door(layout: &Layout, cluster: &Cluster, branch: &Branch, purpose: Use) -
     })
 }
 
-/// Settings from the shell in which the cluster was started; they are not kept. OGEL_PG_SETTING is the compute's own variable, which it does
-/// not read when settings are given to it as arguments.
+/// Settings from the shell in which the cluster was started; they are not kept. OGEL_PG_SETTING is the compute's own
+/// variable, which it does not read when settings are given to it as arguments.
 fn shell_settings() -> Vec<String> {
     let of = |name| std::env::var(name).unwrap_or_default();
     let (words, own) = (of("OGEL_PG_SETTINGS"), of("OGEL_PG_SETTING"));

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
     postgres::{Newer, PgMajor, version_in},
+    storage::restore::Writes,
 };
 use ogel_process::node::{Phase, State};
 use ogel_service::{auth::TokenSource, disk_space};
@@ -18,7 +19,7 @@ use crate::{
     protocol::answers::{BranchStatus, NodeStatus, Status},
 };
 
-use super::{Daemon, bring_up::local, health::Health, specs};
+use super::{Daemon, bring_up::local, health::Health, specs, takeover};
 
 /// A node that does not answer within this time has trouble; long enough for a machine under load.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,12 +76,18 @@ impl Daemon {
             };
             anyhow::Ok(NodeStatus { name: name.clone(), branch: branch.cloned(), process, http_port: *port, detail })
         }));
-        let nodes = answers.await.into_iter().collect::<anyhow::Result<_>>()?;
-        Ok(self.judge(cluster, nodes, self.branch_list(cluster, doors).await).await)
+        let (answers, writes) = tokio::join!(answers, self.writes(cluster));
+        let nodes = answers.into_iter().collect::<anyhow::Result<_>>()?;
+        Ok(self.judge(cluster, (nodes, &writes), self.branch_list(cluster, doors).await).await)
     }
 
     /// Adds what is known of the cluster as a whole, and whether all is well.
-    async fn judge(&self, cluster: &Cluster, nodes: Vec<NodeStatus>, branches: Vec<BranchStatus>) -> Status {
+    async fn judge(
+        &self,
+        cluster: &Cluster,
+        (nodes, writes): (Vec<NodeStatus>, &[Option<Writes>]),
+        branches: Vec<BranchStatus>,
+    ) -> Status {
         let mut told = match &cluster.platform {
             Some(platform) => self.troubles(platform).await,
             None => Value::Null,
@@ -95,6 +102,10 @@ impl Daemon {
         // The control plane knows the versions of projects, too.
         let postgres = serde_json::from_value(take("postgres")).ok().or(postgres);
         let status = Status {
+            follows: self.following(cluster.follows.as_ref()),
+            bringing_over: self.still_bringing_over(),
+            writes_stopped: takeover::stop_of(writes),
+            is_copy_overdue: takeover::is_overdue(writes),
             dir: self.layout.root().to_owned(),
             tenant: Some(cluster.tenant),
             created: cluster.created,

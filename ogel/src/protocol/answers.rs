@@ -10,7 +10,7 @@ use ogel_api::{
     platform::Why,
     postgres::{Newer, PgMajor},
     process::{Phase, State},
-    storage::safekeeper::Rejoining,
+    storage::{restore::TakenOver, safekeeper::Rejoining},
 };
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
@@ -141,6 +141,14 @@ pub struct Status {
     pub pg_versions: Vec<String>,
     /// The copier's own status, handed on as it came.
     pub second_store: Value,
+    /// Of a follower.
+    pub follows: Option<Following>,
+    /// After a takeover, while the cluster needs the store that it has taken over from.
+    pub bringing_over: Option<BringingOver>,
+    /// Why the safekeepers take no WAL any more.
+    pub writes_stopped: Option<String>,
+    /// Commits wait for a copy, as `OGEL_STOP_WITHOUT_COPY_S` demands.
+    pub is_copy_overdue: bool,
     /// Databases that do not start, handed on from the control plane.
     pub troubles: Value,
     /// Replication slots in trouble, handed on from the control plane.
@@ -149,6 +157,30 @@ pub struct Status {
     /// The consequence and all `problems`, for people.
     pub health: String,
     pub problems: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Following {
+    pub store: String,
+    /// When the open copy was begun: reads see every commit from before.
+    pub copied_at: Option<Timestamp>,
+    pub age_s: Option<i64>,
+    /// What that copy lacks.
+    pub lacks: Vec<String>,
+    pub taken_over: Option<TakenOver>,
+    /// What its owner should know, although all is well.
+    pub warning: Option<String>,
+    /// Why no newer copy is opened.
+    pub failure: Option<String>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct BringingOver {
+    pub store: String,
+    /// `None` until they are counted.
+    pub left_bytes: Option<u64>,
+    /// Why the last try has not brought all.
+    pub failure: Option<String>,
 }
 
 impl Status {

@@ -49,7 +49,7 @@ impl Launcher {
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = settings(project, &self.inherited_settings(&endpoint, timeline).await?, &endpoint);
         let life = (self.lives.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
-        let (tenant, follows) = (project.tenant, endpoint.follows);
+        let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
         let start = async {
             let lease = self.pageservers.lease(tenant).await?;
             let serves = Serves { tenant, timeline, pg_version, follows, pageserver: lease.page_address.clone() };

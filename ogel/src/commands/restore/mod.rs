@@ -6,20 +6,20 @@
 //! | `programs.rs` | how the services' programs are run for it, and with which stores |
 //! | `stage.rs` | the new store, the safekeepers' folders, and at last `ogel.json` |
 //! | `report.rs` | what has come back, and how old it is |
+//! | `follow.rs` | `ogel up --follow`: a restore of each copy, for reading |
+//! | `takeover.rs`, `loss.rs` | `ogel takeover`: a restore that stops the original, and says what is lost |
 //!
-//! The folder `ogel-restore` is there until all is done. Without `ogel.json` beside it, a second attempt begins anew and keeps the layers that were
-//! copied; with it, only the start is left. No compute runs before that folder has gone.
+//! The folder `ogel-restore` is there until all is done. Without `ogel.json` beside it, a second attempt begins anew
+//! and keeps the layers that were copied; with it, only the start is left. No compute runs before that folder has gone.
 
+pub mod follow;
+mod loss;
 mod programs;
 mod report;
 mod stage;
+pub mod takeover;
 
-use std::{
-    fs,
-    path::PathBuf,
-    process::ExitCode,
-    time::{Duration, Instant},
-};
+use std::{fs, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use futures::TryStreamExt;
@@ -44,16 +44,14 @@ use crate::{
     moment::Moment,
 };
 use programs::Programs;
-use stage::Staged;
+pub use stage::Staged;
 
 /// What a shell says of a command that Ctrl-C has ended.
 const INTERRUPTED: u8 = 130;
-/// A pageserver may have a segment after another to ingest before it can answer.
-const INGEST_PATIENCE: Duration = Duration::from_secs(600);
 const PASSWORDS_KEY_BYTES: usize = 32;
 
 /// Options of `ogel restore`.
-#[derive(clap::Args)]
+#[derive(Default, clap::Args)]
 #[command(
     after_help = "A bucket is read with OGEL_SECOND_S3_ENDPOINT, _REGION, _ACCESS_KEY_ID and _SECRET_ACCESS_KEY, or without these with \
                   OGEL_S3_…. The new cluster stores where OGEL_REMOTE says, which must be empty, or in its own folder."
@@ -83,6 +81,23 @@ pub struct Args {
     /// Which cluster, where several have shared the store
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+}
+
+/// How a follower's or a takeover's restore differs from that of `ogel restore`.
+#[derive(Default)]
+struct Manner {
+    /// When the copy was begun that a takeover has chosen. It has also seen to what else is in the folder.
+    copy: Option<Timestamp>,
+    /// Layers and whole segments stay in the copy, until the daemon has brought them over.
+    borrows: bool,
+    /// A follower's objects, which need not be fetched again.
+    mirror: Option<PathBuf>,
+    /// The `passwords.key` is the folder's, which a follower's control plane may have made up.
+    is_key_unchecked: bool,
+    /// Clients know the ports of this cluster.
+    ports_of: Option<Cluster>,
+    /// The catalog's branches of `main` get ports at once, so that they can keep them from copy to copy.
+    follows: bool,
 }
 
 /// `ogel-restore/attempt.json`: what makes a store that is not empty this restore's own.
@@ -130,11 +145,34 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 async fn restore(layout: &Layout, args: &Args) -> anyhow::Result<report::Report> {
     let from = in_full("the store to restore from", &args.from)?;
-    let programs = Programs::new(layout, &from)?;
+    takeover::refuse_unfinished(layout)?;
+    let programs = Programs::opened_by(layout, programs::opening_of(&from, None)?)?;
+    let (mut report, staged) = restore_storage(layout, args, &programs, &Manner::default()).await?;
+    serve(layout, args, &programs, &mut report, &staged).await?;
+    Ok(report)
+}
+
+impl Args {
+    fn words_of_up(&self) -> Vec<String> {
+        let mut words = vec!["up".to_owned()];
+        words.extend(self.port.map(|port| format!("--port={port}")));
+        words.extend(self.auth.then(|| "--auth".to_owned()));
+        words
+    }
+}
+
+/// Afterwards the storage runs with all timelines, and no compute may yet.
+async fn restore_storage(
+    layout: &Layout,
+    args: &Args,
+    programs: &Programs,
+    manner: &Manner,
+) -> anyhow::Result<(report::Report, Staged)> {
+    let from = programs.from.clone();
     let claim = Claim::take(layout).await?;
     let attempt = Attempt::load(layout)?;
     let staged = match (layout.config().exists(), attempt) {
-        (false, attempt) => stage(layout, args, &programs, attempt).await?,
+        (false, attempt) => stage(layout, args, (programs, manner), attempt).await?,
         (true, Some(Attempt { from: before, staged: Some(staged), .. })) if before == from => staged,
         (true, Some(Attempt { from, .. })) => bail!(unfinished(layout, &from)),
         (true, None) => bail!(
@@ -144,10 +182,7 @@ async fn restore(layout: &Layout, args: &Args) -> anyhow::Result<report::Report>
         ),
     };
     claim.keep();
-    let mut words = vec!["up".to_owned()];
-    words.extend(args.port.map(|port| format!("--port={port}")));
-    words.extend(args.auth.then(|| "--auth".to_owned()));
-    let storage_only = [&words[..], &["--no-compute".to_owned(), "--restoring".to_owned()]].concat();
+    let storage_only = [args.words_of_up(), vec!["--no-compute".to_owned(), "--restoring".to_owned()]].concat();
     programs
         .ogel(&storage_only)
         .await
@@ -155,10 +190,22 @@ async fn restore(layout: &Layout, args: &Args) -> anyhow::Result<report::Report>
     let cluster = Cluster::load_existing(layout)?;
     let http = Http::new(&layout.token("admin").map_or(TokenSource::None, TokenSource::File))?;
     remake_orphans(&http, &cluster, &staged).await?;
-    let mut report = report::Report::gather(&http, &cluster, &from, &staged).await;
+    Ok((report::Report::gather(&http, &cluster, &from, &staged).await, staged))
+}
 
-    fs::remove_file(Attempt::path(layout))?;
-    fs::remove_dir_all(layout.restoring())?;
+/// Ends the restore, and starts the rest of the cluster. It can be repeated.
+async fn serve(
+    layout: &Layout,
+    args: &Args,
+    programs: &Programs,
+    report: &mut report::Report,
+    staged: &Staged,
+) -> anyhow::Result<()> {
+    if is_unfinished(layout) {
+        fs::remove_file(Attempt::path(layout))?;
+    }
+    stage::remove_folder(&layout.restoring())?;
+    let mut words = args.words_of_up();
     words.extend(args.no_compute.then(|| "--no-compute".to_owned()));
     programs.ogel(&words).await.context("all is restored, but not all has started: `ogel up` tries again")?;
     if staged.has_catalog {
@@ -167,7 +214,7 @@ async fn restore(layout: &Layout, args: &Args) -> anyhow::Result<report::Report>
             .await
             .context("all is restored, but projects are not served: `ogel project list` tries again")?;
     }
-    Ok(report)
+    Ok(())
 }
 
 /// What to say of a folder in which a restore was cut short.
@@ -180,6 +227,7 @@ fn unfinished(layout: &Layout, from: &str) -> String {
 
 /// Refuses a folder in which a restore was cut short: computes could begin where branches have still to be made.
 pub fn refuse_unfinished(layout: &Layout) -> anyhow::Result<()> {
+    takeover::refuse_unfinished(layout)?;
     Attempt::load(layout)?.map_or(Ok(()), |attempt| bail!(unfinished(layout, &attempt.from)))
 }
 
@@ -189,11 +237,16 @@ pub fn is_unfinished(layout: &Layout) -> bool {
 }
 
 /// All that is done before anything runs. An attempt that has copied nothing leaves no trace.
-async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option<Attempt>) -> anyhow::Result<Staged> {
+async fn stage(
+    layout: &Layout,
+    args: &Args,
+    (programs, manner): (&Programs, &Manner),
+    before: Option<Attempt>,
+) -> anyhow::Result<Staged> {
     let at = match args.at.as_deref().map(Moment::parse_now).transpose()? {
         Some(Moment::Lsn(lsn)) => bail!("{lsn} is a place in the WAL: give --at a time"),
         Some(Moment::Time(time)) => Some(time),
-        None => None,
+        None => manner.copy,
     };
     let key = args.passwords_key.as_ref().map(read_passwords_key).transpose()?;
     if let Some(folder) = &args.extensions {
@@ -201,7 +254,7 @@ async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option
     }
     // Beside a new store elsewhere, this folder is an earlier cluster's store, and may be all that is left of it.
     let own_store = programs.environment.remote().is_none_or(|url| url == layout.remote_url()).then(|| layout.remote());
-    if before.is_none() {
+    if before.is_none() && manner.copy.is_none() {
         claim::refuse_strangers_but(layout, &[&[layout.restoring()], own_store.as_slice()].concat())?;
     }
     let store = stored::open_store(layout, &programs.environment)?;
@@ -218,7 +271,8 @@ async fn stage(layout: &Layout, args: &Args, programs: &Programs, before: Option
     }
     let mut attempt = Attempt { from: programs.from.clone(), into: store.identity_or_new().await?, staged: None };
     attempt.save(layout)?;
-    let wanted = stage::Wanted { layout, args, programs, store: &store, into: attempt.into, at, passwords_key: key };
+    let wanted =
+        stage::Wanted { layout, args, programs, manner, store: &store, into: attempt.into, at, passwords_key: key };
     let (cluster, staged) = match wanted.stage().await {
         Err(error) if !has_objects(&store).await.unwrap_or(true) => {
             fs::remove_dir_all(layout.restoring())?;
@@ -254,8 +308,9 @@ async fn has_objects(store: &ObjectStore) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// A branch of which nothing can be read keeps its name and address, and begins where what is stored of its ancestor ends.
-async fn remake_orphans(http: &Http, cluster: &Cluster, staged: &Staged) -> anyhow::Result<()> {
+/// A branch of which nothing can be read keeps its name and address, and begins where what is stored of its ancestor
+/// ends.
+pub async fn remake_orphans(http: &Http, cluster: &Cluster, staged: &Staged) -> anyhow::Result<()> {
     let local = |port: u16| format!("127.0.0.1:{port}");
     for orphan in &staged.orphans {
         let wanted = timelines::Wanted {
@@ -271,18 +326,4 @@ async fn remake_orphans(http: &Http, cluster: &Cluster, staged: &Staged) -> anyh
         made.with_context(|| format!("timeline {} cannot be made anew: repeat the command", orphan.timeline))?;
     }
     Ok(())
-}
-
-/// Asks again as long as the pageserver says "later".
-async fn when_ingested<T>(ask: impl AsyncFn() -> Result<T, ogel_service::http::ApiError>) -> anyhow::Result<T> {
-    let began = Instant::now();
-    loop {
-        match ask().await {
-            Err(refusal) if refusal.status.as_u16() == 503 && began.elapsed() < INGEST_PATIENCE => {
-                say(&format!("waiting for the pageserver: {}", refusal.error));
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-            answer => return answer.map_err(|refusal| anyhow::anyhow!("{}", refusal.error)),
-        }
-    }
 }

@@ -1,11 +1,13 @@
 //! The programs that do the steps of a restore, and the variables that they see.
 //!
-//! The shell may still have those of the cluster that is gone. The store that is read is given to the one program that reads it, and to no other: the
-//! new cluster must never write there (H56).
+//! The shell may still have those of the cluster that is gone. The store that is read is never given to a program as
+//! one that it may write to (H56).
 
-use std::{ffi::OsStr, path::PathBuf, process::Stdio};
+use std::{collections::BTreeMap, ffi::OsStr, path::PathBuf, process::Stdio};
 
 use anyhow::{Context, ensure};
+use ogel_api::storage::restore::NewestCopy;
+use ogel_object_store::{BEHIND_VARIABLE, Opening};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
@@ -18,10 +20,11 @@ const SECOND_KEYS: &str = "OGEL_SECOND_S3_";
 pub struct Programs {
     /// The store that is read.
     pub from: String,
+    pub opening: Opening,
     /// Of the new cluster, as far as the shell says it.
     pub environment: Environment,
     into: String,
-    root: PathBuf,
+    layout: Layout,
     install: Install,
 }
 
@@ -34,46 +37,71 @@ fn is_within(url: &str, other: &str) -> bool {
     url.strip_prefix(other).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// What opens the store that is read: the shell's keys of a second store if they are this one's, else those that were
+/// `kept` for it, else the shell's keys of a first store.
+pub fn opening_of(from: &str, kept: Option<&Opening>) -> anyhow::Result<Opening> {
+    ensure!(
+        from.starts_with("s3://") || from.starts_with("file://"),
+        "{from} is no store: write s3://bucket/prefix, or file:///folder"
+    );
+    let second = std::env::var("OGEL_SECOND_REMOTE").ok();
+    let is_second = second.is_none_or(|second| second.trim().trim_end_matches('/') == from);
+    let given: BTreeMap<_, _> = variables(SECOND_KEYS).filter(|_| is_second).collect();
+    let mut settings = match kept.filter(|kept| kept.url() == from) {
+        Some(kept) => kept.0.clone(),
+        None if given.is_empty() => {
+            variables(FIRST_KEYS).map(|(name, value)| (name.replacen(FIRST_KEYS, SECOND_KEYS, 1), value)).collect()
+        }
+        None => BTreeMap::new(),
+    };
+    if given.contains_key("OGEL_SECOND_S3_ACCESS_KEY_ID") {
+        settings.retain(|name, _| name.ends_with("_ENDPOINT") || name.ends_with("_REGION"));
+    }
+    settings.extend(given);
+    settings.insert("OGEL_SECOND_REMOTE".into(), from.to_owned());
+    // A daemon reads it later, and from another folder.
+    if let Some(file) = settings.get_mut("OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE").filter(|file| !file.is_empty()) {
+        *file = std::path::absolute(&*file)?.to_string_lossy().into_owned();
+    }
+    Ok(Opening(settings))
+}
+
 impl Programs {
-    /// Refuses a new store that is the one to read, or lies in it.
-    pub fn new(layout: &Layout, from: &str) -> anyhow::Result<Self> {
-        ensure!(
-            from.starts_with("s3://") || from.starts_with("file://"),
-            "{from} is no store: write s3://bucket/prefix, or file:///folder"
-        );
+    /// For a new store where the shell says. Refuses one that is the one to read, or lies in it.
+    pub fn opened_by(layout: &Layout, opening: Opening) -> anyhow::Result<Self> {
         let is_bucket = std::env::var("OGEL_REMOTE").is_ok_and(|url| url.trim().starts_with("s3:"));
-        let is_hidden = |name: &str| name.starts_with(SECOND) || name.starts_with(FIRST_KEYS) && !is_bucket;
-        let environment = Environment::read(|name| std::env::var(name).ok().filter(|_| !is_hidden(name)))?;
-        let into = environment.remote().map_or_else(|| layout.remote_url(), str::to_owned);
-        let programs = Self {
-            from: from.to_owned(),
-            environment,
-            into,
-            root: layout.root().to_owned(),
-            install: Install::find()?,
-        };
-        let endpoint = programs.reading().into_iter().find(|(name, _)| name == "OGEL_SECOND_S3_ENDPOINT");
-        let is_same_service = !is_bucket
-            || endpoint.as_ref().map(|(_, value)| value.as_str()) == programs.environment.value("OGEL_S3_ENDPOINT");
-        ensure!(
-            !is_same_service || !is_within(&programs.into, from) && !is_within(from, &programs.into),
-            "the new cluster would store in {}, and {from} is only read: name an empty store elsewhere in OGEL_REMOTE, or a new folder with --dir",
-            programs.into
-        );
-        Ok(programs)
+        Self::new(layout, opening, |name| name.starts_with(FIRST_KEYS) && !is_bucket)
     }
 
-    /// The settings of the store that is read, as those of a second store.
-    fn reading(&self) -> Vec<(String, String)> {
-        let second = std::env::var("OGEL_SECOND_REMOTE").ok();
-        let is_second = second.is_none_or(|second| second.trim().trim_end_matches('/') == self.from);
-        let mut settings: Vec<_> = variables(SECOND_KEYS).filter(|_| is_second).collect();
-        if settings.is_empty() {
-            settings =
-                variables(FIRST_KEYS).map(|(name, value)| (name.replacen(FIRST_KEYS, SECOND_KEYS, 1), value)).collect();
-        }
-        settings.push(("OGEL_SECOND_REMOTE".into(), self.from.clone()));
-        settings
+    /// For a new store in the folder, whatever the shell says.
+    pub fn in_folder(layout: &Layout, opening: Opening) -> anyhow::Result<Self> {
+        Self::new(layout, opening, |name| name.starts_with(FIRST_KEYS) || name == "OGEL_REMOTE")
+    }
+
+    fn new(layout: &Layout, opening: Opening, is_unused: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
+        let is_hidden = |name: &str| name.starts_with(SECOND) || is_unused(name);
+        let environment = Environment::read(|name| std::env::var(name).ok().filter(|_| !is_hidden(name)))?;
+        let into = environment.remote().map_or_else(|| layout.remote_url(), str::to_owned);
+        let (from, endpoint) = (opening.url().to_owned(), opening.0.get("OGEL_SECOND_S3_ENDPOINT"));
+        let is_same_service =
+            !into.starts_with("s3:") || endpoint.map(String::as_str) == environment.value("OGEL_S3_ENDPOINT");
+        ensure!(
+            !is_same_service || !is_within(&into, &from) && !is_within(&from, &into),
+            "the new cluster would store in {into}, and {from} is only read: name an empty store elsewhere in \
+             OGEL_REMOTE, or a new folder with --dir"
+        );
+        Ok(Self { from, opening, environment, into, layout: layout.clone(), install: Install::find()? })
+    }
+
+    /// Tells of the newest copy. `known` is a number that a copy was seen to have, or 0; a `follower` leaves its note.
+    pub async fn newest(&self, known: u64, follower: Option<&str>) -> anyhow::Result<NewestCopy> {
+        let mut command = self.command(self.install.program("pageserver")?);
+        command.args(["store", "newest", &format!("--known={known}")]).envs(&self.opening.0);
+        command.args(follower.map(|id| format!("--follower={id}"))).stderr(Stdio::piped());
+        let output = command.spawn().context("cannot run pageserver")?.wait_with_output().await?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{}", said.trim().trim_start_matches("error: "));
+        serde_json::from_slice(&output.stdout).context("the answer of pageserver is not understood")
     }
 
     fn command(&self, program: PathBuf) -> Command {
@@ -82,8 +110,12 @@ impl Programs {
         for (name, _) in variables(SECOND).chain(unused) {
             command.env_remove(name);
         }
+        if self.environment.remote().is_none() {
+            command.env_remove("OGEL_REMOTE");
+        }
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).kill_on_drop(true);
-        // SAFETY: prctl is async-signal-safe and touches no memory. A step that outlived a killed restore would write beside the next attempt.
+        // SAFETY: prctl is async-signal-safe and touches no memory. A step that outlived a killed restore would write
+        // beside the next attempt.
         unsafe {
             command.pre_exec(|| {
                 libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
@@ -98,7 +130,9 @@ impl Programs {
         let mut command = self.command(self.install.program(program)?);
         command.args(words).env("OGEL_REMOTE", &self.into);
         if program == "pageserver" {
-            command.envs(self.reading());
+            command.envs(&self.opening.0);
+        } else {
+            command.env(BEHIND_VARIABLE, self.layout.behind());
         }
         let answer = answer_of(command, program).await?;
         serde_json::from_slice(&answer).with_context(|| format!("the answer of {program} is not understood"))
@@ -107,7 +141,7 @@ impl Programs {
     /// Runs `ogel` on the new cluster.
     pub async fn ogel(&self, words: &[String]) -> anyhow::Result<()> {
         let mut command = self.command(std::env::current_exe()?);
-        command.arg("--dir").arg(&self.root).args(words);
+        command.arg("--dir").arg(self.layout.root()).args(words);
         answer_of(command, "ogel up").await.map(drop)
     }
 }

@@ -1,49 +1,57 @@
 //! What has come back, how old it is, and what has not.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use ogel_api::{client::http::Http, storage::pageserver::Moment};
 use ogel_ids::{TenantId, TimelineId};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{
-    stage::{Named, Staged},
-    when_ingested,
+use super::stage::{Named, Staged};
+use crate::{
+    cluster::Cluster,
+    commands::{say, text::ago},
+    layout::Layout,
+    platform::Api,
+    protocol::Request,
+    target::MAIN,
 };
-use crate::{cluster::Cluster, commands::text::ago, layout::Layout, platform::Api, protocol::Request, target::MAIN};
 
 /// Longer than a pageserver waits for WAL before it says "later".
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
+/// A pageserver may have a segment after another to ingest before it can answer.
+const INGEST_PATIENCE: Duration = Duration::from_secs(600);
 
 /// The answer of `ogel restore`.
-#[derive(Serialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Report {
-    from: String,
+    pub from: String,
     /// When the copy was begun; null for a cluster's own store.
     copied_at: Option<String>,
     objects: u64,
     bytes: u64,
     connection_string: String,
-    projects: Vec<Project>,
+    pub projects: Vec<Project>,
     /// Branches whose own changes are lost.
     remade: Vec<String>,
     /// Branches that have all their pages, but not the WAL of the last ones.
     without_last_wal: Vec<String>,
     /// Passwords that work but cannot be shown.
     passwords_unknown: usize,
-    problems: Vec<String>,
+    pub problems: Vec<String>,
 }
 
-#[derive(Serialize)]
-struct Project {
-    name: String,
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Project {
+    pub name: String,
     #[serde(skip)]
     id: Option<String>,
+    /// That of its default branch.
+    pub timeline: Option<TimelineId>,
     /// The last one of its default branch; null if there has been none.
-    last_commit: Option<Timestamp>,
+    pub last_commit: Option<Timestamp>,
     /// Why it cannot be read.
-    problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 /// The time of a timeline's last commit. It returns when the pageserver has all of it.
@@ -55,8 +63,16 @@ pub async fn last_commit(
     let address = format!("127.0.0.1:{}", cluster.pageserver.http_port);
     let path = format!("/v1/tenant/{tenant}/timeline/{timeline}/lsn_by_time");
     let at = [("at", "9000-01-01T00:00:00Z")];
-    let head: Moment =
-        when_ingested(async || http.within(ANSWER_TIMEOUT).get_with_query(&address, &path, &at).await).await?;
+    let began = Instant::now();
+    let head: Moment = loop {
+        match http.within(ANSWER_TIMEOUT).get_with_query(&address, &path, &at).await {
+            Err(refusal) if refusal.status.as_u16() == 503 && began.elapsed() < INGEST_PATIENCE => {
+                say(&format!("waiting for the pageserver: {}", refusal.error));
+            }
+            answer => break answer.map_err(|refusal| anyhow::anyhow!("{}", refusal.error))?,
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
     Ok(head.newest_commit.map(|time| time.parse()).transpose()?)
 }
 
@@ -78,7 +94,13 @@ impl Report {
             let found = last_commit(http, cluster, (named.tenant, named.timeline)).await;
             let problem = found.as_ref().err().map(|error| format!("{error:#}"));
             let (name, id) = (named.project.clone(), named.project_id.clone());
-            projects.push(Project { name, id, last_commit: found.ok().flatten(), problem });
+            projects.push(Project {
+                name,
+                id,
+                timeline: Some(named.timeline),
+                last_commit: found.ok().flatten(),
+                problem,
+            });
         }
         let name = |timeline: TimelineId| match all
             .iter()
@@ -122,6 +144,13 @@ impl Report {
         }));
         lines.push(String::new());
         lines.extend(self.problems.iter().map(|problem| format!("Not whole: {problem}.")));
+        lines.extend(self.remarks());
+        lines.join("\n")
+    }
+
+    /// What else its owner has to know, and at last the connection string.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         if !self.remade.is_empty() {
             lines.push(format!(
                 "These began later than the store reaches. They begin at its end now, without their own changes: {}.",
@@ -142,7 +171,7 @@ impl Report {
             ));
         }
         lines.push(format!("The cluster has no second store yet.\n\n{}", self.connection_string));
-        lines.join("\n")
+        lines
     }
 
     /// Whether all that it tells of can be read.

@@ -13,7 +13,7 @@ use ogel_object_store::ObjectStore;
 use ogel_service::durable_file;
 use serde::{Deserialize, Serialize};
 
-use super::{Args, programs::Programs};
+use super::{Args, Manner, programs::Programs};
 use crate::{
     cluster::{Branch, Cluster, DEFAULT_PORT, Life, stored},
     commands::say,
@@ -62,10 +62,11 @@ pub struct Filled {
     pub to: Lsn,
 }
 
-pub struct Wanted<'a> {
+pub(super) struct Wanted<'a> {
     pub layout: &'a Layout,
     pub args: &'a Args,
     pub programs: &'a Programs,
+    pub manner: &'a Manner,
     /// The new one, and its identity.
     pub store: &'a ObjectStore,
     pub into: ObjectStoreId,
@@ -73,7 +74,7 @@ pub struct Wanted<'a> {
     pub passwords_key: Option<Vec<u8>>,
 }
 
-fn remove_folder(path: &Path) -> anyhow::Result<()> {
+pub fn remove_folder(path: &Path) -> anyhow::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("cannot delete {}", path.display())),
@@ -97,15 +98,15 @@ fn put_aside(path: &Path) -> anyhow::Result<()> {
 impl Wanted<'_> {
     /// Returns the content of `ogel.json`, which is not written yet.
     pub async fn stage(&self) -> anyhow::Result<(Cluster, Staged)> {
-        say(&format!("copying from {} into {}", self.programs.from, self.store.url()));
-        let mut words = ["store", "restore", "--owner=1"].map(str::to_owned).to_vec();
-        words.extend(self.at.map(|at| format!("--at={at:.6}")));
-        let mut plan: Plan = self.step("pageserver", &words, &[]).await?;
+        let mut plan = self.take_objects().await?;
         self.place_passwords_key()?;
         let (mut cluster, catalog) = self.find_cluster(&mut plan).await?;
         let (has_catalog, catalog) = (catalog.is_some(), catalog.unwrap_or_default());
         ensure!(
-            self.passwords_key.is_none() || catalog.passwords == 0 || catalog.passwords_known > 0,
+            self.passwords_key.is_none()
+                || self.manner.is_key_unchecked
+                || catalog.passwords == 0
+                || catalog.passwords_known > 0,
             "--passwords-key opens none of the passwords, so it is another cluster's: give the right one, or none"
         );
         let timelines = plan.timelines.iter().map(|planned| planned.timeline);
@@ -124,14 +125,49 @@ impl Wanted<'_> {
         }
         plan.timelines.iter().for_each(|planned| cluster.note_pg_version(PgMajor::of_num(planned.pg_version_num)));
         cluster.move_to(&self.programs.environment);
-        if self.args.port == Some(0) {
-            cluster.choose_ports_anew()?;
+        match &self.manner.ports_of {
+            Some(follower) => cluster.keep_ports_of(follower)?,
+            None if self.args.port == Some(0) => cluster.choose_ports_anew()?,
+            None => {}
         }
         let filled = self.make_safekeepers(&cluster, &plan).await?;
         self.place_extensions().await?;
         let Plan { copied_at, objects, bytes, .. } = plan.clone();
         let orphans = orphans_to_remake(&plan.orphans, &cluster.unfinished);
         Ok((cluster, Staged { copied_at, objects, bytes, problems, has_catalog, catalog, orphans, filled }))
+    }
+
+    /// Fills the new store. One that has borrowed gets the file by which all programs find the copy.
+    async fn take_objects(&self) -> anyhow::Result<Plan> {
+        say(&format!("copying from {} into {}", self.programs.from, self.store.url()));
+        let mut words = ["store", "restore", "--owner=1"].map(str::to_owned).to_vec();
+        words.extend(self.at.map(|at| format!("--at={at:.6}")));
+        words.extend(self.manner.borrows.then(|| "--borrow".to_owned()));
+        let mirror = self.manner.mirror.iter().flat_map(|folder| [Path::new("--mirror"), folder]);
+        let mirror: Vec<&Path> = mirror.collect();
+        let plan = self.step("pageserver", &words, &mirror).await?;
+        let file = self.layout.behind();
+        if self.store.is_borrowing().await? {
+            durable_file::replace_secret(&file, &serde_json::to_vec(&self.programs.opening)?)?;
+        } else if file.exists() {
+            fs::remove_file(&file)?;
+        }
+        Ok(plan)
+    }
+
+    /// `main` of a store without `ogel.json`. Its control plane would enter the other branches with new ports.
+    fn around(&self, main: &Named, catalog: Option<&Catalog>, plan: &Plan) -> anyhow::Result<Cluster> {
+        let mut cluster = Cluster::around(main.tenant, main.timeline, self.port())?;
+        let keeps_ports = self.manner.follows || self.manner.ports_of.is_some();
+        let all = catalog.iter().flat_map(|catalog| &catalog.branches).filter(|_| keeps_ports);
+        for named in all.filter(|named| named.tenant == main.tenant && !named.is_default) {
+            let parent = plan.timelines.iter().find(|one| one.timeline == named.timeline).and_then(|one| one.ancestor);
+            if cluster.check_name(&named.name).is_ok() {
+                let branch = cluster.new_branch(&named.name, parent)?;
+                cluster.branches.push(Branch { timeline: named.timeline, life: Life::default(), ..branch });
+            }
+        }
+        Ok(cluster)
     }
 
     async fn step<T: serde::de::DeserializeOwned>(
@@ -141,8 +177,9 @@ impl Wanted<'_> {
         paths: &[&Path],
     ) -> anyhow::Result<T> {
         let into = format!("--into={}", self.into);
-        let words = words.iter().map(OsStr::new).chain(paths.iter().map(|path| path.as_os_str()));
-        self.programs.step(program, &words.chain([into.as_ref()]).collect::<Vec<_>>()).await
+        let mut words: Vec<&OsStr> = words.iter().map(OsStr::new).collect();
+        words.extend(paths.iter().map(|path| path.as_os_str()).chain([into.as_ref()]));
+        self.programs.step(program, &words).await
     }
 
     /// That of an earlier attempt does not count.
@@ -173,7 +210,8 @@ impl Wanted<'_> {
         Ok(())
     }
 
-    /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else by its timelines.
+    /// The cluster as its file in the store has it; else as its catalog has `main`, as with docker-compose; else by its
+    /// timelines.
     async fn find_cluster(&self, plan: &mut Plan) -> anyhow::Result<(Cluster, Option<Catalog>)> {
         // By the objects: a store in a folder keeps folders that are empty.
         let objects = self.store.list_all("control").await?;
@@ -197,7 +235,7 @@ impl Wanted<'_> {
         let cluster = match stored::read(self.store, tenant).await? {
             Some(stored) => Cluster::from_stored(&stored.text)?,
             None => match own {
-                Some(own) => Cluster::around(tenant, own.timeline, self.port())?,
+                Some(own) => self.around(own, catalog.as_ref(), plan)?,
                 None => self.without_names(tenant, plan)?,
             },
         };
@@ -256,7 +294,8 @@ impl Wanted<'_> {
     }
 }
 
-/// The version that a timeline has after the restore. An orphan is made anew from its ancestor, and so loses an upgrade.
+/// The version that a timeline has after the restore. An orphan is made anew from its ancestor, and so loses an
+/// upgrade.
 fn pg_version_in(plan: &Plan, timeline: TimelineId) -> Option<PgMajor> {
     // Ancestors stand before their branches.
     let step = |id, orphan: &Orphan| if orphan.timeline == id { orphan.ancestor } else { id };

@@ -1,0 +1,126 @@
+//! The daemon on either side of a takeover: the new cluster brings the copy's objects over, and the old one finds that
+//! its safekeepers take no WAL.
+
+use std::{
+    fs,
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+use anyhow::bail;
+use futures::future::join_all;
+use jiff::Timestamp;
+use ogel_api::storage::restore::{NO_WRITES, Writes};
+use ogel_object_store::Opening;
+
+use super::{Daemon, bring_up::local};
+use crate::{
+    cluster::{Cluster, stored},
+    protocol::answers::BringingOver,
+};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// After a failure; it doubles, since each try lists the store.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(600);
+/// How long a start waits for the copy that lets writers go on.
+const COPY_PATIENCE: Duration = Duration::from_secs(60);
+const WRITES: &str = "/v1/writes";
+
+/// Whether a majority of these safekeepers, of which some did not answer, has passed its deadline.
+pub fn is_overdue(told: &[Option<Writes>]) -> bool {
+    let now_ms = Timestamp::now().as_millisecond().unsigned_abs();
+    let overdue = told.iter().flatten().filter(|writes| writes.until_unix_ms.is_some_and(|until| until <= now_ms));
+    overdue.count() > told.len() / 2
+}
+
+/// What one of them says who is stopped for good.
+pub fn stop_of(told: &[Option<Writes>]) -> Option<String> {
+    told.iter().flatten().find_map(|writes| Some(format!("{NO_WRITES}: {}", writes.stopped.as_ref()?)))
+}
+
+impl Daemon {
+    /// Whether each safekeeper takes WAL. Those of a follower never do, which is no news.
+    pub(super) async fn writes(&self, cluster: &Cluster) -> Vec<Option<Writes>> {
+        let http = self.http.within(ANSWER_TIMEOUT);
+        let asked = cluster.safekeepers.iter().filter(|_| cluster.follows.is_none());
+        let addresses: Vec<String> = asked.map(|node| local(node.http_port)).collect();
+        let asks: Vec<_> = addresses.iter().map(|address| http.get::<Writes>(address, WRITES)).collect();
+        join_all(asks).await.into_iter().map(Result::ok).collect()
+    }
+
+    /// Before computes start: refuses if another cluster has taken over (H98), and waits if a copy is overdue.
+    pub(super) async fn await_writes(&self, say: &impl Fn(&str)) -> anyhow::Result<()> {
+        let (cluster, began, mut has_said) = (self.cluster.lock().await.clone(), Instant::now(), false);
+        loop {
+            let told = self.writes(&cluster).await;
+            if let Some(stop) = stop_of(&told) {
+                bail!("{stop}. If that cluster is given up, `ogel store allow-writes` has this one write again");
+            }
+            if cluster.environment().second_remote().is_none() {
+                return self.end_deadlines(&cluster, &told).await;
+            }
+            if !is_overdue(&told) || began.elapsed() > COPY_PATIENCE {
+                return Ok(());
+            }
+            if !std::mem::replace(&mut has_said, true) {
+                say("waiting for a copy in the second store, as OGEL_STOP_WITHOUT_COPY_S demands");
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    /// Without a copier nobody would move them on.
+    async fn end_deadlines(&self, cluster: &Cluster, told: &[Option<Writes>]) -> anyhow::Result<()> {
+        for (node, writes) in cluster.safekeepers.iter().zip(told) {
+            if writes.as_ref().is_some_and(|writes| writes.until_unix_ms.is_some()) {
+                self.http.post::<Writes>(&local(node.http_port), WRITES, &Writes::default()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies what the cluster's store has only borrowed, and then forgets the other store with its key.
+    pub(super) async fn bring_over(self: Arc<Self>) {
+        let (mut pause, file) = (RETRY_MIN, self.layout.behind());
+        while file.exists() {
+            if !self.host.is_up.load(Ordering::Relaxed) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                continue;
+            }
+            let Err(error) = self.bring_all_over().await else { continue };
+            let failure = format!("{error:#}");
+            eprintln!("ogel: not all is brought over from the copy; trying again: {failure}");
+            self.bringing_over.lock().failure = Some(failure);
+            tokio::time::sleep(pause).await;
+            pause = RETRY_MAX.min(2 * pause);
+        }
+    }
+
+    async fn bring_all_over(&self) -> anyhow::Result<()> {
+        let (environment, file) = (self.cluster.lock().await.environment(), self.layout.behind());
+        let store = stored::open_store(&self.layout, &environment)?.with_behind_of(&file)?;
+        // Below the mount point of a volume that is gone, an empty folder has borrowed nothing.
+        anyhow::ensure!(store.identity().await?.is_some(), "{} is not this cluster's store", store.url());
+        let note = |left_bytes: u64| {
+            let mut told = self.bringing_over.lock();
+            // A failure is over when objects come again.
+            if told.left_bytes.is_some_and(|before| left_bytes < before) {
+                told.failure = None;
+            }
+            told.left_bytes = Some(left_bytes);
+        };
+        store.bring_over(note).await?;
+        fs::remove_file(&file)?;
+        eprintln!("ogel: all is brought over, and the store that this cluster has taken over from is not needed");
+        Ok(())
+    }
+
+    /// For `ogel status`; none unless the cluster still needs the store that it has taken over from.
+    pub(super) fn still_bringing_over(&self) -> Option<BringingOver> {
+        let opening = Opening::read(&self.layout.behind()).transpose()?;
+        let store = opening.map_or_else(|_| "the copy".into(), |opening| opening.url().to_owned());
+        Some(BringingOver { store, ..self.bringing_over.lock().clone() })
+    }
+}
