@@ -51,7 +51,7 @@ services:
     environment: {<<: *safekeeper-environment, OGEL_NODE_ID: "3"}
     volumes: ["safekeeper-3:/data", "objects:/objects", "keys-storage:/keys:ro"]
 
-  # A second one takes over when the first is away, and lets each be updated unnoticed: docker-compose up -d --scale pageserver=2
+  # A second one takes over when the first is away: docker-compose up -d --scale pageserver=2
   pageserver:
     build: {context: ., target: pageserver, args: {EXTENSIONS: "${OGEL_EXTENSIONS:-}"}}
     image: ${OGEL_IMAGES:-ogelbase}/pageserver

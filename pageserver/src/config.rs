@@ -132,6 +132,11 @@ impl Config {
         self.auth.verifier()?;
         self.auth.token.checked_source()?;
         self.remote.check()?;
+        ensure!(
+            !self.share_data_dir || self.remote.remote.is_some(),
+            "OGEL_SHARE_DATA_DIR (--share-data-dir) without OGEL_REMOTE (--remote) would give each pageserver an \
+             object store of its own: name the one that they share"
+        );
         for template in &self.template {
             ensure!(
                 template.is_file(),
@@ -194,6 +199,7 @@ mod tests {
         assert!(config(&["--safekeepers", "a:0"]).is_err(), "port 0");
         assert!(config(&["--safekeepers", "a:1", "--template", "/nowhere/t"]).is_err(), "no template");
         assert!(config(&["--safekeepers", "a:1", "--freeze-size-mb", "0"]).is_err(), "no memory");
+        assert!(config(&["--safekeepers", "a:1", "--share-data-dir"]).is_err(), "a store for each");
         for (host, is_taken) in [("pages-2.internal", true), ("fd00::2", true), ("pages:6400", false), ("", false)] {
             assert_eq!(config(&["--safekeepers", "a:1", "--advertise", host]).is_ok(), is_taken, "{host}");
         }

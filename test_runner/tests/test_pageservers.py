@@ -179,7 +179,9 @@ def test_a_move_waits_for_the_hosts_and_outlives_its_control_plane(make_servers:
     def move() -> dict[str, Any]:
         return dict(servers.http(PLANE, path)["move"])
 
-    env = dict(os.environ, OGEL_API=servers.http_address(PLANE), OGEL_API_KEY_FILE=f"{servers.keys}/control-plane/api.key")
+    env = dict(
+        os.environ, OGEL_API=servers.http_address(PLANE), OGEL_API_KEY_FILE=f"{servers.keys}/control-plane/api.key"
+    )
     command = [RELEASE / "ogel", "pageserver", "move", "main", "2"]
     with servers.connect() as session:
         servers.freeze("host-1")
