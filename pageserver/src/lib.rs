@@ -19,6 +19,7 @@ pub mod keyspace;
 pub mod layer;
 pub mod manifest;
 pub mod metrics;
+mod nearest;
 pub mod page_service;
 pub mod pageserver;
 pub mod remote;

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::{Buf, Bytes};
-use ogel_pgwire::{Client, ConnectOptions, Endpoint};
+use ogel_pgwire::{ConnectOptions, Endpoint};
 use tokio::time::timeout;
 
-use crate::timeline::{Ancestor, Timeline};
+use crate::{
+    nearest,
+    timeline::{Ancestor, Timeline},
+};
 
 /// Silence after which another safekeeper is asked.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -18,8 +21,8 @@ pub async fn wal_prefix(timeline: &Timeline, safekeepers: &[Endpoint]) -> anyhow
         return tokio::task::block_in_place(|| timeline.wal_prefix()).context("the WAL prefix cannot be read");
     };
     let mut reasons = Vec::new();
-    for address in safekeepers {
-        match copy(ancestor, address).await {
+    for (position, address) in safekeepers.iter().enumerate() {
+        match copy(ancestor, safekeepers, position).await {
             Ok(bytes) => return Ok(bytes),
             Err(error) => reasons.push(format!("{address}: {error:#}")),
         }
@@ -32,7 +35,7 @@ pub async fn wal_prefix(timeline: &Timeline, safekeepers: &[Endpoint]) -> anyhow
     )
 }
 
-async fn copy(ancestor: &Ancestor, safekeeper: &Endpoint) -> anyhow::Result<Vec<u8>> {
+async fn copy(ancestor: &Ancestor, safekeepers: &[Endpoint], position: usize) -> anyhow::Result<Vec<u8>> {
     let Ancestor { timeline, lsn: end } = ancestor;
     let size = u64::from(timeline.wal_segment_size);
     let (begin, length) = (end.segment_start(size), usize::try_from(end.segment_offset(size))?);
@@ -40,12 +43,14 @@ async fn copy(ancestor: &Ancestor, safekeeper: &Endpoint) -> anyhow::Result<Vec<
     if length == 0 {
         return Ok(bytes);
     }
-    let options = ConnectOptions::new(safekeeper.clone())
-        .parameter("replication", "true")
-        .parameter("application_name", "pageserver")
-        .setting("ogel.tenant", timeline.tenant)
-        .setting("ogel.timeline", timeline.id);
-    let client = Client::connect(&options).await?;
+    let options = |safekeeper: &Endpoint| {
+        ConnectOptions::new(safekeeper.clone())
+            .parameter("replication", "true")
+            .parameter("application_name", "pageserver")
+            .setting("ogel.tenant", timeline.tenant)
+            .setting("ogel.timeline", timeline.id)
+    };
+    let (_, client) = nearest::connect(safekeepers, position, options).await?;
     let (mut reader, _writer) = client.copy_both(&format!("START_REPLICATION PHYSICAL {begin} TIMELINE 1")).await?;
     while bytes.len() < length {
         let piece = timeout(SILENCE, reader.receive()).await.context("it is silent")??;
