@@ -313,7 +313,8 @@ impl Pageserver {
     pub async fn stop(&self) {
         let mut ingests = std::mem::take(&mut *self.ingests.lock().await);
         while ingests.join_next().await.is_some() {}
-        self.tenants.claims().iter().for_each(|claim| claim.resume());
+        // A paused tenant may be another's by now. If it is not, the next start ingests its last WAL again.
+        self.tenants.claims().iter().filter(|claim| claim.standing().is_paused()).for_each(|claim| claim.close());
         let timelines = self.timelines().into_values().filter_map(|slot| match slot {
             TimelineSlot::Active(timeline) => Some(close(timeline)),
             TimelineSlot::Broken(_) => None,

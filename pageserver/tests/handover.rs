@@ -4,7 +4,7 @@ use std::{
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -13,8 +13,12 @@ use crate::support::{
     FakeSafekeeper, Server, TENANT, TIMELINE, template,
     wal_writer::{WalWriter, rel},
 };
-use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
-use ogel_object_store::{ObjectStore, StoreMetrics, faults::Faults, item::Item};
+use ogel_ids::{Generation, Lsn, TenantId, Term, TimelineId};
+use ogel_object_store::{
+    ObjectStore, StoreMetrics,
+    faults::{Fault, Faults},
+    item::Item,
+};
 use ogel_pgwire::{WireError, sqlstate};
 use ogel_storage_api::ownership::{CatchUp, ClaimAnswer, ClaimOrder};
 use pageserver::{
@@ -22,6 +26,7 @@ use pageserver::{
     layer::Io,
     pageserver::{OrderError, TimelineUnavailable},
     remote::standing::{PAUSE_LIMIT, PREDECESSOR_READS},
+    timeline::WaitError,
 };
 
 /// Tags of answers, and codes of errors, in the page stream.
@@ -90,7 +95,9 @@ impl Pair {
 }
 
 async fn start(store: &ObjectStore, data: &Path, template: &str, safekeeper: &FakeSafekeeper, number: &str) -> Server {
-    Server::start_on(store, data, template, &[&safekeeper.address], &["--node-id", number, "--disk-free-mb", "0"]).await
+    let limits = ["--disk-free-mb", "0", "--upload-queue-mb", "1", "--archive-after-s", "0", "--no-compression"];
+    Server::start_on(store, data, template, &[&safekeeper.address], &[&limits[..], &["--node-id", number]].concat())
+        .await
 }
 
 async fn order(server: &Server, after: u32) -> ClaimAnswer {
@@ -119,6 +126,16 @@ async fn until(what: &str, holds: impl AsyncFn() -> bool) {
         assert!(tokio::time::Instant::now() < deadline, "{what} did not come about");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+/// Pauses with everything in the store. On a busy machine one order may stop waiting for that.
+async fn pause(server: &Server) {
+    let has_uploaded = async || {
+        server.pageserver.resume(TENANT).await.unwrap();
+        let positions = server.pageserver.pause(TENANT).await.unwrap();
+        server.timeline().remote_consistent_lsn() == positions.timelines[&TIMELINE]
+    };
+    until("the upload before the pause", has_uploaded).await;
 }
 
 /// Writes all that is ingested to the store.
@@ -168,6 +185,9 @@ async fn a_tenant_moves_while_both_serve() {
     assert!(refusal(&pair.old).await.contains("pageserver 2"));
     assert!(pair.old.pageserver.node().tenants.is_empty());
     assert!(!pair.old.pageserver.cache_of(TENANT).layers.is_empty(), "its files stay for the way back");
+    tokio::task::block_in_place(|| pair.old.pageserver.archive_now());
+    let files = pair.folder.path().join(format!("old/tenants/{TENANT}/timelines/{TIMELINE}"));
+    assert!(!files.exists(), "they stay for ever, also when the project is deleted");
     pair.stop().await;
 }
 
@@ -198,7 +218,7 @@ async fn orders_that_come_twice_or_late_change_nothing() {
 async fn the_new_owner_spares_the_layers_that_the_old_one_reads() {
     let Some(template) = template() else { return };
     let mut pair = Pair::start(template).await;
-    pair.old.pageserver.pause(TENANT).await.unwrap();
+    pause(&pair.old).await;
     let inherited = pair.stored_layers().await;
     let old = pair.old.timeline();
     old.stored_layers().iter().for_each(|layer| assert!(layer.file.evict()));
@@ -238,11 +258,13 @@ async fn the_new_owner_spares_the_layers_that_the_old_one_reads() {
 async fn a_tenant_that_comes_back_is_read_anew() {
     let Some(template) = template() else { return };
     let mut pair = Pair::start(template).await;
+    upload(&pair.old).await; // an upload that is under way would tell it
     let stale = pair.old.timeline();
     claim(&pair.new, 1).await;
     let branch = TimelineId::from_bytes([0xcc; 16]);
     pair.new.pageserver.create_branch(TENANT, branch, TIMELINE, Point::Head).await.unwrap();
     let stale_end = stale.last_record_lsn();
+    assert!(stale.store().tenant().fenced().is_none());
 
     claim(&pair.old, 2).await;
     assert!(pair.old.timeline().branches().contains_key(&branch), "history that the branch needs would be given up");
@@ -250,6 +272,8 @@ async fn a_tenant_that_comes_back_is_read_anew() {
     pair.assert_serves(&pair.old).await;
     upload(&pair.old).await;
     assert_eq!(pair.old.timeline().remote_consistent_lsn(), end);
+    let waited = stale.wait_for(end, Term(1), Duration::from_secs(30), &pair.old.pageserver.shutdown).await;
+    assert!(matches!(waited, Err(WaitError::Moved)), "{waited:?}");
     assert_eq!(stale.last_record_lsn(), stale_end, "two ingests write into one folder");
     drop(stale);
     pair.stop().await;
@@ -261,7 +285,7 @@ async fn a_paused_owner_learns_terms_also_after_the_new_claim() {
     let Some(template) = template() else { return };
     let mut pair = Pair::start(template).await;
     let mut deposed = pair.old.pagestream(1).await;
-    pair.old.pageserver.pause(TENANT).await.unwrap();
+    pause(&pair.old).await;
     let (stored, fence) = (pair.old.timeline().remote_consistent_lsn(), pair.writer.at.end);
     claim(&pair.new, 1).await;
     pair.old.pageserver.pass_time(PAUSE_LIMIT).await; // it finds the claim, and a compute is connected
@@ -285,9 +309,8 @@ async fn a_paused_owner_learns_terms_also_after_the_new_claim() {
 async fn a_pause_that_nobody_uses_ends() {
     let Some(template) = template() else { return };
     let mut pair = Pair::start(template).await;
-    pair.old.pageserver.pause(TENANT).await.unwrap();
+    pause(&pair.old).await;
     let timeline = pair.old.timeline();
-    assert_eq!(timeline.remote_consistent_lsn(), pair.writer.at.end, "it uploads what it has first");
     let (before, end) = (pair.stored_layers().await, pair.write());
     pair.old.wait_for(end, 1).await;
     timeline.checkpoint(Duration::from_secs(30), &pair.old.pageserver.shutdown).await.unwrap();
@@ -300,11 +323,50 @@ async fn a_pause_that_nobody_uses_ends() {
     pair.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_owner_ingests_beyond_its_upload_queue() {
+    let Some(template) = template() else { return };
+    let mut pair = Pair::start(template).await;
+    pause(&pair.old).await;
+    let copy = pair.writer.copy_database(5, 77_777);
+    pair.safekeeper.change(|wal| wal.bytes.extend(copy));
+    pair.old.wait_for(pair.writer.at.end, 1).await;
+    let timeline = pair.old.timeline();
+    timeline.checkpoint(Duration::from_secs(60), &pair.old.pageserver.shutdown).await.unwrap();
+    until("a full queue", async || timeline.store().queued_bytes() > 1 << 20).await;
+    // A read of the safekeeper may have begun before the queue was full.
+    for _ in 0..3 {
+        pair.write();
+        pair.assert_serves(&pair.old).await;
+    }
+    drop(timeline);
+    pair.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_returning_owner_leaves_nothing_in_a_deleted_timeline() {
+    let Some(template) = template() else { return };
+    let mut pair = Pair::start(template).await;
+    claim(&pair.old, 1).await;
+    let end = pair.write();
+    pair.old.wait_for(end, 1).await;
+    let stale = pair.old.timeline();
+    stale.published().durable().await.unwrap();
+    claim(&pair.new, 2).await;
+    pair.new.pageserver.delete(TENANT, TIMELINE).await.unwrap();
+    stale.checkpoint(Duration::from_secs(30), &pair.old.pageserver.shutdown).await.unwrap();
+    assert!(stale.published().durable().await.is_err());
+    assert_eq!(pair.stored_layers().await, [""; 0]);
+    drop(stale);
+    pair.stop().await;
+}
+
 /// The successor clears the old owner's logs away, so to that one a closed branch seems not to exist.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_that_was_cut_off_does_not_deny_a_branch() {
     let Some(template) = template() else { return };
     let pair = Pair::start(template).await;
+    upload(&pair.old).await; // an upload that is under way would tell it
     claim(&pair.new, 1).await;
     let branch = TimelineId::from_bytes([0xcc; 16]);
     pair.new.pageserver.create_branch(TENANT, branch, TIMELINE, Point::Head).await.unwrap();
@@ -354,11 +416,42 @@ async fn a_pageserver_asks_the_store_once_whose_a_tenant_is() {
     }
     assert_eq!(requests.load(Ordering::SeqCst), once);
 
-    // After an order, news of WAL opens the timeline at once.
+    // After an order it opens the timeline for the WAL that it has heard of.
     let order = ClaimOrder { after: Generation(1), open: Vec::new() };
     assert!(third.pageserver.claim_on_order(TENANT, order).await.unwrap().is_granted);
-    pair.write();
     until("the opening", async || third.pageserver.timeline(TENANT, TIMELINE).is_ok()).await;
+    third.stop().await;
+    pair.stop().await;
+}
+
+/// After the loss of a pageserver, the computes of hundreds of tenants wait for their claims.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_takes_few_requests_and_waits_for_no_other_tenant() {
+    let Some(template) = template() else { return };
+    let pair = Pair::start(template).await;
+    let slow = TenantId::from_bytes([0x11; 16]);
+    pair.old.pageserver.create(slow, TIMELINE, None).await.unwrap();
+    let (requests, is_stuck) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+    let (counted, stuck) = (requests.clone(), is_stuck.clone());
+    let seen = pair.store.with_faults_for_tests(Faults::new(move |operation, key| {
+        counted.fetch_add(u64::from(key.contains(&TENANT.to_string())), Ordering::SeqCst);
+        let sticks = operation == "put" && key.contains(&slow.to_string()) && key.ends_with(".base");
+        stuck.fetch_or(sticks, Ordering::SeqCst);
+        sticks.then_some(Fault::Delay(Duration::from_secs(3600)))
+    }));
+    let third = start(&seen, &pair.folder.path().join("third"), &pair.template, &pair.safekeeper, "3").await;
+    let before = requests.load(Ordering::SeqCst);
+    let stuck_order = ClaimOrder { after: Generation(1), open: vec![TIMELINE] };
+    let other = async {
+        until("the stuck request", async || is_stuck.load(Ordering::SeqCst)).await;
+        claim(&third, 1).await;
+    };
+    tokio::select! {
+        answer = third.pageserver.claim_on_order(slow, stuck_order) => panic!("{answer:?}"),
+        () = other => {}
+    }
+    let needed = requests.load(Ordering::SeqCst) - before;
+    assert!(needed <= 28, "{needed} requests");
     third.stop().await;
     pair.stop().await;
 }

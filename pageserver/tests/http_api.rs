@@ -210,3 +210,41 @@ async fn cache_budgets_change_while_it_runs_and_survive_a_restart() {
     assert_eq!(api.get(&config).await, json!({"page_cache_mb": 4}));
     api.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_of_a_move_are_answered_and_wrong_ones_refused() {
+    let Some(template) = template() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let settings = ["--safekeepers", "127.0.0.1:1", "--listen-pg", "127.0.0.1:6411", "--advertise", "pages-2"];
+    let api = Api::start(folder.path(), &[&settings[..], &["--template", &template]].concat()).await;
+    let path = |rest: &str| format!("/v1/tenant/{TENANT}/{rest}");
+    assert_eq!(api.get(&path("owner")).await["generation"], 0);
+    api.refused(Method::PUT, &path("pause"), None, 404).await;
+    api.refused(Method::DELETE, &path("owner"), None, 404).await;
+    api.refused(Method::PUT, &path("owner"), Some(json!({"after": -1})), 400).await;
+    let claim = async |after: u32| api.json(Method::PUT, &path("owner"), Some(json!({"after": after}))).await.1;
+    assert_eq!(claim(5).await["is_granted"], false);
+    let granted = claim(0).await;
+    api.json(Method::PUT, &path(&format!("timeline/{TIMELINE}")), Some(json!({"source": "template"}))).await;
+
+    let node = api.get("/v1/node").await;
+    assert_eq!((&node["advertised_host"], &node["pg_port"]), (&json!("pages-2"), &json!(6411)));
+    assert_eq!(granted["owner"], json!({"generation": 1, "node_id": 1, "folder_id": node["folder_id"]}));
+    let cache = api.get(&path("cache")).await;
+    assert_eq!(node["tenants"][0]["disk_bytes"], cache["layers"][0]["size_bytes"]);
+    assert_eq!(api.json(Method::PUT, &path("pause"), None).await.1["is_paused"], true);
+    assert_eq!(api.json(Method::DELETE, &path("pause"), None).await.1, api.get(&path("positions")).await);
+    api.refused(Method::DELETE, &path("owner"), None, 409).await;
+
+    let list = |name: &str, size_bytes: u64| {
+        let timeline = format!("{:032x}", 1);
+        Some(json!({"layers": [{"timeline": timeline, "name": name, "size_bytes": size_bytes}]}))
+    };
+    api.refused(Method::PUT, &path("cache"), list("../x.layer", 1), 400).await;
+    for size_bytes in [100, u64::MAX] {
+        let gone = list("0000000000001000-00000001-00000007.layer", size_bytes);
+        let warmth = api.json(Method::PUT, &path("cache"), gone).await.1;
+        assert_eq!((&warmth["missing_bytes"], &warmth["skipped_bytes"]), (&json!(0), &json!(size_bytes)), "{warmth}");
+    }
+    api.stop().await;
+}

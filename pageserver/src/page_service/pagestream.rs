@@ -1,7 +1,8 @@
 //! Requests of one compute, answered in order.
 //!
-//! Requests that have arrived together are answered together: pages that consecutive requests ask for at the same LSN are one read of
-//! the layers, and all answers go out by one flush. What is in memory is read on the network thread; what is not, on the [`ReadPool`].
+//! Requests that have arrived together are answered together: pages that consecutive requests ask for at the same LSN
+//! are one read of the layers, and all answers go out by one flush. What is in memory is read on the network thread;
+//! what is not, on the [`ReadPool`].
 
 use std::time::Instant;
 
@@ -25,8 +26,8 @@ use crate::{
     timeline::{InUse, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
 };
 
-/// Answers are sent when this much has been collected, even if more requests wait: the client works on them meanwhile, and what is
-/// collected stays in the processor's cache until it is sent.
+/// Answers are sent when this much has been collected, even if more requests wait: the client works on them meanwhile,
+/// and what is collected stays in the processor's cache until it is sent.
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 /// Of an answer, beside its pages; by estimate.
 const ANSWER_HEAD_BYTES: usize = 64;
@@ -243,7 +244,8 @@ impl PageStream<'_> {
         self.put(|out| put_error(asked.header.id, lsn, *code, text, out));
     }
 
-    /// Answers requests for pages by one read; when that fails, each by its own, so that a damaged page is one request's only.
+    /// Answers requests for pages by one read; when that fails, each by its own, so that a damaged page is one
+    /// request's only.
     async fn answer_pages(&mut self, asked: &[Asked], lsn: Lsn) -> Result<(), WireError> {
         let timeline = self.source.timeline.clone();
         match self.source.gather(asked, lsn).await {
@@ -321,7 +323,8 @@ fn read_together(asked: &[Asked], lsn: Lsn) -> usize {
     together.count().max(1)
 }
 
-/// Writes the next pages of the batch; the first failure counts, but all are taken, so that the next request finds its own.
+/// Writes the next pages of the batch; the first failure counts, but all are taken, so that the next request finds its
+/// own.
 fn put_pages(count: usize, pages: &mut PageMaker<'_>, packed: bool, out: &mut BytesMut) -> Result<(), ReadError> {
     let mut outcome = Ok(());
     for _ in 0..count {

@@ -40,8 +40,11 @@ impl Pageserver {
             for key in timelines {
                 let Ok(timeline) = self.timeline(key.0, key.1) else { continue };
                 let now = Instant::now();
-                let is_moving = timeline.store().tenant().standing().is_moving();
-                let gc = now >= *next_gc.entry(key).or_insert(now) && !is_moving;
+                let standing = timeline.store().tenant().standing();
+                if standing.is_paused() {
+                    continue; // its merges would only fill the queue
+                }
+                let gc = now >= *next_gc.entry(key).or_insert(now) && !standing.is_moving();
                 if gc {
                     next_gc.insert(key, now + self.retention.pause());
                 }

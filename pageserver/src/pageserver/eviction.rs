@@ -1,5 +1,5 @@
-//! The local disk is a cache: what was read longest ago goes when it is crowded, and what belongs to a timeline that nobody has opened for long
-//! goes in any case. All of it is in the object store.
+//! The local disk is a cache: what was read longest ago goes when it is crowded, and what belongs to a timeline that
+//! nobody has opened for long goes in any case. All of it is in the object store.
 
 use std::{
     collections::HashMap,
@@ -83,7 +83,8 @@ pub fn excess(limits: DiskLimits, used_bytes: u64, free_bytes: Option<u64>) -> u
     over_budget.max(free_bytes.map_or(0, |free| limits.free_bytes.saturating_sub(free)))
 }
 
-/// Which of the candidates (seconds since the last read, bytes) go, by their places: those read longest ago, until `excess` is made up for.
+/// Which of the candidates (seconds since the last read, bytes) go, by their places: those read longest ago, until
+/// `excess` is made up for.
 pub fn choose(candidates: &[(u32, u64)], excess: u64) -> Vec<usize> {
     let mut order: Vec<usize> = (0..candidates.len()).collect();
     order.sort_by_key(|place| std::cmp::Reverse(candidates[*place]));
@@ -163,7 +164,8 @@ impl Pageserver {
 }
 
 impl Pageserver {
-    /// Gives up the local layer files of timelines that were closed long ago; returns the bytes that were freed. Blocks.
+    /// Gives up the local layer files of timelines that were closed long ago; returns the bytes that were freed.
+    /// Blocks.
     pub fn archive_now(&self) -> u64 {
         let closed = self.closed_folders().into_iter();
         closed.filter(|folder| folder.idle >= self.disk_limits.archive_after).map(|folder| self.clear(&folder)).sum()
@@ -220,8 +222,8 @@ impl Pageserver {
         })
     }
 
-    /// Removes the files, unless the timeline has been opened meanwhile; returns their bytes. They are in the object store: a timeline is closed
-    /// only then, and what a crash left is of no use.
+    /// Removes the files, unless the timeline has been opened meanwhile; returns their bytes. They are in the object
+    /// store: a timeline is closed only then, and what a crash left is of no use.
     fn clear(&self, folder: &ClosedFolder) -> u64 {
         let entry = self.tenants.get(folder.tenant);
         let freed = {
@@ -232,6 +234,10 @@ impl Pageserver {
             self.closed_sizes.forget(&folder.path);
             let removed = files(&folder.path).and_then(|files| {
                 files.iter().try_for_each(|(path, _)| fs::remove_file(path))?;
+                if entry.claim().is_none() {
+                    // A former owner never hears that the timeline was deleted. All of its folder is a cache.
+                    fs::remove_dir_all(self.timelines_folder(folder.tenant).join(folder.timeline.to_string()))?;
+                }
                 Ok(files.iter().map(|(_, bytes)| bytes).sum())
             });
             removed.unwrap_or_else(|error| {

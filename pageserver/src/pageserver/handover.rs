@@ -84,12 +84,19 @@ impl Pageserver {
                 unopened.insert(*timeline, error.to_string());
             }
         }
-        if !order.open.is_empty() {
-            // That opens every branch, which no waiting compute needs.
-            let this = self.clone();
-            tokio::spawn(async move { this.finish_once(id).await });
-        }
+        tokio::spawn(self.clone().take_up_the_rest(id));
         Ok(ClaimAnswer { is_granted, owner, unopened })
+    }
+
+    /// Does what no waiting compute needs. A lost owner may have left WAL of sleeping branches unread, of which the
+    /// safekeepers have told before the claim and do not tell again.
+    async fn take_up_the_rest(self: Arc<Self>, id: TenantId) {
+        for timeline in self.news.unread_of(id) {
+            let _the_next_reader_tries_again = self.attach(id, timeline).await;
+        }
+        if !self.open_timelines_of(id).is_empty() {
+            self.finish_once(id).await;
+        }
     }
 
     /// Whether the tenant is ours now, and its newest claim. A claim that this process remembers may have been
@@ -209,9 +216,18 @@ impl Pageserver {
     pub async fn pass_time(&self, time: Duration) {
         let claims = self.tenants.claims();
         claims.iter().for_each(|claim| claim.pass(time));
-        let paused = claims.iter().filter(|claim| claim.standing().is_paused()).count();
-        self.metrics().paused_tenants.set(paused as i64);
+        let paused: Vec<_> = claims.iter().filter(|claim| claim.standing().is_paused()).collect();
+        self.metrics().paused_tenants.set(paused.len() as i64);
+        for claim in paused.into_iter().filter(|claim| self.is_filling_the_disk(claim.tenant)) {
+            tracing::warn!(tenant = %claim.tenant, "the pause ends, because layers that wait for it fill the disk");
+            claim.resume();
+        }
         join_all(claims.iter().filter(|claim| claim.is_in_doubt()).map(|claim| self.close_if_lost(claim))).await;
+    }
+
+    /// Layers that are not uploaded cannot be evicted.
+    fn is_filling_the_disk(&self, id: TenantId) -> bool {
+        self.open_timelines_of(id).iter().any(|timeline| timeline.is_upload_queue_full()) && !self.has_room_for(0)
     }
 
     async fn close_if_lost(&self, claim: &Arc<TenantStore>) {

@@ -1,5 +1,5 @@
-//! What safekeepers tell of timelines that are written to, for those that were just made: most branches wait long for their first WAL, and to follow a
-//! safekeeper costs both sides work each second.
+//! What safekeepers tell of timelines that are written to, for those that were just made: most branches wait long for
+//! their first WAL, and to follow a safekeeper costs both sides work each second.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -55,6 +55,11 @@ impl News {
         if let Some(sleeper) = state.sleeping.remove(&id) {
             sleeper.notify_one();
         }
+    }
+
+    /// The timelines of a tenant with WAL that the object store does not have.
+    pub fn unread_of(&self, tenant: TenantId) -> Vec<TimelineId> {
+        self.state.lock().unread.iter().filter(|id| id.0 == tenant).map(|id| id.1).collect()
     }
 
     /// Returns when there may be WAL to ingest.

@@ -1,13 +1,14 @@
 //! Base and edit objects of a timeline's manifest.
 //!
-//! A generation's log begins with a base at sequence number 0, which holds what the log of the generation before ended with. Edits
-//! follow without gaps; at every [`EDITS_PER_BASE`]th number stands a base instead. So the next object always has one possible name,
-//! and the log is read to its end by asking for names, not by trusting a listing.
+//! A generation's log begins with a base at sequence number 0, which holds what the log of the generation before ended
+//! with. Edits follow without gaps; at every [`EDITS_PER_BASE`]th number stands a base instead. So the next object
+//! always has one possible name, and the log is read to its end by asking for names, not by trusting a listing.
 //!
-//! What newer bases make superfluous is removed, but a way to the newest stays, so that a listing may be as late as it likes. Bases are
-//! numbered 0, 1, 2…; beside base n those stay whose number is n with any of its lowest binary digits cleared. Whoever looks for n finds its
-//! highest digit first (the greatest power of two that is there), then the next, each with one round of questions. Every stage of n's
-//! growth leaves this way whole: with its lowest digit that is set cleared, n and n − 1 have the same prefixes.
+//! What newer bases make superfluous is removed, but a way to the newest stays, so that a listing may be late by
+//! tens of thousands of edits. Bases are numbered 0, 1, 2…; beside base n those stay whose number is n with any of its
+//! lowest binary digits cleared. Whoever looks for n finds its highest digit first (the greatest power of two that is
+//! there), then the next, each with one round of questions. Every stage of n's growth leaves this way whole: with its
+//! lowest digit that is set cleared, n and n − 1 have the same prefixes.
 
 use std::{collections::BTreeMap, future::ready};
 
@@ -32,6 +33,9 @@ pub(super) const GENERATIONS_ASKED: u32 = 4;
 pub(super) const GENERATIONS_ASKED_OF_MOVABLE: u32 = 16;
 /// Binary digits of the number of a base.
 const BASE_DIGITS: u32 = u32::BITS - EDITS_PER_BASE.ilog2();
+/// A listing may have missed so many bases, over 32,000 edits. Each further digit would cost a request whenever a
+/// timeline is opened, and after the loss of a pageserver hundreds are opened at once.
+const UNLISTED_BASES: u32 = 511;
 
 /// A manifest as the object store has it.
 #[derive(Debug)]
@@ -100,7 +104,8 @@ pub(super) async fn load_listed(
     }
 }
 
-/// Objects of a log become durable one after the other: one that is missing in front of others was written elsewhere, or removed by somebody.
+/// Objects of a log become durable one after the other: one that is missing in front of others was written elsewhere,
+/// or removed by somebody.
 fn gap(tenant: ogel_ids::TenantId, timeline: TimelineId, missing: LogPlace, behind: LogPlace) -> AttachError {
     let name = |place| layout::manifest(tenant, timeline, place);
     let what = format!(
@@ -118,7 +123,8 @@ async fn newest_base(
     timeline: TimelineId,
     listed: LogPlace,
 ) -> Result<LogPlace, AttachError> {
-    let (mut found, mut digits) = (0, BASE_DIGITS);
+    let highest = listed.sequence / EDITS_PER_BASE + UNLISTED_BASES;
+    let (mut found, mut digits) = (0, BASE_DIGITS.min(highest.ilog2() + 1));
     loop {
         let there = |digit: u32| async move {
             let place = LogPlace { sequence: (found | 1 << digit) * EDITS_PER_BASE, ..listed };
@@ -137,8 +143,8 @@ async fn newest_base(
     Ok(LogPlace { sequence: listed.sequence.max(found * EDITS_PER_BASE), ..listed })
 }
 
-/// Objects that were listed, many at once: one after the other, a log of 63 edits would take the time of as many requests. What is gone
-/// meanwhile is left out.
+/// Objects that were listed, many at once: one after the other, a log of 63 edits would take the time of as many
+/// requests. What is gone meanwhile is left out.
 async fn read_ahead(
     store: &ObjectStore,
     tenant: ogel_ids::TenantId,
@@ -200,8 +206,8 @@ fn base(key: &str, bytes: &[u8]) -> Result<Manifest, AttachError> {
     Manifest::decode(bytes).map_err(|error| AttachError::Damaged { key: key.to_owned(), what: error.to_string() })
 }
 
-/// Which objects a durable base makes superfluous: earlier generations, and in its own everything in front of the base before this, but for
-/// the way to it.
+/// Which objects a durable base makes superfluous: earlier generations, and in its own everything in front of the base
+/// before this, but for the way to it.
 pub fn superfluous(listed: impl IntoIterator<Item = LogPlace>, base: LogPlace) -> Vec<LogPlace> {
     let kept_from = base.sequence.saturating_sub(EDITS_PER_BASE);
     let newest = base.sequence / EDITS_PER_BASE;

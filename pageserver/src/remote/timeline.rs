@@ -98,8 +98,8 @@ pub struct UploadStatus {
 
 /// A timeline in the object store, for its only writer. Clones share everything.
 ///
-/// Invariants: objects of the log become durable in the order of their places, each after the layers that it adds; `remote_consistent_lsn`
-/// is the `disk_consistent_lsn` of a durable edit behind which the newest generation was ours.
+/// Invariants: objects of the log become durable in the order of their places, each after the layers that it adds;
+/// `remote_consistent_lsn` is the `disk_consistent_lsn` of a durable edit behind which the newest generation was ours.
 #[derive(Clone)]
 pub struct TimelineStore(Arc<Shared>);
 
@@ -145,8 +145,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Returns when the edit is durable and the tenant was still ours after that: now it may be acknowledged. During an outage of the store
-    /// this waits.
+    /// Returns when the edit is durable and the tenant was still ours after that: now it may be acknowledged. During an
+    /// outage of the store this waits.
     pub async fn durable(mut self) -> Result<(), UploadError> {
         let number = self.number;
         match self.progress.wait_for(|progress| progress.done >= number || progress.failed.is_some()).await {
@@ -299,8 +299,9 @@ impl TimelineStore {
         failed.or_else(|| self.0.tenant.failure())
     }
 
-    /// Queues an edit that has just been applied to the manifest in memory. `after`: that manifest; `gone`: the layers that it does not need
-    /// any more. The caller holds the lock under which it applied the edit, so that the order is the same here.
+    /// Queues an edit that has just been applied to the manifest in memory. `after`: that manifest; `gone`: the layers
+    /// that it does not need any more. The caller holds the lock under which it applied the edit, so that the order is
+    /// the same here.
     pub fn publish(&self, edit: &Edit, after: &Manifest, layers: Vec<NewLayer>, gone: Vec<GoneLayer>) -> Ticket {
         let bytes: u64 = layers.iter().map(|layer| layer.size_bytes).sum();
         self.0.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -340,11 +341,12 @@ impl TimelineStore {
                 }
                 queue.items.iter().take(MAX_BATCH).cloned().collect()
             };
+            let was_held_up = back_off > BACK_OFF_MIN || self.0.tenant.standing().is_paused();
             self.0.tenant.until_uploads_may_run().await;
             if let Some(failure) = self.0.tenant.failure() {
                 return self.end(failure);
             }
-            match self.upload(&batch).await {
+            match self.upload(&batch, was_held_up).await {
                 Ok(()) => {
                     back_off = BACK_OFF_MIN;
                     self.settle(&batch).await;
@@ -378,7 +380,11 @@ impl TimelineStore {
         self.0.progress.send_modify(|progress| progress.failed = Some(error));
     }
 
-    async fn upload(&self, batch: &[Arc<Item>]) -> Result<(), Failure> {
+    async fn upload(&self, batch: &[Arc<Item>], was_held_up: bool) -> Result<(), Failure> {
+        // A successor may have deleted the timeline. Layers would stay for ever, and a base would make it exist again.
+        if was_held_up || self.0.tenant.is_movable() || batch.iter().any(|item| item.place.is_base()) {
+            self.0.tenant.confirm().await?;
+        }
         let (store, tenant, timeline) = (self.store(), self.0.tenant.tenant, self.0.timeline);
         let folder = store.folder_identity();
         let mut layers = Vec::new();
@@ -392,10 +398,7 @@ impl TimelineStore {
             store.put_new(&layout::manifest(tenant, timeline, item.place), item.bytes.clone()).await?;
         }
         failpoints::reach(failpoints::UPLOAD_EDITS_DONE);
-        self.0.tenant.confirm().await.map_err(|error| match error {
-            ConfirmError::Fenced(fenced) => Failure::Final(fenced.into()),
-            ConfirmError::Unknown(error) => Failure::Passing(error.to_string()),
-        })?;
+        self.0.tenant.confirm().await?;
         if store.folder_identity() != folder {
             // The first objects may be in the other one.
             return Err(Failure::Passing(format!("the folder of {} was replaced during an upload", store.url())));
@@ -486,6 +489,15 @@ enum Failure {
     /// Worth another attempt, for as long as it takes.
     Passing(String),
     Final(UploadError),
+}
+
+impl From<ConfirmError> for Failure {
+    fn from(error: ConfirmError) -> Self {
+        match error {
+            ConfirmError::Fenced(fenced) => Failure::Final(fenced.into()),
+            ConfirmError::Unknown(error) => Failure::Passing(error.to_string()),
+        }
+    }
 }
 
 impl From<StoreError> for Failure {

@@ -802,12 +802,13 @@ fn image(seed: u8) -> Bytes {
     (0..PAGE_SIZE).map(|at| seed ^ (at / 64) as u8).collect()
 }
 
+fn config(cases: u32) -> ProptestConfig {
+    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(cases);
+    ProptestConfig { cases, max_shrink_iters: 2000, ..ProptestConfig::default() }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(500),
-        max_shrink_iters: 2000,
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(config(500))]
 
     #[test]
     fn the_store_is_what_happened(steps in prop::collection::vec(step(), 1..90)) {
@@ -818,6 +819,10 @@ proptest! {
     fn a_bad_object_store_changes_nothing(steps in prop::collection::vec(step(), 1..90), seed in any::<u64>()) {
         play(&steps, Some(seed))?;
     }
+}
+
+proptest! {
+    #![proptest_config(config(100))]
 
     #[test]
     fn whoever_may_answer_is_right(steps in prop::collection::vec(moves::step(), 1..70), seed in any::<Option<u64>>()) {

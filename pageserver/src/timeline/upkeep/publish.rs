@@ -68,8 +68,13 @@ impl Timeline {
     }
 
     /// Whether more waits for the object store than may.
-    pub(in crate::timeline) fn uploads_are_behind(&self) -> bool {
+    pub(crate) fn is_upload_queue_full(&self) -> bool {
         self.store.queued_bytes() > self.environment.upload_queue_bytes
+    }
+
+    /// Whether ingest waits for uploads. In a pause it does not: nothing would drain, and computes would wait with it.
+    pub(in crate::timeline) fn uploads_are_behind(&self) -> bool {
+        self.is_upload_queue_full() && !self.store.tenant().standing().is_paused()
     }
 
     /// The manifest as it is now.
