@@ -20,7 +20,7 @@ from typing import Any
 import psycopg
 
 from harness.cluster import pg_bin, row, wait_until
-from harness.servers import Servers
+from harness.servers import SMALL_CACHES, Servers
 
 PLANE, HOST = "control-plane-1", "host-1"
 STEPS = ["warm", "pause", "claim", "catch_up", "tell", "let_go"]
@@ -33,6 +33,10 @@ BOOKS = """
     SELECT (SELECT sum(abalance) FROM pgbench_accounts), (SELECT sum(tbalance) FROM pgbench_tellers),
            (SELECT sum(bbalance) FROM pgbench_branches), (SELECT coalesce(sum(delta), 0) FROM pgbench_history),
            (SELECT count(*) FROM pgbench_history)"""
+READS = """
+    SELECT sum(pages), greatest(max(max_ms), (SELECT max(max_ms) FROM ogel.waits)),
+           (SELECT waits FROM ogel.waits WHERE wait_event = 'OgelPageServerConnect')
+    FROM ogel.page_requests"""
 
 
 @dataclass
@@ -140,7 +144,7 @@ class Load:
 
 
 class Project:
-    """A project with pgbench's tables and a replica."""
+    """A project with pgbench's tables and a replica. Their caches are so small that pages travel all the time."""
 
     def __init__(self, servers: Servers, scale: int, rate: int) -> None:
         self.servers, self.rate = servers, rate
@@ -148,6 +152,12 @@ class Project:
         self.path = f"/ogel/v1/projects/{made['project']['id']}/pageserver"
         self.writer = made["connection_string"]
         subprocess.run([pg_bin("pgbench"), "-iq", f"-s{scale}", self.writer], check=True, capture_output=True)
+        servers.sql("CREATE EXTENSION ogel", self.writer)
+        project = f"/api/v2/projects/{made['project']['id']}"
+        small = {"pg_settings": dict(setting.split("=") for setting in SMALL_CACHES.split(";"))}
+        servers.http(PLANE, project, "PATCH", {"project": {"default_endpoint_settings": small}})
+        (endpoint,) = servers.http(PLANE, f"{project}/endpoints")["endpoints"]
+        servers.http(PLANE, f"{project}/endpoints/{endpoint['id']}/restart", "POST")
         self.replica = servers.ogel("replica", "create", "main", "-p", "shop")["connection_string"]
 
     def load(self) -> Load:
@@ -199,6 +209,10 @@ def move_undisturbed(project: Project, moves: int, longest_wait_s: float) -> Non
     each_s, requests = (time.monotonic() - began) / moves, (store_requests(project.servers) - requests) / moves
     seen = load.end()
     print(f"{moves} moves of {each_s:.2f} s and {requests:.0f} requests to the store each: {summary(seen)}", flush=True)
+    for name, url in [("writer", project.writer), ("replica", project.replica)]:
+        ((pages, longest_ms, connections),) = project.servers.sql(READS, url)
+        print(f"the {name} has read {pages} pages, and waited at most {longest_ms:.0f} ms for one", flush=True)
+        assert connections >= moves, f"the {name} has connected to a pageserver only {connections} times"
     assert not seen.errors and not seen.lost_connections, seen
     assert seen.longest_wait_s <= longest_wait_s, f"a statement has waited {seen.longest_wait_s:.2f} s"
 
