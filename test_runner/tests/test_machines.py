@@ -267,7 +267,6 @@ def test_a_server_is_cut_off(world: World, server: str):
     world.put_all_on(server)
     cut_at = time.monotonic()
     machines.cut_off(server)
-    before = world.computes(server)
     world.report(f"{server} is cut off", cut_at)
     assert world.sql("sleeper", "SELECT count(*) FROM ballast") == [(20000,)]
     world.check_commits()
@@ -290,7 +289,7 @@ def test_a_server_is_cut_off(world: World, server: str):
     machines.ogel(other, "branch", "delete", "dev", "-p", name, "--yes", "--for-good", "--with-kept")
     world.put_to_sleep(other, name)
 
-    assert world.computes(server) <= before, "the control plane that is cut off has started a compute"
+    assert world.computes(server) == set(), "the server that is cut off has ended its computes, and starts none"
     through_proxy = machines.shell(server, "curl -s -o /dev/null -w '%{http_code}' 127.0.0.1:5432/readyz")
     assert through_proxy == "502", "its proxy finds no control plane that is active"
     world.mend(f"{server} is cut off")
@@ -302,14 +301,12 @@ def test_a_server_is_cut_off(world: World, server: str):
 def test_the_active_control_plane_loses_one_of_its_networks(world: World, lost: str):
     machines, active = world.machines, world.active()
     (standby,) = set(PLANES) - {active}
+    world.put_all_on(active)
     cut_at = time.monotonic()
     machines.cut_off(active, from_servers=lost == "the other servers", from_outside=lost == "the object store")
-    before = world.computes(active)
     wait_until(lambda: machines.lead(standby).get("role") == "active", "the standby has taken over")
     assert machines.lead(active).get("role") != "active"
     world.report(f"{active} has lost {lost}", cut_at)
-    if lost == "the other servers":
-        assert world.computes(active) <= before, "the control plane that is cut off has started a compute"
     world.mend(f"{active} has lost {lost}")
 
 

@@ -121,9 +121,8 @@ def test_one_that_may_have_been_replaced_gives_no_orders(make_servers: Callable[
     with pytest.raises(urllib.error.HTTPError, match="503"):
         project_names(servers, active)
 
-    # The catalog wants this compute, and its host has lost it.
-    servers.kill("host-1")
-    servers.start("host-1")
+    # The catalog wants this compute, which may run on another machine by now.
+    wait_until(lambda: not computes(servers), "the host has ended its compute", 60)
     before = rounds(servers, active)
     wait_until(lambda: rounds(servers, active) >= before + 3 or computes(servers), "it has looked at the host")
     assert computes(servers) == []

@@ -441,6 +441,14 @@ impl Host {
         let _the_next_host_goes_on = tokio::time::timeout(TIDY_WITHIN, self.ended.deleted()).await;
     }
 
+    /// Ends all without the shutdown that needs a quorum, and returns how many there were.
+    pub async fn kill_all(&self) -> usize {
+        let entries: Vec<Arc<Entry>> = self.computes.lock().values().cloned().collect();
+        let _a_stop_follows = join_all(entries.iter().map(|entry| entry.node.kill(false))).await;
+        self.stop_all().await;
+        entries.len()
+    }
+
     fn token_file(&self, id: &str) -> PathBuf {
         self.config.data_dir.join("tokens").join(id)
     }

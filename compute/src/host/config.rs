@@ -105,6 +105,8 @@ pub struct Config {
     pub listen: String,
     pub sql_host: Option<String>,
     pub safekeepers: String,
+    /// The same without their numbers.
+    pub safekeeper_addresses: Vec<String>,
     pub pageserver: String,
     pub installations: Installations,
     pub own: Option<TenantId>,
@@ -134,6 +136,7 @@ impl TryFrom<Args> for Config {
             listen,
             sql_host: args.sql_host,
             safekeepers: safekeepers.collect::<Vec<_>>().join(","),
+            safekeeper_addresses: args.safekeepers.iter().map(|node| node.address.to_string()).collect(),
             pageserver: args.pageserver,
             installations: Installations::find(&whole_paths(args.pg_prefix), &whole_paths(args.ext_dir))?,
             own: args.own,

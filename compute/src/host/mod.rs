@@ -31,6 +31,7 @@ mod dump;
 mod folders;
 mod http;
 pub mod installations;
+mod isolation;
 mod memory;
 mod metrics;
 mod pageserver_http;
@@ -53,6 +54,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use anyhow::Context;
 use axum::middleware::from_fn_with_state;
 use nix::sys::signal::Signal;
+use ogel_api::client::planes::ControlPlanes;
 use ogel_process::tree;
 use ogel_service::{
     DataFolder, Shutdown,
@@ -87,6 +89,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     {
         config.sql_host.get_or_insert(own.to_string());
     }
+    let safekeepers = config.safekeeper_addresses.clone();
     let host = Arc::new(Host::new(config, doors.clone())?);
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
@@ -110,7 +113,13 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     readiness.set_ready();
     tracing::info!(%address, "runs the computes that it is told");
     match &registration {
-        Some(registration) => registration.run(shutdown.clone()).await?,
+        Some(registration) => {
+            let planes = ControlPlanes::follow(&registration.control_planes)?;
+            if !planes.is_lone() {
+                shutdown.spawn_lasting("isolation", isolation::watch(host.clone(), planes.clone(), safekeepers));
+            }
+            registration.run(&planes, shutdown.clone()).await;
+        }
         None => shutdown.wait().await,
     }
     readiness.set_not_ready("shutting down");

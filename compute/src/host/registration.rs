@@ -52,11 +52,11 @@ impl Registration {
     }
 
     /// Repeats it until shutdown, and at once when another control plane has taken over.
-    pub async fn run(&self, shutdown: Shutdown) -> anyhow::Result<()> {
-        let (planes, mut said) = (ControlPlanes::follow(&self.control_planes)?, None);
+    pub async fn run(&self, planes: &ControlPlanes, shutdown: Shutdown) {
+        let mut said = None;
         while !shutdown.has_begun() {
             let active = planes.active();
-            let outcome = self.tell(&planes, false).await;
+            let outcome = self.tell(planes, false).await;
             match &outcome {
                 _ if said.as_ref() == Some(&outcome) => {}
                 Ok(()) => tracing::info!(address = self.address, "the control plane knows this host"),
@@ -69,7 +69,6 @@ impl Registration {
                 () = shutdown.wait() => {}
             }
         }
-        Ok(())
     }
 
     /// Says that the host goes. One that nobody hears is missed after some seconds.
