@@ -99,10 +99,9 @@ async fn open_catalog(
         tracing::warn!("no --remote: the catalog has no copy, and is lost with this disk");
         return Store::open(&path, None);
     };
-    let mut copies = Copies::open(objects, &config.catalog, &path).await?;
-    if let Some(standby) = &standby {
-        copies.backlog = standby.backlog();
-    }
+    let backlog = standby.as_ref().map(Standby::backlog).unwrap_or_default();
+    let mut copies = backlog.during(Copies::open(objects, &config.catalog, &path)).await?;
+    copies.backlog = backlog;
     let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
     tokio::spawn(async move {
         if let Err(superseded) = copies.run(changes).await {
@@ -138,9 +137,15 @@ async fn run(config: Config) -> anyhow::Result<()> {
         () = shutdown.wait() => return shutdown.result(),
     }
     let worked = async {
-        let parts = Parts::open(config.clone(), open_catalog(&config, objects, Some(standby.clone())).await?).await?;
+        let store = open_catalog(&config, objects, Some(standby.clone())).await?;
+        standby.check_passwords_key(&store).await?;
+        let parts = Parts::open(config.clone(), store.clone()).await?;
+        shutdown.spawn_lasting("copy_watch", standby.clone().watch_copy(parts.making.clone()));
         standby.begin_to_serve(doorman).await?;
-        work(parts, platform, listener, registry, Some(&standby), shutdown.clone()).await
+        let worked = work(parts, platform, listener, registry, Some(&standby), shutdown.clone()).await;
+        // The successor reads the copy, also for the changes that nobody has waited for.
+        let _they_may_be_lost = store.until_copied().await;
+        worked
     };
     tokio::select! {
         worked = worked => {

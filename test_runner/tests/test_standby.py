@@ -150,7 +150,9 @@ def test_a_control_plane_that_could_not_take_over_is_refused(make_servers: Calla
     until_role(servers, first, "active")
     strange = servers.dir / "strange"
     servers.run("keys", "platform", str(strange))
+    (strange / "passwords.key").write_bytes(os.urandom(32))
     for wrong, said in [
+        ({"OGEL_PASSWORDS_KEY_FILE": f"{strange}/none.key"}, "two control planes need the same one"),
         ({"OGEL_PASSWORDS_KEY_FILE": f"{strange}/passwords.key"}, "has another passwords.key"),
         ({"OGEL_AUTH_SIGNING_KEY": f"{strange}/control-plane/key"}, "do not accept OGEL_AUTH_SIGNING_KEY"),
         ({"OGEL_AUTH_TOKEN_FILE": f"{strange}/control-plane/admin.token"}, "do not accept OGEL_AUTH_TOKEN_FILE"),
@@ -163,6 +165,22 @@ def test_a_control_plane_that_could_not_take_over_is_refused(make_servers: Calla
         assert done.returncode != 0
         assert said in done.stderr
     assert (lead(servers, first)["role"], lead(servers, first)["term"]) == ("active", 1)
+
+
+def test_a_standby_with_another_key_does_not_take_the_place_of_a_lone_one(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers)
+    first, second = PLANES
+    del servers.env[first]
+    servers.start(*[name for name in servers.names if name != second])
+    create(servers, first, "shop")
+    servers.stop(first)
+    (servers.dir / "other.key").write_bytes(os.urandom(32))
+    env = dict(os.environ) | servers.variables(second) | {"OGEL_PASSWORDS_KEY_FILE": f"{servers.dir}/other.key"}
+    done = subprocess.run([RELEASE / "control-plane"], env=env, capture_output=True, text=True, timeout=120)
+    assert "after_s=5" in done.stderr, "a lone one may still be at work"
+    assert "opens none of the roles' passwords" in done.stderr
+    servers.start(second)
+    until_role(servers, second, "active")
 
 
 def test_a_lone_control_plane_claims_no_term(make_servers: Callable[..., Servers]):

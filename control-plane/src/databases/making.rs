@@ -56,6 +56,15 @@ impl InTheMaking {
         self.timelines.lock().contains(&timeline)
     }
 
+    /// Whether the catalog calls a timeline whole whose maker has not been answered yet.
+    pub async fn has_entered_any(&self) -> Result<bool, Problem> {
+        let timelines = self.timelines.lock().clone();
+        let any = self.store.with_late_copy(move |tx| {
+            timelines.into_iter().try_fold(false, |any, timeline| Ok(any || !Unfinished::is_there(tx, timeline)?))
+        });
+        any.await
+    }
+
     /// Has the duty `leftovers` look at once: a timeline may have been given up.
     pub fn note_leftovers(&self) {
         self.leftovers.notify_one();

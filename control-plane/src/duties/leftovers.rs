@@ -68,6 +68,8 @@ impl Leftovers {
         if self.local.is_served(tenant, timeline).await? {
             return self.store.with(move |tx| Unfinished::forget(tx, timeline)).await.map(|()| false);
         }
+        // In the copy, this may still be the timeline of a branch.
+        self.store.until_copied().await?;
         if let Some(endpoint) = endpoint {
             self.lives.end(&endpoint).await?;
         }

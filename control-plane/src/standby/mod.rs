@@ -22,7 +22,7 @@ mod witnesses;
 
 use std::{os::unix::process::CommandExt, path::PathBuf, process::Command, sync::Arc, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, ensure};
 use axum::{
     Json, Router,
     extract::{self, Request},
@@ -54,12 +54,21 @@ use self::{
     pair::{INTERVAL, Pair, STORE_TIMEOUT},
     state::Phase,
 };
-use crate::{config::Config, problem::Problem, store::copy::Backlog};
+use crate::{
+    config::Config,
+    databases::making::InTheMaking,
+    problem::Problem,
+    secrets::Vault,
+    store::{Store, copy::Backlog},
+};
 
 /// The paths that are served in every role.
 const ALWAYS_SERVED: [&str; 3] = ["/healthz", "/metrics", "/v1/status"];
 /// A request waits so long for a control plane that is unsure, which a slow answer may have caused.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a new timeline may be in the catalog and not in its copy. Its maker holds the project's turn for longer.
+const LONGEST_UNCOPIED: Duration = Duration::from_secs(10);
 
 /// This control plane as one of two.
 #[derive(Clone)]
@@ -115,6 +124,34 @@ impl Standby {
         Ok(())
     }
 
+    /// Refuses a key that opens none of the catalog's passwords. A lone control plane shows no fingerprint.
+    pub async fn check_passwords_key(&self, store: &Store) -> anyhow::Result<()> {
+        let sealed = store.with_late_copy(|tx| {
+            let mut query = tx.prepare("SELECT password FROM role WHERE password IS NOT NULL")?;
+            Ok(query.query_map([], |row| row.get(0))?.collect::<Result<Vec<Vec<u8>>, _>>()?)
+        });
+        let (sealed, file) = (sealed.await.map_err(|problem| anyhow!(problem.message))?, &self.pair.passwords_key_file);
+        let vault = Vault::open(file)?;
+        ensure!(
+            sealed.is_empty() || sealed.iter().any(|sealed| vault.reveal(sealed).is_some()),
+            "{} opens none of the roles' passwords: move it aside, and put a copy of the other control plane's there. \
+             If that key is lost, start without OGEL_STANDBY and reset a password",
+            file.display()
+        );
+        Ok(())
+    }
+
+    /// Steps down when the store is lost between the making of a timeline and its entry in the catalog's copy. Clients
+    /// would commit there, and a successor would remove the timeline as unfinished.
+    pub async fn watch_copy(self, making: Arc<InTheMaking>) {
+        loop {
+            sleep(INTERVAL).await;
+            if self.pair.state.backlog.age() > LONGEST_UNCOPIED && making.has_entered_any().await.unwrap_or(true) {
+                self.step_down("a new timeline is in the catalog, and the object store does not take its copy");
+            }
+        }
+    }
+
     /// Calls this control plane active, once the doorman has answered its last request.
     pub async fn begin_to_serve(&self, doorman: Doorman) -> anyhow::Result<()> {
         doorman.leave.begin();
@@ -145,7 +182,7 @@ impl Standby {
         if self.shutdown.has_begun() {
             std::process::exit(0);
         }
-        tracing::warn!(reason, "this control plane is replaced, and starts again as the standby");
+        tracing::warn!(reason, "this control plane steps down, and starts again as the standby");
         let error = Command::new(&self.program).args(std::env::args_os().skip(1)).exec();
         tracing::error!(%error, "{} cannot be executed: start it again", self.program.display());
         std::process::exit(1)

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use ogel_api::{client::http::Http, standby::PlaneStatus};
 use ogel_object_store::ObjectStore;
 use ogel_service::{auth::TokenSource, durable_file};
@@ -33,11 +33,18 @@ pub struct Pair {
     pub terms: Terms,
     pub witnesses: Witnesses,
     http: Http,
+    term_file: PathBuf,
 }
 
 impl Pair {
     pub fn new(config: &Config, other: &str, store: ObjectStore) -> anyhow::Result<Self> {
         let passwords_key_file = config.passwords_key_file();
+        ensure!(
+            passwords_key_file.exists(),
+            "{} is missing, and two control planes need the same one: copy it from the other. For a new cluster, \
+             `head -c 32 /dev/urandom` makes it",
+            passwords_key_file.display()
+        );
         let id_file = config.data_dir.join("standby.id");
         let id = read_or_make_id(&id_file).with_context(|| format!("{} cannot be used", id_file.display()))?;
         Ok(Self {
@@ -48,7 +55,23 @@ impl Pair {
             terms: Terms::new(store, &config.catalog),
             witnesses: Witnesses::new(config)?,
             http: Http::new(&TokenSource::None)?.within(ANSWER_TIMEOUT),
+            term_file: config.data_dir.join("standby.term"),
         })
+    }
+
+    /// The term that the process before this one has named last; 0 if that is not known.
+    pub fn last_term(&self) -> u64 {
+        fs::read_to_string(&self.term_file).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+    }
+
+    /// Names a term to the other. The folder keeps it, so a standby that restarts can confirm it without the store.
+    pub fn name_term(&self, term: u64) -> anyhow::Result<()> {
+        if term != self.state.term() {
+            durable_file::replace(&self.term_file, term.to_string().as_bytes())
+                .with_context(|| format!("cannot write {}", self.term_file.display()))?;
+            self.state.set_term(term);
+        }
+        Ok(())
     }
 
     /// What the other control plane says of itself, if it answers.

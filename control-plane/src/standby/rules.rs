@@ -25,8 +25,6 @@ pub struct Newest {
     pub term: u64,
     /// The id of its holder's folder.
     pub holder: String,
-    /// The fingerprint of its holder's `passwords.key`.
-    pub passwords_key: String,
     /// The number of its holder's last sign of life.
     pub sign: Option<u64>,
     /// Its holder acts no more.
@@ -48,14 +46,14 @@ pub struct Vigil {
     patience: Duration,
     quiet_since: Instant,
     newest: Option<Newest>,
-    /// The other has been seen to act, which a lone control plane does without a term.
-    has_seen_life: bool,
+    /// A lone control plane may be at work, which holds no term.
+    may_be_lone: bool,
 }
 
 impl Vigil {
     pub fn new(own_id: &str, takeover: Duration, now: Instant) -> Self {
         let patience = takeover.saturating_sub(FENCE);
-        Self { own_id: own_id.to_owned(), patience, quiet_since: now, newest: None, has_seen_life: false }
+        Self { own_id: own_id.to_owned(), patience, quiet_since: now, newest: None, may_be_lone: false }
     }
 
     /// The newest term that the store has shown; 0 before the first.
@@ -65,7 +63,12 @@ impl Vigil {
 
     /// The other has answered, and is well.
     pub fn note_life(&mut self, now: Instant) {
-        (self.quiet_since, self.has_seen_life) = (now, true);
+        self.quiet_since = now;
+    }
+
+    /// The other has answered as a lone control plane, or the store has a catalog and no term.
+    pub fn note_lone(&mut self) {
+        self.may_be_lone = true;
     }
 
     /// The store or most safekeepers do not answer. The silence may be this machine's own, so it does not count.
@@ -78,6 +81,8 @@ impl Vigil {
         // A listing may be late, and show an older sign again.
         let progress = |newest: &Option<Newest>| newest.as_ref().map(|one| (one.term, one.has_ended, one.sign));
         if progress(&newest) > progress(&self.newest) {
+            // Whoever has claimed a term since has taken the catalog from a lone one.
+            self.may_be_lone &= self.newest.is_none() && newest.as_ref().is_some_and(|newest| newest.has_ended);
             (self.quiet_since, self.newest) = (now, newest);
         }
     }
@@ -85,7 +90,8 @@ impl Vigil {
     /// The term to claim now, if any.
     pub fn due(&self, now: Instant) -> Option<Due> {
         let (patience, fence) = match &self.newest {
-            None if !self.has_seen_life => (Duration::ZERO, Duration::ZERO),
+            _ if self.may_be_lone => (self.patience, FENCE),
+            None => (Duration::ZERO, Duration::ZERO),
             // The process before this one may have ended inside its own fence.
             Some(newest) if newest.holder == self.own_id => (COURTESY, FENCE),
             Some(newest) if newest.has_ended => (Duration::ZERO, Duration::ZERO),
@@ -118,7 +124,7 @@ mod tests {
     const TAKEOVER: Duration = Duration::from_secs(10);
 
     fn held_by(holder: &str, sign: Option<u64>, has_ended: bool) -> Option<Newest> {
-        Some(Newest { term: 7, holder: holder.into(), passwords_key: String::new(), sign, has_ended })
+        Some(Newest { term: 7, holder: holder.into(), sign, has_ended })
     }
 
     fn vigil() -> (Vigil, impl Fn(u64) -> Instant) {
@@ -173,6 +179,7 @@ mod tests {
         let (mut vigil, at) = vigil();
         assert!(is_well(&PlaneStatus { version: String::new(), lead: None }));
         vigil.note_life(at(0));
+        vigil.note_lone();
         vigil.note_newest(None, at(1));
         assert_eq!((vigil.due(at(1)), vigil.due(at(5))), (None, Some(Due { term: 1, fence: FENCE })));
     }

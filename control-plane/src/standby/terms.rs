@@ -24,8 +24,6 @@ pub struct Claim {
     /// Random for each process. The store takes equal bytes for a repetition, and an earlier process may have ended
     /// that term.
     pub process: String,
-    /// The fingerprint of its `passwords.key`.
-    pub passwords_key: String,
 }
 
 pub struct Terms {
@@ -75,11 +73,16 @@ impl Terms {
         }
         let key = self.key(term);
         let claim = self.store.get(&key, MAX_CLAIM_BYTES).await?;
-        let Claim { holder, passwords_key, .. } =
+        let Claim { holder, .. } =
             serde_json::from_slice(&claim).with_context(|| format!("{key} is damaged: delete it"))?;
         let marks: Vec<&str> = names.iter().filter(|(of, _)| *of == term).filter_map(|(_, mark)| *mark).collect();
         let sign = marks.iter().filter_map(|mark| mark.parse().ok()).max();
-        Ok(Some(Newest { term, holder, passwords_key, sign, has_ended: marks.contains(&ENDED) }))
+        Ok(Some(Newest { term, holder, sign, has_ended: marks.contains(&ENDED) }))
+    }
+
+    /// Whether a control plane has written this catalog.
+    pub async fn has_catalog(&self) -> Result<bool, StoreError> {
+        Ok(self.store.list_all(&self.folder).await?.iter().any(|object| parse(&object.key).is_none()))
     }
 
     /// Returns whether the term is this claim's: of two who try, one gets it.
@@ -117,7 +120,7 @@ mod tests {
     use super::*;
 
     fn claim_of(holder: &str) -> Claim {
-        Claim { holder: holder.into(), process: holder.into(), passwords_key: "key".into() }
+        Claim { holder: holder.into(), process: holder.into() }
     }
 
     #[tokio::test]

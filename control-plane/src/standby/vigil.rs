@@ -21,23 +21,28 @@ const LOOK_PAUSE: Duration = Duration::from_millis(250);
 /// planes do not belong together.
 pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
     let (state, process) = (&pair.state, secrets::uuid());
-    let claim = Claim { holder: state.id.clone(), process, passwords_key: state.passwords_key.clone() };
+    let claim = Claim { holder: state.id.clone(), process };
     let (mut vigil, mut said) = (Vigil::new(&state.id, pair.takeover, Instant::now()), None);
+    state.set_term(pair.last_term());
     loop {
         sleep(INTERVAL).await;
         let other = pair.ask_other().await;
         let lead = other.as_ref().and_then(|other| other.lead.as_ref());
         lead.map_or(Ok(()), |lead| check_other(pair, lead))?;
         let is_well = other.as_ref().is_some_and(is_well);
-        let waits_for = if is_well && lead.is_none_or(|lead| lead.term == vigil.term()) {
+        let waits_for = if is_well && lead.is_none_or(|lead| lead.term == vigil.term() && lead.term == state.term()) {
             vigil.note_life(Instant::now());
+            if lead.is_none() {
+                vigil.note_lone();
+            }
             reason_to_stand_by(pair, other.as_ref())
         } else {
-            match look(pair, &mut vigil, lead).await {
+            match look(pair, &mut vigil).await {
                 Ok(term) => {
                     check_store(pair, lead, term)?;
+                    pair.name_term(term)?;
                     match vigil.due(Instant::now()).filter(|_| !is_well) {
-                        Some(due) if take(pair, due, &claim).await => return Ok(due.fence),
+                        Some(due) if take(pair, due, &claim).await? => return Ok(due.fence),
                         _ => sleep(LOOK_PAUSE).await,
                     }
                     format!("{} is not seen to be active; this one takes over if it shows no life", pair.other)
@@ -48,9 +53,8 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
                 }
             }
         };
-        state.set_term(vigil.term());
         if said.as_ref() != Some(&waits_for) {
-            tracing::info!(term = vigil.term(), "standing by: {waits_for}");
+            tracing::info!(term = state.term(), "standing by: {waits_for}");
         }
         said = Some(waits_for);
     }
@@ -71,9 +75,9 @@ fn check_other(pair: &Pair, other: &Lead) -> anyhow::Result<()> {
         pair.other
     );
     ensure!(
-        other.role == PlaneRole::Standby || other.passwords_key == pair.state.passwords_key,
+        other.role != PlaneRole::Active || other.passwords_key == pair.state.passwords_key,
         "the control plane {} has another passwords.key, so this one could not read the roles' passwords after a \
-         takeover: copy that file to {}",
+         takeover: move {} aside, and put a copy of that one there",
         pair.other,
         pair.passwords_key_file.display()
     );
@@ -92,19 +96,18 @@ fn check_store(pair: &Pair, other: Option<&Lead>, newest: u64) -> anyhow::Result
 }
 
 /// Tells the vigil what the store has, and returns the newest term. Fails when this one could not do the work.
-async fn look(pair: &Pair, vigil: &mut Vigil, other: Option<&Lead>) -> anyhow::Result<u64> {
-    let newest = timeout(STORE_TIMEOUT, newest_term(pair, vigil.term()));
-    let (newest, has_witnesses) = tokio::join!(newest, pair.witnesses.are_reached());
-    let newest = newest.context("the object store does not answer")??;
-    // Two that have the same new key have been given it on purpose.
-    let keys = [newest.as_ref().map(|newest| &newest.passwords_key), other.map(|other| &other.passwords_key)];
-    let has_key = newest.is_none() || keys.contains(&Some(&pair.state.passwords_key));
+async fn look(pair: &Pair, vigil: &mut Vigil) -> anyhow::Result<u64> {
+    let read = async {
+        let newest = newest_term(pair, vigil.term()).await?;
+        let is_of_a_lone_one = newest.is_none() && pair.terms.has_catalog().await?;
+        anyhow::Ok((newest, is_of_a_lone_one))
+    };
+    let (read, has_witnesses) = tokio::join!(timeout(STORE_TIMEOUT, read), pair.witnesses.are_reached());
+    let (newest, is_of_a_lone_one) = read.context("the object store does not answer")??;
+    if is_of_a_lone_one {
+        vigil.note_lone();
+    }
     vigil.note_newest(newest, Instant::now());
-    ensure!(
-        has_key,
-        "the last active control plane had another passwords.key: copy that file to {}",
-        pair.passwords_key_file.display()
-    );
     ensure!(has_witnesses, "it does not reach a majority of the safekeepers");
     Ok(vigil.term())
 }
@@ -120,14 +123,14 @@ async fn newest_term(pair: &Pair, known: u64) -> anyhow::Result<Option<Newest>> 
 }
 
 /// Returns whether the term is this control plane's now.
-async fn take(pair: &Pair, Due { term, .. }: Due, claim: &Claim) -> bool {
+async fn take(pair: &Pair, Due { term, .. }: Due, claim: &Claim) -> anyhow::Result<bool> {
     // The holder must hear no confirmation from the moment at which the claim may exist.
-    pair.state.set_term(term);
+    pair.name_term(term)?;
     let asked_at = Instant::now();
     let is_taken = matches!(timeout(STORE_TIMEOUT, pair.terms.claim(term, claim)).await, Ok(Ok(true)));
     if is_taken {
         pair.state.note_sure(asked_at);
         pair.state.set_phase(Phase::TakingOver);
     }
-    is_taken
+    Ok(is_taken)
 }

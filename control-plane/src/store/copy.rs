@@ -59,6 +59,14 @@ impl Backlog {
     pub fn age(&self) -> Duration {
         self.0.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
+
+    /// Counts the time that these requests to the store take.
+    pub async fn during<T>(&self, requests: impl Future<Output = T>) -> T {
+        *self.0.lock() = Some(Instant::now());
+        let outcome = requests.await;
+        *self.0.lock() = None;
+        outcome
+    }
 }
 
 /// Where the copies are.
@@ -175,9 +183,10 @@ impl Copies {
                     }
                 }
             }
-            *self.backlog.0.lock() = Some(Instant::now());
-            self.put(&piece).await?;
-            *self.backlog.0.lock() = None;
+            // An empty piece only asks whether all before it are there.
+            if !matches!(&piece, Piece::Wal(bytes) if bytes.is_empty()) {
+                self.backlog.clone().during(self.put(&piece)).await?;
+            }
             // A standby that has read the catalog before this object came would lack a change that was answered (H97).
             mandate::until_sure().await;
             waiting.into_iter().for_each(|done| _ = done.send(()));

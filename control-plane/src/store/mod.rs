@@ -180,12 +180,26 @@ impl Store {
         let gone = |_| Problem::internal("the catalog's thread has ended");
         self.0.send(Box::new(job)).map_err(|_| gone(()))?;
         let copied = answer.await.map_err(|_| gone(()))??;
-        let Some(copied) = copied.filter(|_| waits_for_copy) else { return Ok(()) };
-        match timeout(COPY_TIMEOUT, copied).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Problem::not_now("another control plane has taken over: ask that one")),
-            Err(_) => Err(Problem::not_now(NOT_COPIED)),
-        }
+        wait_for_copy(copied.filter(|_| waits_for_copy)).await
+    }
+
+    /// Returns when the copy has all that has been read so far. A read sees changes that a takeover or the loss of the
+    /// disk would drop, so nothing may be destroyed for their sake before (H97).
+    pub async fn until_copied(&self) -> Result<(), Problem> {
+        let (done, barrier) = oneshot::channel();
+        let job = move |_: &mut Connection| _ = done.send(TAIL.with_borrow(|tail| tail.as_ref().map(WalTail::barrier)));
+        let gone = || Problem::internal("the catalog's thread has ended");
+        self.0.send(Box::new(job)).map_err(|_| gone())?;
+        wait_for_copy(barrier.await.map_err(|_| gone())?).await
+    }
+}
+
+async fn wait_for_copy(copied: Option<oneshot::Receiver<()>>) -> Result<(), Problem> {
+    let Some(copied) = copied else { return Ok(()) };
+    match timeout(COPY_TIMEOUT, copied).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) => Err(Problem::not_now("another control plane has taken over: ask that one")),
+        Err(_) => Err(Problem::not_now(NOT_COPIED)),
     }
 }
 
@@ -246,6 +260,23 @@ mod tests {
         *,
     };
     use crate::secrets::random;
+
+    #[tokio::test]
+    async fn what_was_read_can_be_awaited_in_the_copy() {
+        let folder = tempfile::tempdir().expect("folder");
+        let (path, objects) = (folder.path().join("catalog.sqlite"), ObjectStore::memory(StoreMetrics::default()));
+        let copies = Copies::open(objects.clone(), "test", &path).await.expect("copies");
+        let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
+        let store = Store::open(&path, Some(sender)).expect("opened");
+        let note = "INSERT INTO unfinished VALUES ('a', 'b', NULL)";
+        store.with_late_copy(move |tx| Ok(tx.execute(note, [])?)).await.expect("noted");
+        assert!(timeout(Duration::from_millis(100), store.until_copied()).await.is_err(), "nobody copies yet");
+        tokio::spawn(copies.run(changes));
+        for _ in 0..2 {
+            store.until_copied().await.expect("copied");
+            assert_eq!(objects.list_all("control/test").await.expect("listed").len(), 2, "the base and the change");
+        }
+    }
 
     #[tokio::test]
     async fn what_fails_leaves_nothing() {

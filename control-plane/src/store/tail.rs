@@ -75,6 +75,11 @@ impl WalTail {
         }
     }
 
+    /// Tells when all that was handed over so far is in the store.
+    pub fn barrier(&self) -> oneshot::Receiver<()> {
+        self.hand_over(Piece::Wal(Vec::new()))
+    }
+
     fn committed(&self, connection: &Connection) -> anyhow::Result<Committed> {
         let mut count = connection.prepare_cached("PRAGMA wal_checkpoint(NOOP)")?;
         let frames: i64 = count.query_row([], |row| row.get(1))?;
