@@ -16,6 +16,8 @@ use crate::problem::Problem;
 
 /// A silent pageserver is back or lost within this time, unless it is the control plane that is cut off.
 const SILENCE_PATIENCE: Duration = Duration::from_secs(8);
+/// A pageserver that has just ended counts as silent after this time.
+const NOTICED_WITHIN: Duration = Duration::from_secs(1);
 /// The longest wait for a move's old pageserver to upload, and its new one to claim.
 const MOVE_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -55,7 +57,8 @@ impl Pageservers {
         loop {
             let is_changing_hands = self.state.lock().ledger.is_changing_hands(tenant);
             let settled = if is_changing_hands { Ok(()) } else { self.settle(tenant).await };
-            if let Some(lease) = self.try_lease(tenant, settled) {
+            let is_too_early = settled.is_err() && began.elapsed() < NOTICED_WITHIN;
+            if !is_too_early && let Some(lease) = self.try_lease(tenant, settled) {
                 return lease;
             }
             if began.elapsed() > MOVE_PATIENCE {
