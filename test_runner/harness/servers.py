@@ -49,6 +49,8 @@ class Servers:
         self.dir.chmod(0o755)
         self.keys = self.dir / "keys"
         self.env = env or {}
+        # A command in front of the programs of a kind; it has to end in `exec`.
+        self.launchers: dict[str, list[str]] = {}
         counts = {
             "safekeeper": 3,
             "pageserver": pageservers,
@@ -137,6 +139,7 @@ class Servers:
         (self.dir / "remote").mkdir(exist_ok=True)
         for name in names or self.names:
             command = [f"{RELEASE}/compute", "host"] if kind_of(name) == "host" else [f"{RELEASE}/{kind_of(name)}"]
+            command = self.launchers.get(kind_of(name), []) + command
             with open(self.dir / f"{name}.log", "a") as log:
                 env = dict(os.environ) | self.variables(name)
                 self.processes[name] = subprocess.Popen(

@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+import pytest
+
 from harness import metrics
 from harness.cluster import RELEASE, row, wait_until
 from harness.servers import HTTP_PORTS, MAIN, Servers
@@ -268,3 +270,35 @@ def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):
     wait_until(has_moved, "main moves")
     assert served(servers)["move"]["reason"] == "full"
     assert servers.sql("SELECT count(*) FROM noise") == [(100000,)]
+
+
+def test_a_name_comes_to_mean_two_pageservers_and_one_again(make_servers: MakeServers):
+    """As with `docker-compose up --scale`. Control plane and host see a hosts file of the test's own."""
+    if os.geteuid() != 0 or not shutil.which("unshare") or subprocess.run(["unshare", "-m", "true"]).returncode:
+        pytest.skip("mount namespaces cannot be made here")
+    env = {"control-plane": {"OGEL_PAGESERVER_HTTP": "pageserver:9898"}, "host": {"OGEL_PAGESERVER": "pageserver:6400"}}
+    servers = make_servers(pageservers=1, env=env)
+    hosts = servers.dir / "hosts"
+    first = f"{servers.ip('pageserver-1')} pageserver\n"
+    hosts.write_text(f" {first}#{servers.ip('pageserver-2')} pageserver\n127.0.0.1 localhost {socket.gethostname()}\n")
+    with_hosts = ["unshare", "-m", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
+    servers.launchers = {"control-plane": with_hosts, "host": with_hosts}
+
+    def begin_line(offset: int, sign: bytes) -> None:
+        """In place, so that the name is never missing."""
+        with hosts.open("r+b") as file:
+            file.seek(offset)
+            file.write(sign)
+
+    def read_from() -> list[str]:
+        return [one["pageserver"] for one in servers.http("host-1", "/v1/computes")["computes"]]
+
+    with with_table(servers).connect() as session:
+        assert read_from() == ["pageserver:6400"]
+        servers.start("pageserver-2")
+        begin_line(1 + len(first), b" ")
+        wait_until(lambda: read_from() == [servers.wire_address("pageserver-1")], "the compute gets its owner's address")
+        assert row(session, SCAN) == SUMS and states(servers) == ["well", "well"]
+        servers.kill("pageserver-1")
+        begin_line(0, b"#")
+        assert row(session, SCAN) == SUMS and read_from() == [servers.wire_address("pageserver-2")]

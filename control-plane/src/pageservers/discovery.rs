@@ -13,7 +13,7 @@ use ogel_api::storage::ownership::Node;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::Pageservers;
-use crate::{problem::Problem, store::pageservers::has_awake_computes};
+use crate::{problem::Problem, store::pageservers::awake_projects};
 
 /// A name that takes longer to look up keeps the addresses that it had.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
@@ -107,11 +107,11 @@ impl Pageservers {
         }
         let addresses = suspects.into_iter().flatten().collect();
         let (has_quorum, reached) = tokio::join!(self.has_quorum(), self.hosts.reached(addresses));
-        let has_awake_computes = reached.is_some() || self.store.with_late_copy(has_awake_computes).await?;
+        let has_awake_computes = reached.is_some() || self.store.with_late_copy(awake_projects).await? > 0;
         let witness = Witness { has_quorum, reached, has_awake_computes };
         let lost = self.state.lock().ledger.roster.note_witness(&witness, asked_at);
         for number in &lost {
-            tracing::warn!(pageserver = %number, "a pageserver is lost: others serve its projects");
+            tracing::warn!(pageserver = %number, "a pageserver is lost: its projects go to others");
             self.news.notify_one();
         }
         let why = match (lost.is_empty(), witness.has_quorum, witness.reached) {

@@ -13,7 +13,10 @@ use ogel_ids::{NodeId, TenantId};
 use super::{Pageservers, State, discovery::ANSWER_TIMEOUT, moves::described};
 use crate::{
     problem::Problem,
-    store::{Project, pageservers::tenants},
+    store::{
+        Project,
+        pageservers::{awake_projects, tenants},
+    },
 };
 
 /// How many moves that have ended a list has.
@@ -39,7 +42,7 @@ fn trouble(number: NodeId, member: &Member, projects: u64) -> Option<String> {
         _ if member.listing.is_draining && projects == 0 => return None,
         PageserverState::Silent => "does not answer the control plane, and keeps its projects for now".into(),
         PageserverState::Lost => format!(
-            "is lost, and others serve its projects: start it again, or if it is gone for good, `ogel pageserver \
+            "is lost, so its projects go to others: start it again, or if it is gone for good, `ogel pageserver \
              drain {number}` and `ogel pageserver forget {number}`"
         ),
     };
@@ -98,12 +101,10 @@ impl Pageservers {
     }
 
     /// The only pageserver, which is asked for this.
-    async fn lone(&self, projects: usize) -> Pageserver {
+    async fn lone(&self) -> Pageserver {
         let address = &self.settings.addresses[0];
         let node = self.http.within(ANSWER_TIMEOUT).get::<Node>(address, "/v1/node").await.ok();
-        let awake: BTreeSet<TenantId> = self.hosts.readers().into_iter().map(|reader| reader.tenant).collect();
         let mut lone = idle(address, node.as_ref());
-        (lone.projects, lone.awake_projects) = (projects as u64, awake.len() as u64);
         // An older one does not say who it is.
         if node.is_none() && !self.http.ready(address).await {
             (lone.state, lone.trouble) =
@@ -115,7 +116,9 @@ impl Pageservers {
     pub async fn list(&self) -> Result<api::Pageservers, Problem> {
         let names = self.store.with_late_copy(tenants).await?;
         if !self.is_several() {
-            return Ok(api::Pageservers { pageservers: vec![self.lone(names.len()).await], moves: Vec::new() });
+            let awake_projects = self.store.with_late_copy(awake_projects).await?;
+            let lone = Pageserver { projects: names.len() as u64, awake_projects, ..self.lone().await };
+            return Ok(api::Pageservers { pageservers: vec![lone], moves: Vec::new() });
         }
         let pageservers = self.described();
         let state = self.state.lock();
@@ -202,7 +205,7 @@ impl Pageservers {
     pub async fn served(&self, project: &Project) -> Result<Served, Problem> {
         let (project_id, tenant) = (project.id.clone(), project.tenant);
         if !self.is_several() {
-            return Ok(Served { project_id, pageserver: self.lone(0).await.number, last_move: None });
+            return Ok(Served { project_id, pageserver: self.lone().await.number, last_move: None });
         }
         if self.state.lock().ledger.believed(tenant).is_none() {
             self.settle(tenant).await?;

@@ -119,6 +119,9 @@ pub fn tenants(tx: &Transaction<'_>) -> Result<BTreeMap<TenantId, Option<String>
     rows(tx, query, |row| Ok((tenant(row)?, row.get("name")?)))
 }
 
-pub fn has_awake_computes(tx: &Transaction<'_>) -> Result<bool, Problem> {
-    Ok(tx.query_row("SELECT EXISTS (SELECT 1 FROM endpoint WHERE is_awake)", [], |row| row.get(0))?)
+/// How many projects have a compute that shall run.
+pub fn awake_projects(tx: &Transaction<'_>) -> Result<u64, Problem> {
+    let query =
+        "SELECT count(DISTINCT project) FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE is_awake";
+    Ok(tx.query_row(query, [], |row| row.get::<_, i64>(0))?.cast_unsigned())
 }
