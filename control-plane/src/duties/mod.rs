@@ -157,7 +157,12 @@ fn spawn_for_pageservers(tasks: &Tasks, parts: &Parts) {
         let pageservers = pageservers.clone();
         async move { pageservers.until_news().await }
     };
+    let pageservers = parts.pageservers.clone();
+    let new_listing = move || {
+        let pageservers = pageservers.clone();
+        async move { pageservers.until_new_listing().await }
+    };
     tasks.spawn(every(SECOND / 2), pageserver_watch::PageserverWatch::new(parts));
     tasks.spawn(once_several().chain(every_or(SECOND / 4, news)), pageserver_chores::PageserverChores::new(parts));
-    tasks.spawn(once_several().chain(every(SECOND)), pageserver_census::PageserverCensus::new(parts));
+    tasks.spawn(once_several().chain(every_or(SECOND, new_listing)), pageserver_census::PageserverCensus::new(parts));
 }

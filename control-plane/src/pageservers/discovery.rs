@@ -90,6 +90,7 @@ impl Pageservers {
             let (old, address) = (before.get(number), &member.listing.address);
             if old.is_none_or(|old| old.is_well() != member.is_well() || old.listing != member.listing) {
                 tracing::info!(pageserver = %number, address, state = %member.state(), "news of a pageserver");
+                self.new_listing.notify_one();
             }
         }
         self.is_several.send_if_modified(|is_several| !std::mem::replace(is_several, true));

@@ -66,6 +66,8 @@ pub struct Pageservers {
     is_several: watch::Sender<bool>,
     /// Told when a pageserver is lost, or a move begins or ends.
     news: Notify,
+    /// Told when a number has got a folder or an address, which the catalog should have at once (H94).
+    new_listing: Notify,
     state: Mutex<State>,
     /// What the catalog has.
     saved: tokio::sync::Mutex<Arc<Assignments>>,
@@ -99,6 +101,7 @@ impl Pageservers {
             hosts: hosts.clone(),
             began: Instant::now(),
             news: Notify::new(),
+            new_listing: Notify::new(),
             state: Mutex::default(),
             saved: tokio::sync::Mutex::default(),
             ended_moves: gauges::EndedMoves::default(),
@@ -124,6 +127,10 @@ impl Pageservers {
 
     pub async fn until_news(&self) {
         self.news.notified().await;
+    }
+
+    pub async fn until_new_listing(&self) {
+        self.new_listing.notified().await;
     }
 
     /// The HTTP address of each pageserver, but for those that were drained and are gone.
