@@ -104,11 +104,14 @@ impl Storage {
         let lease = self.pageservers.lease(tenant).await?;
         let (pageserver, safekeepers) = (lease.address.clone(), self.safekeepers.clone());
         let wanted = Wanted { tenant, timeline, pageserver, safekeepers, source, pg_version };
-        let is_one_left_out = match may_leave_one_out {
-            true => timelines::create_new_timeline(&self.http, &wanted).await.map(|(_, is_left_out)| is_left_out),
-            false => timelines::create_timeline(&self.http, &wanted).await.map(|_| false),
+        let create = async {
+            let is_one_left_out = match may_leave_one_out {
+                true => timelines::create_new_timeline(&self.http, &wanted).await.map(|(_, is_left_out)| is_left_out),
+                false => timelines::create_timeline(&self.http, &wanted).await.map(|_| false),
+            };
+            is_one_left_out.map_err(|error| Problem::not_now(format!("{error:#}")))
         };
-        let is_one_left_out = is_one_left_out.map_err(|error| Problem::not_now(format!("{error:#}")))?;
+        let is_one_left_out = lease.unless_lost(create).await?;
         self.has_left_one_out.fetch_or(is_one_left_out, Ordering::Relaxed);
         Ok(made)
     }

@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import threading
+import time
 import urllib.error
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -143,9 +144,11 @@ def test_others_serve_the_projects_of_a_lost_pageserver(make_servers: MakeServer
     shop = sleeping_project(servers, "shop")
     servers.ogel("pageserver", "move", "shop", "1")
     with servers.connect() as session:
+        hour = (time.time() - 10) // 3600
         servers.kill("pageserver-1")
-        assert row(session, SCAN) == SUMS
-        assert [served(servers, name)["pageserver"] for name in ("main", "shop")] == [2, 1], "shop sleeps on"
+        assert row(session, SCAN) == SUMS and served(servers)["pageserver"] == 2
+        # At each full hour the metering asks for every project.
+        assert served(servers, "shop")["pageserver"] == 1 or time.time() // 3600 != hour, "shop sleeps on"
         assert servers.sql("TABLE kept", shop) == [(42,)]
         status = servers.run("status")
         assert status.returncode == 3 and "pageserver 1 is lost" in status.stdout
@@ -184,7 +187,7 @@ def test_a_move_waits_for_the_hosts_and_outlives_its_control_plane(make_servers:
     env = dict(
         os.environ, OGEL_API=servers.http_address(PLANE), OGEL_API_KEY_FILE=f"{servers.keys}/control-plane/api.key"
     )
-    command = [RELEASE / "ogel", "pageserver", "move", "main", "2"]
+    command = [f"{RELEASE}/ogel", "pageserver", "move", "main", "2"]
     with servers.connect() as session:
         servers.freeze("host-1")
         with subprocess.Popen(command, env=env, cwd=servers.dir, stderr=subprocess.PIPE, text=True) as waiting:
@@ -235,12 +238,13 @@ def test_a_cluster_grows_and_follows_the_claims(make_servers: MakeServers):
     assert [one["projects"] for one in listed(servers)] == [2]
     assert "this cluster has one pageserver" in refusal(servers, "drain", "1")
     assert servers.http("pageserver-1", f"/v1/tenant/{MAIN}/owner")["folder_id"] is None, "a lone one gets no order"
+    paths = [f"/v1/tenant/{one['tenant']}/owner" for one in servers.http(PLANE, "/ogel/v1/timelines")["timelines"]]
     with servers.connect() as session:
         servers.env = {"pageserver-3": {"OGEL_NODE_ID": "1"}}
         servers.stop(PLANE)
         servers.start("pageserver-2", PLANE)
         wait_until(lambda: [one["projects"] for one in listed(servers)] == [2, 0], "both are known")
-        wait_until(lambda: servers.http("pageserver-1", f"/v1/tenant/{MAIN}/owner")["folder_id"], "the claim is bound")
+        wait_until(lambda: all(servers.http("pageserver-1", path)["folder_id"] for path in paths), "claims are bound")
 
         # While the control plane is away, a twin of 1 starts, and somebody else gives `main` to 2.
         servers.stop(PLANE)
@@ -249,9 +253,23 @@ def test_a_cluster_grows_and_follows_the_claims(make_servers: MakeServers):
         servers.start("pageserver-3", PLANE)
         wait_until(lambda: states(servers) == ["well", "twin", "well"], "the twin is known")
         wait_until(lambda: MAIN not in open_tenants(servers, 1), "the old owner lets go")
-        assert served(servers)["pageserver"] == 2 and row(session, SCAN) == SUMS
+        wait_until(lambda: served(servers)["pageserver"] == 2, "the catalog follows")
+        assert row(session, SCAN) == SUMS
     assert servers.sql("TABLE kept", shop) == [(42,)]
     assert open_tenants(servers, 3) == [] and "both have the number 1" in servers.run("status").stdout
+
+
+def test_a_pageserver_with_another_store_captures_no_project(make_servers: MakeServers):
+    servers = with_table(make_servers())
+    servers.stop(PLANE, "pageserver-1", "pageserver-2")
+    shutil.rmtree(servers.dir / "pageserver-2")
+    (servers.dir / "another").mkdir()
+    servers.env = {"pageserver-2": {"OGEL_REMOTE": f"file://{servers.dir}/another"}}
+    servers.start("pageserver-2", PLANE)
+    wait_until(lambda: states(servers) == ["lost", "well"], "only the wrong one answers")
+    assert "the same OGEL_REMOTE" in servers.run("branch", "create", "dev", "-p", "main").stderr
+    servers.start("pageserver-1")
+    assert servers.sql(SCAN) == [SUMS] and served(servers)["pageserver"] == 1
 
 
 def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):
@@ -297,7 +315,9 @@ def test_a_name_comes_to_mean_two_pageservers_and_one_again(make_servers: MakeSe
         assert read_from() == ["pageserver:6400"]
         servers.start("pageserver-2")
         begin_line(1 + len(first), b" ")
-        wait_until(lambda: read_from() == [servers.wire_address("pageserver-1")], "the compute gets its owner's address")
+        wait_until(
+            lambda: read_from() == [servers.wire_address("pageserver-1")], "the compute gets its owner's address"
+        )
         assert row(session, SCAN) == SUMS and states(servers) == ["well", "well"]
         servers.kill("pageserver-1")
         begin_line(0, b"#")

@@ -7,11 +7,16 @@ use crate::{pageservers::Pageservers, parts::Parts, problem::Problem};
 
 /// Every so many rounds read all tenants of the catalog.
 const ROUNDS_PER_CENSUS: u32 = 5;
+/// A census that fails is repeated ever more rarely, since each try asks the object store.
+const MOST_ROUNDS: u32 = 300;
 
 pub struct PageserverCensus {
     pageservers: Arc<Pageservers>,
     /// Rounds until the next census.
     due_in: u32,
+    /// How many have failed in a row.
+    failures: u32,
+    last: Result<(), Problem>,
 }
 
 impl Duty for PageserverCensus {
@@ -22,16 +27,17 @@ impl Duty for PageserverCensus {
     async fn round(&mut self, (): ()) -> Result<(), Problem> {
         self.pageservers.save(false).await?;
         if self.due_in == 0 {
-            self.pageservers.take_census().await?;
-            self.due_in = ROUNDS_PER_CENSUS;
+            self.last = self.pageservers.take_census().await;
+            self.failures = if self.last.is_ok() { 0 } else { self.failures + 1 };
+            self.due_in = if self.last.is_ok() { ROUNDS_PER_CENSUS } else { self.failures.min(MOST_ROUNDS) };
         }
         self.due_in -= 1;
-        Ok(())
+        self.last.clone()
     }
 }
 
 impl PageserverCensus {
     pub fn new(parts: &Parts) -> Self {
-        Self { pageservers: parts.pageservers.clone(), due_in: 0 }
+        Self { pageservers: parts.pageservers.clone(), due_in: 0, failures: 0, last: Ok(()) }
     }
 }

@@ -1,10 +1,10 @@
 //! The tenants that there are, and what the catalog keeps of the ledger. It is written in batches: the claims are the
 //! truth, so a lost batch costs a look at them.
 
-use std::sync::Arc;
+use std::{future::ready, sync::Arc};
 
 use fleet::pageservers::moves::Move;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use ogel_ids::TenantId;
 
@@ -18,8 +18,8 @@ use crate::{
 const PARALLEL: usize = 16;
 
 impl Pageservers {
-    /// Reads the catalog. Where that knows no second pageserver, the settings' name is looked up once, so that the first
-    /// request does not go to the wrong one.
+    /// Reads the catalog. Where that knows no second pageserver, the settings' name is looked up once, so that the
+    /// first request does not go to the wrong one.
     pub async fn load(&self) -> Result<(), Problem> {
         let saved = self.store.with_late_copy(Assignments::read).await?;
         {
@@ -80,11 +80,13 @@ impl Pageservers {
             state.ledger.retain(|tenant| all.contains_key(&tenant) || is_used(tenant));
             all.into_keys().filter(|tenant| !state.ledger.knows(*tenant)).collect()
         };
-        let looks = stream::iter(unknown).map(Ok).try_for_each_concurrent(PARALLEL, |tenant| async move {
+        let looks = stream::iter(unknown).map(|tenant| async move {
             let asked = self.state.lock().ledger.whom_to_ask(tenant);
             let asked = asked.ok_or_else(|| Problem::not_now("no pageserver answers: see `ogel pageserver list`"))?;
             Ok(self.look(tenant, asked).await?)
         });
-        looks.await
+        // A damaged claim keeps no other from being read. When many fail, the rest would too.
+        let failures = looks.buffer_unordered(PARALLEL).filter(|looked| ready(looked.is_err())).take(PARALLEL);
+        failures.collect::<Vec<Result<(), Problem>>>().await.into_iter().collect()
     }
 }

@@ -42,6 +42,23 @@ impl Drop for Lease {
 }
 
 impl Lease {
+    /// Does work that needs this very pageserver, and gives it up when that is lost: one that hangs ends no request.
+    pub async fn unless_lost<T>(&self, work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+        let Some((all, _, number)) = &self.held else { return work.await };
+        let is_lost =
+            || all.state.lock().ledger.roster.get(*number).is_none_or(|one| one.state() == PageserverState::Lost);
+        let until_lost = async {
+            while !is_lost() {
+                sleep(2 * LOOK_AGAIN).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            () = until_lost => Err(Problem::not_now(format!("pageserver {number} was lost meanwhile: try again"))),
+        }
+    }
+
     pub(super) fn number(&self) -> Option<NodeId> {
         self.held.as_ref().map(|(_, _, number)| *number)
     }

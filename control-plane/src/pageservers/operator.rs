@@ -137,7 +137,7 @@ impl Pageservers {
         }
     }
 
-    /// Changes the roster, once the pageserver of every project is known. Returns the pageserver as it is then, or as it
+    /// Changes the roster, once the claims of all projects were read. Returns the pageserver as it is then, or as it
     /// was last.
     async fn change(
         &self,
@@ -145,7 +145,8 @@ impl Pageservers {
         change: impl FnOnce(&mut Ledger) -> Result<(), Problem>,
     ) -> Result<Pageserver, Problem> {
         self.check_several()?;
-        self.take_census().await?;
+        // A project whose claim cannot be read now is taken over when it is next used. The duty logs why.
+        let _it_is_not_counted = self.take_census().await;
         let find = || self.described().into_iter().find(|one| one.number == number);
         let before = find();
         change(&mut self.state.lock().ledger)?;

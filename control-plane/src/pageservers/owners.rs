@@ -1,6 +1,10 @@
 //! Reads and orders claims, and has computes and former owners follow them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::http::StatusCode;
 use fleet::pageservers::ledger::Verdict;
@@ -9,7 +13,7 @@ use ogel_api::{
     pageservers::{Move, MoveReason, MoveStep},
     storage::ownership::{ClaimAnswer, ClaimOrder, Owner, Positions},
 };
-use ogel_ids::{NodeId, TenantId};
+use ogel_ids::{Generation, NodeId, TenantId};
 use ogel_service::http::ApiError;
 
 use super::{Pageservers, path};
@@ -19,8 +23,8 @@ use crate::problem::Problem;
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for an order that opens or closes timelines.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A look, a claim, and two more for when others claim at the same time.
-const MOST_TRIES: usize = 4;
+/// A look and a claim, and more of both for when a pageserver fails or others claim at the same time.
+const MOST_TRIES: usize = 8;
 
 impl Pageservers {
     /// Sees to it that a tenant has an owner that is not lost. That costs nothing while the owner is known.
@@ -36,17 +40,28 @@ impl Pageservers {
             lock
         };
         let _alone = lock.lock().await;
+        let mut failed = BTreeMap::<NodeId, Problem>::new();
         for _ in 0..=MOST_TRIES {
             let verdict = self.state.lock().ledger.decide(tenant);
-            match verdict {
+            let (asked, after) = match verdict {
                 Verdict::Serves(_) => return Ok(()),
-                Verdict::Look(at) => self.look(tenant, at).await?,
-                Verdict::Claim { on, after } => {
-                    let open = self.hosts.timelines_read(tenant).into_iter().collect();
-                    self.take_over(tenant, on, &ClaimOrder { after, open }).await?;
-                }
+                Verdict::Look(at) => (at, None),
+                Verdict::Claim { on, after } => (on, Some(after)),
                 Verdict::Nobody => return Err(Problem::not_now("no pageserver answers: see `ogel pageserver list`")),
+            };
+            // The ledger names one that has failed only for want of another.
+            if let Some(problem) = failed.remove(&asked) {
+                return Err(problem);
             }
+            let done = match after {
+                None => self.look(tenant, asked).await,
+                Some(after) => self.take_over(tenant, asked, after).await,
+            };
+            // Whatever the status, it says nothing of the timeline that somebody is about to ask for.
+            failed.extend(done.err().map(|error| (asked, Problem::not_now(Problem::from(error).message))));
+        }
+        if let Some((_, problem)) = failed.pop_last() {
+            return Err(problem);
         }
         Err(Problem::not_now("pageservers take the project from each other: do two control planes give orders?"))
     }
@@ -54,8 +69,22 @@ impl Pageservers {
     /// Has a pageserver read the newest claim of a tenant.
     pub(super) async fn look(&self, tenant: TenantId, number: NodeId) -> Result<(), ApiError> {
         let (http, path) = (&self.http.within(LOOK_TIMEOUT), &path(tenant, "owner"));
-        let owner: Owner = self.order(number, |at| async move { http.get(&at, path).await }).await?;
-        self.state.lock().ledger.note_claim(tenant, owner, self.now());
+        let owner = self.order(number, |at| async move { http.get(&at, path).await }).await;
+        self.note_claim(tenant, number, owner)
+    }
+
+    /// Gives the ledger what a pageserver has said of the newest claim, or that it could not.
+    fn note_claim(&self, tenant: TenantId, by: NodeId, answer: Result<Owner, ApiError>) -> Result<(), ApiError> {
+        let ledger = &mut self.state.lock().ledger;
+        let credible = answer.and_then(|owner| match ledger.is_credible(tenant, &owner) {
+            true => Ok(owner),
+            false => Err(ApiError::unavailable(
+                format!("pageserver {by} does not find the project in its object store"),
+                "give it the same OGEL_REMOTE as the others, and an empty folder",
+            )),
+        });
+        let owner = credible.inspect_err(|_| ledger.note_failure(tenant, by, self.now()))?;
+        ledger.note_claim(tenant, owner, self.now());
         Ok(())
     }
 
@@ -69,15 +98,16 @@ impl Pageservers {
     pub(super) async fn claim(&self, tenant: TenantId, on: NodeId, order: &ClaimOrder) -> Result<bool, ApiError> {
         let (http, path) = (&self.http.within(ORDER_TIMEOUT), &path(tenant, "owner"));
         let answer = self.order(on, |at| async move { http.put::<ClaimAnswer>(&at, path, order).await }).await;
-        let answer = answer.inspect_err(|_| self.state.lock().ledger.doubt(tenant))?;
+        let noted = self.note_claim(tenant, on, answer.clone().map(|answer| answer.owner));
+        let answer = noted.and(answer).inspect_err(|_| self.state.lock().ledger.doubt(tenant))?;
         for (timeline, error) in &answer.unopened {
             tracing::warn!(%tenant, %timeline, pageserver = %on, error, "a timeline is not open on its new pageserver");
         }
-        self.state.lock().ledger.note_claim(tenant, answer.owner, self.now());
         Ok(answer.is_granted)
     }
 
-    async fn take_over(&self, tenant: TenantId, to: NodeId, order: &ClaimOrder) -> Result<(), ApiError> {
+    async fn take_over(&self, tenant: TenantId, to: NodeId, after: Generation) -> Result<(), ApiError> {
+        let order = &ClaimOrder { after, open: self.hosts.timelines_read(tenant).into_iter().collect() };
         let (from, began_at) = (self.state.lock().ledger.believed(tenant), Timestamp::now());
         let has_it_open = self.state.lock().ledger.roster.get(to).is_some_and(|one| one.open.contains_key(&tenant));
         if from == Some(to) && has_it_open {

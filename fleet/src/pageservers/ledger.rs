@@ -177,10 +177,23 @@ impl Ledger {
         Verdict::Claim { on, after }
     }
 
-    /// A pageserver that can read a tenant's claims: any can.
+    /// The pageserver that shall read a tenant's claims. Any can that has the store.
     pub fn whom_to_ask(&self, tenant: TenantId) -> Option<NodeId> {
-        let believed = self.believed(tenant).filter(|number| self.roster.is_well(*number));
-        believed.or_else(|| self.roster.members().find(|(_, member)| member.is_well()).map(|(number, _)| number))
+        let (well, believed) = (self.roster.members().filter(|(_, member)| member.is_well()), self.believed(tenant));
+        let best = well.min_by_key(|(number, one)| (one.failed_at, Some(*number) != believed, one.listing.is_draining));
+        best.map(|(number, _)| number)
+    }
+
+    /// Whether an answer can come from the cluster's store. Claims never go (H83), so a pageserver that finds none of a
+    /// tenant which had an owner looks into another store, and would serve it empty.
+    pub fn is_credible(&self, tenant: TenantId, owner: &Owner) -> bool {
+        owner.node_id.is_some() || self.believed(tenant).is_none()
+    }
+
+    /// A pageserver could not read or write a claim of a tenant. Others are asked first for a while.
+    pub fn note_failure(&mut self, tenant: TenantId, number: NodeId, now: Duration) {
+        self.tenants.entry(tenant).and_modify(|entry| entry.heading = None);
+        self.roster.members.entry(number).and_modify(|member| member.failed_at = Some(now));
     }
 
     /// Where a tenant will be when what is under way has ended.
@@ -198,19 +211,21 @@ impl Ledger {
         all
     }
 
-    /// The pageserver for one more tenant: the one with the fewest. A full or draining one is taken only for want of
-    /// another.
+    /// The pageserver for one more tenant: the one with the fewest. One that is full, fails or is drained is taken
+    /// only for want of another.
     pub(super) fn emptiest(&self, fits: impl Fn(&Member) -> bool) -> Option<NodeId> {
         let counts = self.counts(|_| true);
         let fit = self.roster.members().filter(|(_, member)| member.is_well() && fits(member));
         let load = |(number, member): &(NodeId, &Member)| {
-            (member.listing.is_draining, member.is_full(), counts.get(number).copied(), member.percent_with(0))
+            let unfit = (member.listing.is_draining, member.failed_at, member.is_full());
+            (unfit, counts.get(number).copied(), member.percent_with(0))
         };
         fit.min_by_key(load).map(|(number, _)| number)
     }
 
     /// The tenants that somebody has to look after now: one with computes has no owner, a compute reads from another
-    /// pageserver (H92), or there are [`Chores`]. A move that is past its first step sees to its own tenant.
+    /// pageserver (H92), or it is paused or open on a pageserver that does not own it for certain. A move that is past
+    /// its first step sees to its own tenant.
     pub fn amiss(&mut self, readers: &[Reader], now: Duration) -> BTreeSet<TenantId> {
         self.recheck_unopened(readers, now);
         let is_astray = |reader: &&Reader| match self.owner(reader.tenant).and_then(|owner| self.roster.get(owner)) {
@@ -220,7 +235,7 @@ impl Ledger {
         let mut amiss: BTreeSet<TenantId> = readers.iter().filter(is_astray).map(|reader| reader.tenant).collect();
         for (number, member) in self.roster.members().filter(|(_, member)| member.is_well()) {
             let known = member.open.values().filter(|open| self.knows(open.tenant));
-            let odd = known.filter(|open| open.is_paused || self.believed(open.tenant) != Some(number));
+            let odd = known.filter(|open| open.is_paused || self.owner(open.tenant) != Some(number));
             amiss.extend(odd.map(|open| open.tenant));
         }
         amiss.retain(|tenant| self.moves.get(tenant).is_none_or(|under_way| under_way.step == MoveStep::Warm));

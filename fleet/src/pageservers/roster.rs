@@ -13,6 +13,8 @@ use ogel_ids::{FolderId, NodeId, TenantId};
 
 /// A pageserver that is silent for so long is lost, if a [`Witness`] agrees.
 pub const LOST_AFTER: Duration = Duration::from_secs(3);
+/// A pageserver that could not read or write a claim is asked last for so long.
+const AVOIDED_FOR: Duration = Duration::from_secs(30);
 /// A pageserver that needs this share of its disk is full.
 const FULL_PERCENT: u64 = 85;
 
@@ -69,6 +71,8 @@ pub struct Member {
     /// Another pageserver answers at its address, or the settings no longer lead there.
     is_displaced: bool,
     pub(super) full_since: Option<Duration>,
+    /// When it could not read or write a claim, if that was lately. It may have lost the store.
+    pub(super) failed_at: Option<Duration>,
 }
 
 impl Member {
@@ -81,6 +85,7 @@ impl Member {
             silent_since: Some(now),
             is_lost: false,
             full_since: None,
+            failed_at: None,
         }
     }
 
@@ -121,6 +126,7 @@ impl Member {
         self.disk = heard.node.disk;
         self.open = heard.node.tenants.iter().map(|open| (open.tenant, *open)).collect();
         (self.silent_since, self.is_lost, self.is_displaced) = (None, false, false);
+        self.failed_at.take_if(|at| now.saturating_sub(*at) > AVOIDED_FOR);
         self.full_since = (self.percent_with(0) >= FULL_PERCENT).then(|| self.full_since.unwrap_or(now));
     }
 }

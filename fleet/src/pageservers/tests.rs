@@ -167,3 +167,14 @@ fn a_full_pageserver_gives_one_tenant_away_that_fits() {
     assert_eq!(plan(&[(9, 40)], 61), [tenant(1)], "the largest would fill the other");
     assert_eq!(plan(&[(9, 70)], 61), []);
 }
+
+#[test]
+fn a_pageserver_without_the_store_is_not_believed_and_asked_last() {
+    let mut ledger = two(0);
+    ledger.enter(tenant(0), TWO, false, at(0));
+    assert!(!ledger.is_credible(tenant(0), &Owner::default()) && ledger.is_credible(tenant(1), &Owner::default()));
+    ledger.note_failure(tenant(0), TWO, at(0));
+    assert_eq!(ledger.decide(tenant(0)), Verdict::Look(ONE));
+    hear(&mut ledger, 31, &[heard(1, 1, "a", &[]), heard(2, 2, "b", &[])]);
+    assert_eq!(ledger.decide(tenant(0)), Verdict::Look(TWO));
+}

@@ -178,7 +178,7 @@ impl Upgrades {
             time_limit_s: None,
             pageserver: lease.page_address.clone(),
         };
-        let upgraded = run.unless_cancelled(self.hosts.upgrade(host, new, spec)).await?;
+        let upgraded = run.unless_cancelled(lease.unless_lost(self.hosts.upgrade(host, new, spec))).await?;
         let told = &mut run.stored.told;
         (told.report, told.files, told.host_steps) = (upgraded.report, upgraded.files, upgraded.steps);
         if let Some(refusal) = upgraded.refusal {
