@@ -17,6 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use futures::{StreamExt, stream};
 use ogel_api::client::mandate;
 use ogel_object_store::{ObjectStore, StoreError, item};
 use ogel_service::durable_file;
@@ -31,6 +32,8 @@ const LEVEL: i32 = 1;
 const MAX_OBJECT_BYTES: u64 = 4 << 30;
 /// Between two tries while the store is away.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Thousands of small objects may follow a base, and a takeover waits for all of them.
+const PARALLEL_READS: usize = 64;
 /// Pieces that wait together are put into one object, up to this size.
 const MAX_WAL_BYTES: usize = 16 << 20;
 
@@ -144,11 +147,14 @@ impl Copies {
 
     async fn restore(&self, objects: &[(u32, bool)], catalog: &Path) -> anyhow::Result<()> {
         let base = objects.iter().rposition(|(_, is_base)| *is_base).context("no object has the whole file")?;
-        let (mut wal, mut expected) = (Vec::new(), objects[base].0);
-        for &(number, is_base) in &objects[base..] {
+        for (&(number, _), expected) in objects[base..].iter().zip(objects[base].0..) {
             ensure!(number == expected, "object {expected} is missing");
-            expected += 1;
-            let (_, bytes) = self.read(number, is_base).await?;
+        }
+        let reads = stream::iter(objects[base..].to_vec());
+        let reads = reads.map(|(number, is_base)| async move { (is_base, self.read(number, is_base).await) });
+        let (mut reads, mut wal) = (reads.buffered(PARALLEL_READS), Vec::new());
+        while let Some((is_base, read)) = reads.next().await {
+            let (_, bytes) = read?;
             if is_base {
                 for old in [wal_file(catalog), catalog.with_extension("sqlite-shm")] {
                     let _is_not_there = fs::remove_file(old);
