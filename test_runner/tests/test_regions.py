@@ -208,6 +208,8 @@ def test_a_follower_serves_each_copy_takes_over_and_gives_back(
     assert "this is its last copy" in follow("way-back", back, tmp_path, third)
     assert writer.missing_in(back.url()) == []
     assert rows(back.ogel("url", "-p", "shop")["connection_string"], "SELECT sum(a) FROM orders") == [(3,)]
+    (tmp_path / "third/taken-over.json").unlink()
+    assert not old.ogel("takeover", third["NEXT"], "--dry-run")["is_final"], "a stop may be taken back"
 
 
 def test_one_of_two_takeovers_wins_and_opens_before_all_is_brought_over_although_it_is_killed(
@@ -300,9 +302,10 @@ def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
     writer = transfers(servers.url())
 
     def commits_wait() -> bool:
-        """The last transfer was sent after all deadlines, and is not acknowledged."""
         deadline_s = max(servers.http(name, "/v1/writes")["until_unix_ms"] for name in SAFEKEEPERS) / 1000
-        return bool(time.time() > deadline_s + 1.5 and max(writer.sent) not in writer.acknowledged)
+        is_past: bool = time.time() > deadline_s + 1.5
+        assert not is_past or max(writer.sent[number] for number in dict(writer.acknowledged)) <= deadline_s
+        return is_past
 
     with copier_of(servers, second, stop_s) as (copier, status):
         wait_until(lambda: any(second.glob("numbered/*")), "a copy is made")

@@ -105,7 +105,10 @@ impl Loss {
             _ if !self.heeds_marker => {
                 "The copy may be of an earlier release, which does not stop for the marker: stop the original yourself."
             }
-            true => "The original takes no commits after that time, even if it is cut off from the second store.",
+            true => {
+                "The original takes no commits after that time, even if it is cut off from the second store, unless \
+                 somebody has lifted OGEL_STOP_WITHOUT_COPY_S there since."
+            }
             false => {
                 "If the original still runs, what it acknowledges until it reads the marker is missing, too. While it \
                  is cut off from the second store, it goes on writing: keep clients away from it."

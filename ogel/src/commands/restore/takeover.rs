@@ -84,6 +84,8 @@ struct State {
     opening: Opening,
     /// The same bytes at each attempt, so that creating it again succeeds.
     marker: TakenOver,
+    /// The highest number of a copy before the marker was there.
+    number_before: u64,
     /// The follower that the folder had, whose ports stay.
     follower: Option<Cluster>,
     /// Whether that one's mirror is of this store.
@@ -234,7 +236,7 @@ async fn plan(layout: &Layout, args: &Args, named: Option<String>) -> anyhow::Re
     let url = named.or(followed).with_context(|| format!("{root} has no follower: name the second store"))?;
     let opening = opening_of(&url, follow::source(layout)?.as_ref())?;
     let programs = Programs::opened_by(layout, opening.clone())?;
-    let copy = programs.newest(0, None).await?;
+    let copy = since(u64::MAX, programs.newest(0, None).await?);
     if let Some(marker) = &copy.taken_over {
         bail!(taken_already(&url, marker));
     }
@@ -262,7 +264,24 @@ async fn plan(layout: &Layout, args: &Args, named: Option<String>) -> anyhow::Re
     };
     let has_mirror = open.as_ref().is_some_and(|open| open.original == original);
     let cluster = args.cluster.clone().or(open.and_then(|open| open.cluster));
-    Ok((State { opening, marker, follower, has_mirror, cluster, copy: None, restored: None }, copy))
+    Ok((
+        State {
+            opening,
+            marker,
+            number_before: copy.number,
+            follower,
+            has_mirror,
+            cluster,
+            copy: None,
+            restored: None,
+        },
+        copy,
+    ))
+}
+
+/// A copy is final only for the marker that it came after. An earlier stop may have been taken back (H98).
+fn since(number_before: u64, copy: NewestCopy) -> NewestCopy {
+    NewestCopy { is_final: copy.is_final && copy.number > number_before, ..copy }
 }
 
 fn taken_already(url: &str, marker: &TakenOver) -> String {
@@ -325,7 +344,7 @@ async fn carry_out(layout: &Layout, args: &Args, state: &mut State) -> anyhow::R
     let is_follower = Cluster::load(layout)?.map(|cluster| cluster.follows.is_some());
     if is_follower != Some(false) {
         leave_marker(layout, state).await?;
-        state.copy = Some(last_copy(&programs, args.wait).await?);
+        state.copy = Some(last_copy(&programs, state.number_before, args.wait).await?);
         state.save(layout)?;
     }
     if is_follower == Some(true) {
@@ -368,8 +387,8 @@ async fn leave_marker(layout: &Layout, state: &State) -> anyhow::Result<()> {
 }
 
 /// The newest copy, now that the marker is there. With `wait_s` it is the original's last one, if that comes in time.
-async fn last_copy(programs: &Programs, wait_s: Option<u64>) -> anyhow::Result<NewestCopy> {
-    let (began, mut copy) = (Instant::now(), programs.newest(0, None).await?);
+async fn last_copy(programs: &Programs, number_before: u64, wait_s: Option<u64>) -> anyhow::Result<NewestCopy> {
+    let (began, mut copy) = (Instant::now(), since(number_before, programs.newest(0, None).await?));
     let Some(wait_s) = wait_s.filter(|_| !copy.is_final) else { return Ok(copy) };
     say("waiting for the original to stop, and to make its last copy");
     while !copy.is_final {
@@ -379,7 +398,7 @@ async fn last_copy(programs: &Programs, wait_s: Option<u64>) -> anyhow::Result<N
              Repeat the command to wait longer; without --wait it takes the newest copy there is"
         );
         tokio::time::sleep(WAIT_PAUSE).await;
-        copy = programs.newest(copy.number, None).await?;
+        copy = since(number_before, programs.newest(copy.number, None).await?);
     }
     Ok(copy)
 }

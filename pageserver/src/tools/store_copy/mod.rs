@@ -270,11 +270,8 @@ async fn copy_once(args: &CopyArgs, is_json: bool) -> anyhow::Result<ExitCode> {
     if let Some(marker) = writers.marker().await? {
         writers.stop(&marker).await;
     }
-    copier.stops_after_s = writers.bound().await;
+    // The deadline is the service's alone: this may be a copy elsewhere, and nobody would move on one that it had set.
     let made = copier.copy(true).await?;
-    if made.problems.is_empty() {
-        writers.extend(&made.began_at).await?;
-    }
     let url = args.second.second_remote.as_deref().unwrap_or_default();
     let mut lines = vec![format!(
         "the copy of {} is in {url}: {} timelines, {}, of which {} are new",

@@ -201,6 +201,8 @@ async fn watch_for_marker(
                 let mut status = status.lock();
                 if status.taken_over.is_none() {
                     tracing::error!("{NO_WRITES}: {reason}");
+                    // That of an earlier stop does not count: the cluster may have written since.
+                    status.is_final = false;
                 }
                 (status.taken_over, status.has_stopped_writers) = (Some(reason), has_stopped);
             }
