@@ -299,6 +299,8 @@ def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
     servers.sql(BOOKS)
     shop = servers.ogel("project", "create", "shop")["connection_string"]
     servers.sql("CREATE TABLE orders AS SELECT 1 AS a", shop)
+    wait_until(lambda: len(servers.ogel("pageserver", "list")["pageservers"]) == 2, "both pageservers are known")
+    servers.ogel("pageserver", "drain", "1")
     writer = transfers(servers.url())
 
     def commits_wait() -> bool:
