@@ -270,6 +270,12 @@ def test_a_pageserver_with_another_store_captures_no_project(make_servers: MakeS
     assert "the same OGEL_REMOTE" in servers.run("branch", "create", "dev", "-p", "main").stderr
     servers.start("pageserver-1")
     assert servers.sql(SCAN) == [SUMS] and served(servers)["pageserver"] == 1
+    # It has the fewest projects. A new one would be lost with it, since no other pageserver finds that.
+    servers.stop(PLANE)
+    servers.start(PLANE)
+    wait_until(lambda: states(servers) == ["well", "well"], "both answer, and neither has failed")
+    servers.ogel("project", "create", "shop")
+    assert served(servers, "shop")["pageserver"] == 1 and not (servers.dir / "another" / "tenants").exists()
 
 
 def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):

@@ -26,6 +26,13 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A look and a claim, and more of both for when a pageserver fails or others claim at the same time.
 const MOST_TRIES: usize = 8;
 
+fn another_store(number: NodeId) -> ApiError {
+    ApiError::unavailable(
+        format!("pageserver {number} does not find the cluster's projects in its object store"),
+        "give it the same OGEL_REMOTE as the others, and an empty folder",
+    )
+}
+
 impl Pageservers {
     /// Sees to it that a tenant has an owner that is not lost. That costs nothing while the owner is known.
     pub(super) async fn settle(&self, tenant: TenantId) -> Result<(), Problem> {
@@ -78,10 +85,7 @@ impl Pageservers {
         let ledger = &mut self.state.lock().ledger;
         let credible = answer.and_then(|owner| match ledger.is_credible(tenant, &owner) {
             true => Ok(owner),
-            false => Err(ApiError::unavailable(
-                format!("pageserver {by} does not find the project in its object store"),
-                "give it the same OGEL_REMOTE as the others, and an empty folder",
-            )),
+            false => Err(another_store(by)),
         });
         let owner = credible.inspect_err(|_| ledger.note_failure(tenant, by, self.now()))?;
         ledger.note_claim(tenant, owner, self.now());
@@ -106,7 +110,26 @@ impl Pageservers {
         Ok(answer.is_granted)
     }
 
+    /// Refuses a new tenant to a pageserver that does not find an older one: no other could take it over from there.
+    async fn check_store(&self, new: TenantId, number: NodeId) -> Result<(), ApiError> {
+        let Some((older, ..)) = self.state.lock().ledger.placed().next() else { return Ok(()) };
+        let (http, path) = (&self.http.within(LOOK_TIMEOUT), &path(older, "owner"));
+        // A claim that cannot be read says nothing of the store, and must not keep all new projects from being made.
+        let Ok(owner) = self.order(number, |at| async move { http.get(&at, path).await }).await else { return Ok(()) };
+        let ledger = &mut self.state.lock().ledger;
+        if ledger.is_credible(older, &owner) {
+            return Ok(());
+        }
+        ledger.note_failure(new, number, self.now());
+        let refusal = another_store(number);
+        tracing::error!(%refusal, "a pageserver gets no projects");
+        Err(refusal)
+    }
+
     async fn take_over(&self, tenant: TenantId, to: NodeId, after: Generation) -> Result<(), ApiError> {
+        if after == Generation(0) {
+            self.check_store(tenant, to).await?;
+        }
         let order = &ClaimOrder { after, open: self.hosts.timelines_read(tenant).into_iter().collect() };
         let (from, began_at) = (self.state.lock().ledger.believed(tenant), Timestamp::now());
         let has_it_open = self.state.lock().ledger.roster.get(to).is_some_and(|one| one.open.contains_key(&tenant));

@@ -1,6 +1,7 @@
 //! Which pageserver serves a tenant: the orders of the control plane, and their answers.
 //!
-//! Every order needs an admin's token and may be repeated. `T` stands for `/v1/tenant/TENANT`.
+//! Every order may be repeated, and needs an admin's token unless it only reads of a tenant. `T` stands for
+//! `/v1/tenant/TENANT`.
 //!
 //! | step of a move | asked of | request | body | answer |
 //! |---|---|---|---|---|
