@@ -433,8 +433,11 @@ async fn a_claim_takes_few_requests_and_waits_for_no_other_tenant() {
     pair.old.pageserver.create(slow, TIMELINE, None).await.unwrap();
     let (requests, is_stuck) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let (counted, stuck) = (requests.clone(), is_stuck.clone());
+    let orders = std::thread::current().id();
     let seen = pair.store.with_faults_for_tests(Faults::new(move |operation, key| {
-        counted.fetch_add(u64::from(key.contains(&TENANT.to_string())), Ordering::SeqCst);
+        // Tasks that a claim starts run on other threads, and its answer does not wait for them.
+        let is_waited_for = std::thread::current().id() == orders && key.contains(&TENANT.to_string());
+        counted.fetch_add(u64::from(is_waited_for), Ordering::SeqCst);
         let sticks = operation == "put" && key.contains(&slow.to_string()) && key.ends_with(".base");
         stuck.fetch_or(sticks, Ordering::SeqCst);
         sticks.then_some(Fault::Delay(Duration::from_secs(3600)))
@@ -451,7 +454,7 @@ async fn a_claim_takes_few_requests_and_waits_for_no_other_tenant() {
         () = other => {}
     }
     let needed = requests.load(Ordering::SeqCst) - before;
-    assert!(needed <= 28, "{needed} requests");
+    assert!((10..=28).contains(&needed), "{needed} requests");
     third.stop().await;
     pair.stop().await;
 }

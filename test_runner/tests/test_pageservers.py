@@ -49,6 +49,11 @@ def open_tenants(servers: Servers, number: int) -> list[str]:
     return [one["tenant"] for one in servers.http(f"pageserver-{number}", "/v1/node")["tenants"]]
 
 
+def read_from(servers: Servers) -> list[str | None]:
+    """The pageserver of each compute; none for one that has not told it in time."""
+    return [one.get("pageserver") for one in servers.http("host-1", "/v1/computes")["computes"]]
+
+
 def refusal(servers: Servers, *args: str) -> str:
     done = servers.run("pageserver", *args)
     assert done.returncode in (1, 2), done.stdout + done.stderr
@@ -210,8 +215,7 @@ def test_a_move_waits_for_the_hosts_and_outlives_its_control_plane(make_servers:
     branch = servers.ogel("branch", "create", "dev", "-p", "main")
     assert servers.sql(SCAN, branch["connection_string"]) == [SUMS]
     wait_until(lambda: move()["step"] == "done", "the move ends")
-    reported = {one["pageserver"] for one in servers.http("host-1", "/v1/computes")["computes"]}
-    assert reported == {servers.wire_address("pageserver-1")}
+    wait_until(lambda: set(read_from(servers)) == {servers.wire_address("pageserver-1")}, "both computes follow")
 
 
 def test_nothing_moves_while_only_the_control_plane_misses_a_pageserver(make_servers: MakeServers):
@@ -298,7 +302,8 @@ def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):
 
 def test_a_name_comes_to_mean_two_pageservers_and_one_again(make_servers: MakeServers):
     """As with `docker-compose up --scale`. Control plane and host see a hosts file of the test's own."""
-    if os.geteuid() != 0 or not shutil.which("unshare") or subprocess.run(["unshare", "-m", "true"]).returncode:
+    trial = ["unshare", "-m", "mount", "--bind", "/etc/hosts", "/etc/hosts"]
+    if os.geteuid() != 0 or not shutil.which("unshare") or subprocess.run(trial).returncode:
         pytest.skip("mount namespaces cannot be made here")
     env = {"control-plane": {"OGEL_PAGESERVER_HTTP": "pageserver:9898"}, "host": {"OGEL_PAGESERVER": "pageserver:6400"}}
     servers = make_servers(pageservers=1, env=env)
@@ -314,17 +319,16 @@ def test_a_name_comes_to_mean_two_pageservers_and_one_again(make_servers: MakeSe
             file.seek(offset)
             file.write(sign)
 
-    def read_from() -> list[str]:
-        return [one["pageserver"] for one in servers.http("host-1", "/v1/computes")["computes"]]
-
     with with_table(servers).connect() as session:
-        assert read_from() == ["pageserver:6400"]
+        assert read_from(servers) == ["pageserver:6400"]
         servers.start("pageserver-2")
         begin_line(1 + len(first), b" ")
         wait_until(
-            lambda: read_from() == [servers.wire_address("pageserver-1")], "the compute gets its owner's address"
+            lambda: read_from(servers) == [servers.wire_address("pageserver-1")], "the compute gets its owner's address"
         )
-        assert row(session, SCAN) == SUMS and states(servers) == ["well", "well"]
+        assert row(session, SCAN) == SUMS
+        wait_until(lambda: states(servers) == ["well", "well"], "both answer")
         servers.kill("pageserver-1")
         begin_line(0, b"#")
-        assert row(session, SCAN) == SUMS and read_from() == [servers.wire_address("pageserver-2")]
+        assert row(session, SCAN) == SUMS
+        wait_until(lambda: read_from(servers) == [servers.wire_address("pageserver-2")], "the host reports the other")

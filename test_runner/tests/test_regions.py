@@ -21,7 +21,7 @@ import pytest
 
 from harness import runbooks
 from harness.bucket_keys import BucketKeys
-from harness.cluster import RELEASE, Cluster, free_port, wait_until
+from harness.cluster import RELEASE, Cluster, wait_until
 from harness.ministack import Ministack
 from harness.servers import Servers
 from test_restore import burn, content, goes_on, rows, store_pages
@@ -275,7 +275,7 @@ def test_one_of_two_takeovers_wins_and_opens_before_all_is_brought_over_although
 @contextmanager
 def copier_of(servers: Servers, second: Path, stop_s: int) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
     """As docker-compose runs it. Also gives the address of its status."""
-    address = f"127.0.0.1:{free_port()}"
+    address = f"{servers.network}.200:9899"
     variables = {
         "OGEL_REMOTE": f"file://{servers.dir}/remote",
         "OGEL_SAFEKEEPERS_HTTP": ",".join(map(servers.http_address, SAFEKEEPERS)),
@@ -295,7 +295,7 @@ def copier_of(servers: Servers, second: Path, stop_s: int) -> Iterator[tuple[sub
 def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
     make_servers: Callable[..., Servers], make_cluster: MakeCluster, transfers: Callable[..., Transfers], tmp_path: Path
 ) -> None:
-    servers, second, stop_s = make_servers(pageservers=2).start(), tmp_path / "second", 3
+    servers, second, stop_s = make_servers(pageservers=2).start(), tmp_path / "second", 8
     servers.sql(BOOKS)
     shop = servers.ogel("project", "create", "shop")["connection_string"]
     servers.sql("CREATE TABLE orders AS SELECT 1 AS a", shop)

@@ -85,8 +85,7 @@ def test_the_standby_takes_over_and_the_replaced_one_becomes_the_standby(make_se
     # A frozen process answers nothing and closes nothing, and later goes on with all that it knew.
     servers.freeze(first)
     assert servers.sql("SELECT answer FROM kept", shop) == [(42,)], "the client waits, and its database wakes"
-    assert lead(servers, second)["role"] == "active"
-    assert "ogel_control_plane_active 1" in servers.http(second, "/metrics")
+    wait_until(lambda: "ogel_control_plane_active 1" in servers.http(second, "/metrics"), "the standby is active")
     late = create(servers, second, "late")
     with servers.connect(late) as session:
         servers.thaw(first)
@@ -94,7 +93,8 @@ def test_the_standby_takes_over_and_the_replaced_one_becomes_the_standby(make_se
         assert session.execute("SELECT 1").fetchall() == [(1,)], "a compute that the replaced one did not know runs on"
         term = lead(servers, second)["term"]
 
-        # A restart with the old folder takes nothing back.
+        # A restart with the old folder takes nothing back. From here on only a handover makes it active.
+        servers.env[first]["OGEL_TAKEOVER_S"] = "600"
         servers.kill(first)
         servers.start(first)
         assert until_agreed(servers) == (second, first)
@@ -164,7 +164,8 @@ def test_a_control_plane_that_could_not_take_over_is_refused(make_servers: Calla
         done = subprocess.run([RELEASE / "control-plane"], env=env, capture_output=True, text=True, timeout=60)
         assert done.returncode != 0
         assert said in done.stderr
-    assert (lead(servers, first)["role"], lead(servers, first)["term"]) == ("active", 1)
+    until_role(servers, first, "active")
+    assert lead(servers, first)["term"] == 1
 
 
 def test_a_standby_with_another_key_does_not_take_the_place_of_a_lone_one(make_servers: Callable[..., Servers]):

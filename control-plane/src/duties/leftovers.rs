@@ -27,6 +27,10 @@ impl Duty for Leftovers {
     async fn round(&mut self, (): ()) -> Result<(), Problem> {
         loop {
             let all = self.store.with(|tx| Unfinished::all(tx, "SELECT * FROM unfinished", [])).await?;
+            if !all.is_empty() {
+                // While the object store is away, each of them would wait for it in turn, and so would a stop.
+                self.store.until_copied().await?;
+            }
             let (mut removed, mut failed) = (false, Ok(()));
             for one in all {
                 // A timeline that cannot go keeps no other from it.

@@ -91,7 +91,8 @@ impl Vigil {
     pub fn due(&self, now: Instant) -> Option<Due> {
         let (patience, fence) = match &self.newest {
             _ if self.may_be_lone => (self.patience, FENCE),
-            None => (Duration::ZERO, Duration::ZERO),
+            // One with a wrong OGEL_CATALOG finds no term either, and has to hear that from the other first.
+            None => (COURTESY, Duration::ZERO),
             // The process before this one may have ended inside its own fence.
             Some(newest) if newest.holder == self.own_id => (COURTESY, FENCE),
             Some(newest) if newest.has_ended => (Duration::ZERO, Duration::ZERO),
@@ -166,7 +167,7 @@ mod tests {
     #[test]
     fn an_ended_term_goes_to_the_other_first() {
         let (mut vigil, at) = vigil();
-        assert_eq!(vigil.due(at(0)), Some(Due { term: 1, fence: Duration::ZERO }));
+        assert_eq!((vigil.due(at(1)), vigil.due(at(2))), (None, Some(Due { term: 1, fence: Duration::ZERO })));
         vigil.note_newest(held_by("other", None, true), at(0));
         assert_eq!(vigil.due(at(0)), Some(Due { term: 8, fence: Duration::ZERO }));
         let (mut own, at) = self::vigil();
