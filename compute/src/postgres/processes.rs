@@ -15,7 +15,7 @@ use nix::{
     sys::{
         prctl,
         signal::{Signal, kill},
-        wait::{WaitPidFlag, WaitStatus, waitpid},
+        wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid},
     },
     unistd::Pid,
 };
@@ -128,6 +128,11 @@ pub async fn kill_all_in(folder: &Path, owner: RunUser) -> bool {
 
 /// Collects adopted processes that have ended. `child` is waited for elsewhere.
 pub fn reap_orphans(child: Option<i32>) {
+    // Every supervisor of a host asks again and again, and the search reads all processes of the machine.
+    let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    if waitid(Id::All, only_look) == Ok(WaitStatus::StillAlive) {
+        return;
+    }
     let ended = all().filter(|pid| parent(*pid) == Some((Pid::this(), true)) && Some(pid.as_raw()) != child);
     for pid in ended.collect::<Vec<_>>() {
         let _reaped: nix::Result<WaitStatus> = waitpid(pid, Some(WaitPidFlag::WNOHANG));

@@ -1,6 +1,6 @@
 //! Which processes exist, and what `/proc/PID/stat` says of each.
 
-use std::fs;
+use std::{collections::HashSet, fs};
 
 /// The fields of one process that we use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +17,20 @@ pub struct Stat {
 pub fn pids() -> impl Iterator<Item = i32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// The ids of a process and of all below it, without a look at any other. `None` where the kernel lists no children.
+pub fn family(root: i32) -> Option<Vec<i32>> {
+    fs::metadata(format!("/proc/{root}/task/{root}/children")).ok()?;
+    let (mut found, mut to_read) = (HashSet::from([root]), vec![root]);
+    while let Some(pid) = to_read.pop() {
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            let children = children.split_whitespace().filter_map(|child| child.parse().ok());
+            to_read.extend(children.filter(|child| found.insert(*child)));
+        }
+    }
+    Some(found.into_iter().collect())
 }
 
 impl Stat {

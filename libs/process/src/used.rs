@@ -25,7 +25,18 @@ const TICK_MS: u64 = 10;
 
 /// One entry for each of the `roots` that exists.
 pub fn by(roots: &[i32]) -> HashMap<i32, Used> {
-    let all: HashMap<i32, Process> = stat::pids().filter_map(|pid| Some((pid, read(pid)?))).collect();
+    among(stat::pids(), roots)
+}
+
+/// The same for one process, at a cost that does not grow with the others of the machine. The kernel's lists of
+/// children may miss one while another ends, so this is for charts, not for bills.
+pub fn by_family(root: i32) -> Option<Used> {
+    let pids = stat::family(root).unwrap_or_else(|| stat::pids().collect());
+    among(pids.into_iter(), &[root]).remove(&root)
+}
+
+fn among(pids: impl Iterator<Item = i32>, roots: &[i32]) -> HashMap<i32, Used> {
+    let all: HashMap<i32, Process> = pids.filter_map(|pid| Some((pid, read(pid)?))).collect();
     let mut used: HashMap<i32, Used> =
         roots.iter().filter(|root| all.contains_key(root)).map(|root| (*root, Used::default())).collect();
     let mut shared: HashMap<i32, u64> = HashMap::new();
@@ -60,9 +71,27 @@ fn read(pid: i32) -> Option<Process> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::{
+        io::{BufRead, BufReader},
+        process::{Command, Stdio},
+    };
 
     use super::*;
+
+    #[test]
+    fn a_family_has_the_children_and_nobody_else() {
+        let script = "sh -c 'echo $$; read -r _'; :";
+        let mut shell = Command::new("sh");
+        let mut shell = shell.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("run");
+        let mut line = String::new();
+        BufReader::new(shell.stdout.take().expect("piped")).read_line(&mut line).expect("its child tells its id");
+        let (root, child) = (shell.id() as i32, line.trim().parse::<i32>().expect("an id"));
+        let mut family = stat::family(root).expect("the kernel lists children");
+        family.sort_by_key(|pid| *pid != root);
+        assert_eq!(family, [root, child]);
+        assert!(by_family(root).expect("it runs").memory_kib > 0);
+        shell.wait().expect("it ends with its input");
+    }
 
     #[test]
     fn ended_children_count_and_others_do_not() {

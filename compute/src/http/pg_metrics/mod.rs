@@ -116,8 +116,7 @@ impl PgMetrics {
             text.value(name, [("phase", phase.name)], &format!("{:.6}", phase.ms / 1000.0));
         }
         let own = std::process::id().cast_signed();
-        let all = tokio::task::spawn_blocking(move || used::by(&[own])).await.unwrap_or_default();
-        let Some(used) = all.get(&own) else { return };
+        let Ok(Some(used)) = tokio::task::spawn_blocking(move || used::by_family(own)).await else { return };
         let name = "ogel_compute_cpu_seconds_total";
         text.family(name, Kind::Total, "Processor time of the compute, PostgreSQL included");
         text.value(name, [], &(used.cpu_ms as f64 / 1000.0).to_string());
