@@ -353,8 +353,9 @@ def test_no_disk_for_the_file_cache(make_cluster):
     cluster = make_cluster(shared_buffers="1MB", autovacuum="off", bgwriter_lru_maxpages="0").up()
     cluster.sql("CREATE EXTENSION ogel")
     path = next((cluster.dir / "compute-main").rglob("ogel_file_cache"))
-    path.unlink()
-    path.symlink_to("/dev/full")
+    # In one step: a process that finds the file missing makes it anew.
+    path.with_name("full").symlink_to("/dev/full")
+    path.with_name("full").replace(path)
     cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', 400) AS filler FROM generate_series(1, {ROWS}) i")
     for _ in range(2):
         assert cluster.sql(SUM) == RIGHT

@@ -266,7 +266,9 @@ def test_one_of_two_takeovers_wins_and_opens_before_all_is_brought_over_although
         new.up()
     assert new.sql("SELECT count(*) FROM t") == [(1002,)]
     wait_until(lambda: new.ogel("status")["bringing_over"] is None, "all is brought over")
-    assert {path.name for path in content(second).keys() - before.keys()} == {"taken-over.json", segment.name}
+    # A kill may leave the file NAME#1 from which a folder store has linked the marker.
+    added = {path.name.partition("#")[0] for path in content(second).keys() - before.keys()}
+    assert added == {"taken-over.json", segment.name}
     new.chaos("kill", "copier")
     shutil.rmtree(second)
     goes_on(new)
