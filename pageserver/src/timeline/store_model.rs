@@ -14,7 +14,9 @@
 //! `proptest` prints the failing case and keeps its seed; `PROPTEST_CASES` says how many each test runs.
 
 mod deletions;
+mod line;
 mod moves;
+mod steps;
 mod upgrades;
 
 use std::{
@@ -41,6 +43,10 @@ use wal_decoder::{
     redo,
 };
 
+use self::{
+    line::{Line, NEVER, faults},
+    steps::{Operation, Step, step},
+};
 use super::*;
 use crate::{
     keyspace::{KeyRange, Timestamp},
@@ -80,96 +86,6 @@ const LIMITS: CompactionLimits = CompactionLimits {
     max_chain: 4,
 };
 
-#[derive(Debug, Clone)]
-enum Operation {
-    Image { page: u32, seed: u8 },
-    Delta { page: u32, index: u16, value: u32 },
-    Init { page: u32 },
-    ErasePages { first: u32, count: u32 },
-    Size { rel: u32, blocks: u32 },
-    EraseSizes { first: u32, count: u32 },
-    Slot { name: u8, restart_lsn: Option<Lsn> },
-}
-
-#[derive(Debug, Clone)]
-enum Step {
-    /// What one record does.
-    Record(Vec<Operation>),
-    /// A record that touches many keys.
-    Wide(u32),
-    Flush,
-    Freeze,
-    Compact,
-    CompactFully,
-    /// A merge that is told to stop after so many keys.
-    Interrupted(usize),
-    /// Readers want an image of this page.
-    Want(u32),
-    /// The cutoff moves on by this share of what it can.
-    Cutoff(u8),
-    Branch(u8),
-    /// A branch whose first layer has what these operations do, and whose WAL begins in a later segment.
-    Upgrade(u8, Vec<Operation>),
-    Lease(u8),
-    Release,
-    /// Everything in memory is lost, and ingested again.
-    Crash,
-    /// A flush and merges of which so many requests reach the object store before the process dies.
-    Die(u64),
-    /// Local files go; the object store has them.
-    Evict,
-    /// The other timelines' turn.
-    Switch(u8),
-    /// A replication slot is made, moved on by this share, or dropped.
-    Slot(u8, u8),
-    /// Finished WAL goes to the store.
-    Archive,
-    /// WAL that nobody needs goes from there.
-    Trim,
-    /// Another process takes over, while this one gives up history, or not, and trims.
-    Usurp(bool),
-    /// The tenant changes its pageserver, or something follows from that.
-    Move(moves::Move),
-}
-
-fn operation() -> impl Strategy<Value = Operation> {
-    let page = || prop_oneof![4 => 0..6_u32, 1 => 0..PAGES];
-    prop_oneof![
-        2 => (page(), any::<u8>()).prop_map(|(page, seed)| Operation::Image { page, seed }),
-        10 => (page(), 0..4_u16, any::<u32>()).prop_map(|(page, index, value)| Operation::Delta { page, index, value }),
-        1 => page().prop_map(|page| Operation::Init { page }),
-        1 => (0..PAGES, 1..40_u32).prop_map(|(first, count)| Operation::ErasePages { first, count }),
-        2 => (0..RELATIONS, 0..100_u32).prop_map(|(rel, blocks)| Operation::Size { rel, blocks }),
-        1 => (0..RELATIONS, 1..4_u32).prop_map(|(first, count)| Operation::EraseSizes { first, count }),
-    ]
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        40 => prop::collection::vec(operation(), 1..4).prop_map(Step::Record),
-        2 => any::<u32>().prop_map(Step::Wide),
-        8 => Just(Step::Flush),
-        1 => Just(Step::Freeze),
-        3 => Just(Step::Compact),
-        1 => Just(Step::CompactFully),
-        1 => (0..30_usize).prop_map(Step::Interrupted),
-        2 => (0..6_u32).prop_map(Step::Want),
-        3 => any::<u8>().prop_map(Step::Cutoff),
-        2 => any::<u8>().prop_map(Step::Branch),
-        1 => (any::<u8>(), prop::collection::vec(operation(), 0..30)).prop_map(|(share, new)| Step::Upgrade(share, new)),
-        1 => any::<u8>().prop_map(Step::Lease),
-        1 => Just(Step::Release),
-        2 => Just(Step::Crash),
-        1 => (0..20_u64).prop_map(Step::Die),
-        2 => (0..2_u8, any::<u8>()).prop_map(|(name, share)| Step::Slot(name, share)),
-        3 => Just(Step::Archive),
-        4 => Just(Step::Trim),
-        1 => any::<bool>().prop_map(Step::Usurp),
-        2 => Just(Step::Evict),
-        4 => any::<u8>().prop_map(Step::Switch),
-    ]
-}
-
 fn page_key(page: u32) -> Key {
     Key::slru_page(KIND, page)
 }
@@ -200,55 +116,6 @@ struct Model {
     /// Numbers of the segments that were ever uploaded.
     archived: std::ops::Range<u64>,
     terms: Vec<TermStart>,
-}
-
-/// Request after which a process is dead; a live one has none.
-const NEVER: u64 = u64::MAX;
-
-/// A process's way to the object store, as the requests that are left of it.
-struct Line {
-    /// Then the process is dead.
-    last_request: AtomicU64,
-    /// Then its tasks stand still, until this is raised.
-    standstill: AtomicU64,
-}
-
-impl Line {
-    fn new() -> Arc<Line> {
-        Arc::new(Line { last_request: AtomicU64::new(NEVER), standstill: AtomicU64::new(NEVER) })
-    }
-}
-
-/// Takes one of the requests that are left; `false` when there is none.
-fn take_request(left: &AtomicU64) -> bool {
-    let one_less = |left: u64| if left == NEVER { Some(NEVER) } else { left.checked_sub(1) };
-    left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
-}
-
-/// How a process sees the object store: shaky if there is a seed, and gone once it is dead.
-fn faults(seed: Option<u64>, line: Arc<Line>) -> Arc<Faults> {
-    let count = AtomicU64::new(0);
-    Faults::new(move |_, _| {
-        // The test's own thread goes on.
-        while tokio::task::try_id().is_some() && !take_request(&line.standstill) {
-            tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(2)));
-        }
-        if !take_request(&line.last_request) {
-            return Some(Fault::ServerError);
-        }
-        let mut mixed = seed?.wrapping_add(count.fetch_add(1, Ordering::SeqCst).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        // Rare enough that seven attempts never fail in a row.
-        match (mixed ^ mixed >> 31) % 200 {
-            0..3 => Some(Fault::SlowDown),
-            3..7 => Some(Fault::LostReply),
-            7..11 => Some(Fault::ServerError),
-            11..14 => Some(Fault::CutBody),
-            14..16 => Some(Fault::Delay(Duration::from_millis(1))),
-            _ => None,
-        }
-    })
 }
 
 fn runtime() -> tokio::runtime::Runtime {
