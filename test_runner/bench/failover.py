@@ -38,6 +38,12 @@ def scan(client: psycopg.Connection[Any]) -> float:
     return time.monotonic()
 
 
+def read_and_scan(client: psycopg.Connection[Any], page: int) -> tuple[float, float]:
+    """When the right answer has come for one page that is in no cache, and then for all."""
+    assert row(client, f"SELECT n FROM t WHERE ctid = '({page},1)'") == (page + 1,)
+    return time.monotonic(), scan(client)
+
+
 def listed(servers: Servers) -> dict[int, dict[str, Any]]:
     return {one["number"]: one for one in servers.ogel("pageserver", "list")["pageservers"]}
 
@@ -52,11 +58,13 @@ def lose(servers: Servers, clients: list[psycopg.Connection[Any]], number: int, 
         undisturbed_s = max(threads.map(scan, clients)) - began
         began = time.monotonic()
         servers.kill(name) if how == "killed" else servers.freeze(name)
-        waits = [answered - began for answered in threads.map(scan, clients)]
+        answers = list(threads.map(lambda client: read_and_scan(client, 10 * number), clients))
+    waits, scanned_s = [read - began for read, _ in answers], max(scanned for _, scanned in answers) - began
+    assert min(waits) > 2, "a page came before any pageserver had its project, so from a cache"
     servers.kill(name)
     servers.start(name)
     times = {"first_s": min(waits), "median_s": statistics.median(waits), "last_s": max(waits)}
-    return {"how": how, **times, "last_without_a_loss_s": undisturbed_s}
+    return {"how": how, **times, "last_scan_s": scanned_s, "last_scan_without_a_loss_s": undisturbed_s}
 
 
 def main() -> None:
@@ -83,11 +91,11 @@ def main() -> None:
     if options.json:
         print(json.dumps({"projects": options.projects, "losses": results}))
         return
-    print(f"{options.projects} awake projects scan {PAGES} pages each; seconds from the loss to their answers")
-    print(f"{'pageserver':<12}{'first':>7}{'median':>8}{'last':>7}{'goal':>7}{'last without a loss':>22}")
+    print(f"{options.projects} awake projects read a page, then scan {PAGES}; seconds from the loss to their answers")
+    print(f"{'pageserver':<12}{'first':>7}{'median':>8}{'last':>7}{'goal':>7}{'last scan':>11}{'without a loss':>16}")
     for one in results:
         times = f"{one['first_s']:7.1f}{one['median_s']:8.1f}{one['last_s']:7.1f}{GOAL_S:7}"
-        print(f"{one['how']:<12}{times}{one['last_without_a_loss_s']:22.1f}")
+        print(f"{one['how']:<12}{times}{one['last_scan_s']:11.1f}{one['last_scan_without_a_loss_s']:16.1f}")
 
 
 if __name__ == "__main__":
