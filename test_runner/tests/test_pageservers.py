@@ -280,6 +280,10 @@ def test_a_pageserver_with_another_store_captures_no_project(make_servers: MakeS
     wait_until(lambda: states(servers) == ["well", "well"], "both answer, and neither has failed")
     servers.ogel("project", "create", "shop")
     assert served(servers, "shop")["pageserver"] == 1 and not (servers.dir / "another" / "tenants").exists()
+    # A move there fails before it holds the project up.
+    servers.ogel("pageserver", "move", "main", "2", "--no-wait")
+    wait_until(lambda: "OGEL_REMOTE" in (served(servers)["move"].get("error") or ""), "the move tells why it waits")
+    assert "uploads paused" not in servers.log("pageserver-1").rpartition("pageserver runs")[2]
 
 
 def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):

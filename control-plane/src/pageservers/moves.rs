@@ -115,6 +115,8 @@ impl Mover<'_> {
             Order::Settle => all.settle(tenant).await.map(|()| Outcome::Nothing)?,
             Order::Warm => {
                 all.hosts.check_can_switch(tenant)?;
+                // A pageserver with another store would be found out at its claim, when the project is paused for it.
+                all.look(tenant, self.to).await?;
                 match self.warm().await? {
                     Warmth { error: Some(error), missing_bytes: 1.., .. } => Outcome::Failed(error),
                     Warmth { missing_bytes, .. } => Outcome::Warmed { missing_bytes, is_in_use: false },

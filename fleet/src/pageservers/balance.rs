@@ -18,7 +18,7 @@ use super::{
 const PARALLEL: usize = 4;
 /// A pageserver is given a tenant for the sake of balance only if it needs no more of its disk then.
 const ROOM_PERCENT: u64 = 75;
-/// A tenant whose move was given up is left alone for so long.
+/// A tenant whose move has ended, well or not, is left alone for so long.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A tenant is moved off a full pageserver only so long after its last move.
 const REST: Duration = Duration::from_secs(3600);

@@ -184,7 +184,7 @@ impl Ledger {
         best.map(|(number, _)| number)
     }
 
-    /// Whether an answer can come from the cluster's store. Claims never go (H83), so a pageserver that finds none of a
+    /// Whether an answer can come from the cluster's store. Claims never go (H48), so a pageserver that finds none of a
     /// tenant which had an owner looks into another store, and would serve it empty.
     pub fn is_credible(&self, tenant: TenantId, owner: &Owner) -> bool {
         owner.node_id.is_some() || self.believed(tenant).is_none()

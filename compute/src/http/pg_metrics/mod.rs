@@ -10,7 +10,10 @@ pub mod text;
 
 use std::{
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -119,7 +122,10 @@ impl PgMetrics {
         let Ok(Some(used)) = tokio::task::spawn_blocking(move || used::by_family(own)).await else { return };
         let name = "ogel_compute_cpu_seconds_total";
         text.family(name, Kind::Total, "Processor time of the compute, PostgreSQL included");
-        text.value(name, [], &(used.cpu_ms as f64 / 1000.0).to_string());
+        // A look can miss a process, and whoever reads a total takes a dip for a restart.
+        static MOST_CPU_MS: AtomicU64 = AtomicU64::new(0);
+        let cpu_ms = MOST_CPU_MS.fetch_max(used.cpu_ms, Ordering::Relaxed).max(used.cpu_ms);
+        text.value(name, [], &(cpu_ms as f64 / 1000.0).to_string());
         let name = "ogel_compute_memory_bytes";
         text.family(
             name,
