@@ -8,6 +8,7 @@ export OGEL_PROFILE
 RELEASE := $(TARGET)/$(OGEL_PROFILE)
 OGEL := $(RELEASE)/ogel
 OGEL_ARGS ?=
+OPTIMISED = $(if $(filter release-1,$(OGEL_PROFILE)-$(OGEL_PG_PROFILE)),--config package/optimised.toml)
 CLUSTER_DIR = $(patsubst --dir=%,%,$(filter --dir=%,$(subst --dir ,--dir=,$(OGEL_ARGS))))
 # The major versions of PostgreSQL that are built, newest first. Tests and benchmarks run on one of them, and only that one is also built as stock.
 PG_MAJORS ?= $(shell $(if $(filter up,$(MAKECMDGOALS)),ogel/majors-for-up $(RELEASE) $(CLUSTER_DIR),pgxn/pg majors))
@@ -70,7 +71,7 @@ up: reachable say-what-comes build ## Set up and start a local cluster, print th
 
 say-what-comes:
 	@$(EACH_MAJOR) pgxn/pg estimate patched; done
-	@$(call say-how-long,26)
+	@$(call say-how-long,16)
 
 reachable:
 	@ogel/check-folder $(CLUSTER_DIR)
@@ -98,7 +99,7 @@ postgres-newer: ## Ask the distribution whether a newer minor release of Postgre
 # What only checks is built by those who run it: `make sim`, `make model`, `make walcheck`, `make pagecheck`. With its tests a crate's dependencies have other features: what
 # tests use is built together, or half of it would be built twice. Cargo shall not share the few jobs of a `make -j2`.
 build-rust:
-	@env -u MAKEFLAGS -u MFLAGS $(CARGO) build --profile $(OGEL_PROFILE) --workspace $(if $(filter checked,$(OGEL_PROFILE)),--lib --bins --tests,--exclude quorum-sim --exclude quorum-model --exclude walcheck --bins)
+	@env -u MAKEFLAGS -u MFLAGS $(CARGO) build --profile $(OGEL_PROFILE) $(OPTIMISED) --workspace $(if $(filter checked,$(OGEL_PROFILE)),--lib --bins --tests,--exclude quorum-sim --exclude quorum-model --exclude walcheck --bins)
 
 # pg-install.json and ext/ogel.so are for programs that know of one version only.
 ext: postgres
@@ -240,7 +241,7 @@ bench-redo: postgres-all ## WAL decoding against stock PostgreSQL's own crash re
 	$(MODULE) bench.redo
 
 bench-pageserver: postgres-all ## Page reads beside a bare echo server, ingest beside stock PostgreSQL's crash redo of the same WAL
-	$(CARGO) bench -p pageserver --no-run
+	$(CARGO) bench -p pageserver --bench speed --no-run
 	$(MODULE) bench.pageserver
 
 bench-proxy: postgres-all ext build-rust ## The proxy beside PgBouncer in front of the same server; memory of idle clients; waking

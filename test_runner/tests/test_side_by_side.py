@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import time
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -90,3 +91,12 @@ def test_make_up_builds_no_version_that_nobody_needs(
     dry_run = ["make", "--dry-run", "--old-file=build", "up"]
     planned = subprocess.run(dry_run, cwd=ROOT, env=env, capture_output=True, text=True, check=True).stdout
     assert f"for major in {' '.join(sorted(built))}; do" in planned
+
+
+def test_packages_optimise_what_make_up_does_not() -> None:
+    def levels(file: str) -> dict[str, int | str]:
+        crates = tomllib.loads((ROOT / file).read_text())["profile"]["release"]["package"]
+        return {name: settings["opt-level"] for name, settings in crates.items()}
+
+    packaged = levels("Cargo.toml") | levels("package/optimised.toml")
+    assert [name for name, level in packaged.items() if level not in (1, 2, 3)] == []
