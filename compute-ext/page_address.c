@@ -31,12 +31,17 @@
 #include "name_lookup.h"
 #include "page_address.h"
 #include "port/atomics.h"
+#include "postmaster/interrupt.h"
 #include "storage/latch.h"
 #include "storage/shmem.h"
 #include "utils/timestamp.h"
 
 /* Between two questions for the same name */
 #define SHORTEST_INTERVAL_MS	1000
+
+/* Between two looks for a new address */
+#define SHORT_LOOK_MS	50
+#define LONG_LOOK_MS	500
 
 /* Also in compute/src/postgres/conf_file.rs */
 #define RECEIPT_FILE	"ogel_page_server"
@@ -70,6 +75,7 @@ static bool am_keeper = false;
 
 /* This process's copy of what is in force */
 static Address current;
+static bool setting_is_name = false;
 static uint32 generation = 0;
 
 Size
@@ -175,6 +181,7 @@ refresh_current(void)
 	if (strcmp(current.text, in_force->text) != 0)
 		generation++;
 	current = *in_force;
+	setting_is_name = has_name(setting.text);
 }
 
 /* Whole or not at all.  It never throws: the postmaster calls it. */
@@ -300,6 +307,20 @@ page_address_failed(void)
 	pg_atomic_fetch_add_u32(&shared->failures, 1);
 	if (keeper != NULL && !am_keeper)
 		SetLatch(keeper);
+}
+
+/*
+ * The sessions of hundreds of servers wait when a page server is lost, and its
+ * successor needs the processors.  A session is woken by the signal that follows
+ * a new setting.  Parallel workers ignore that signal, and none tells that a name
+ * has got another address.
+ */
+int
+page_address_interval_ms(void)
+{
+	bool		is_woken = MyBackendType == B_BACKEND && !ConfigReloadPending && !setting_is_name;
+
+	return is_woken ? LONG_LOOK_MS : SHORT_LOOK_MS;
 }
 
 uint32

@@ -11,11 +11,8 @@
 extern Size page_address_shmem_size(void);
 extern void page_address_shmem_init(void);
 
-/*
- * Who waits for the page server looks so often whether it has moved.  A signal
- * would not do: parallel workers ignore the one that follows a new setting.
- */
-#define ADDRESS_INTERVAL_MS	50
+/* Who waits for the page server looks so often whether it has moved. */
+extern int	page_address_interval_ms(void);
 
 /* This process has read the setting.  The postmaster's counts for all. */
 extern void page_address_assigned(void);

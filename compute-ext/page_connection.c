@@ -146,7 +146,7 @@ wait_for_socket(uint32 events, TimestampTz deadline, WaitKind kind)
 
 		if (timeout <= 0 || address_changed())
 			return false;
-		timeout = Min(timeout, ADDRESS_INTERVAL_MS);
+		timeout = Min(timeout, page_address_interval_ms());
 		if (wait_set)
 		{
 			ModifyWaitEvent(wait_set, socket_position, events, NULL);

@@ -85,7 +85,8 @@ class Servers:
         safekeepers = [self.wire_address(one) for one in self.of_kind("safekeeper")]
         numbered = ",".join(f"{index}={address}" for index, address in enumerate(safekeepers, 1))
         planes = ",".join(map(self.http_address, self.of_kind("control-plane")))
-        installed = [pg_manifest(major) for major in sorted(PG_MAJORS)]
+        built = [major for major in sorted(PG_MAJORS) if (RELEASE / f"pg-install-{major}.json").exists()]
+        installed = [pg_manifest(major) for major in built]
         own: dict[str, Any] = {"OGEL_DATA_DIR": self.dir / name}
         if kind in ("safekeeper", "pageserver", "control-plane"):
             own["OGEL_REMOTE"] = f"file://{self.dir}/remote"
@@ -121,7 +122,7 @@ class Servers:
                 "OGEL_AUTH_KEYS": keys / "computes/keys.pub",
                 "OGEL_SQL_HOST": self.ip(name),
                 "OGEL_PG_PREFIX": ",".join(manifest["patched"] for manifest in installed),
-                "OGEL_EXT_DIR": ",".join(str(ext_dir(major)) for major in sorted(PG_MAJORS)),
+                "OGEL_EXT_DIR": ",".join(str(ext_dir(major)) for major in built),
             },
             "proxy": {
                 "OGEL_SQL_LISTEN": self.wire_address("proxy-1"),

@@ -114,6 +114,12 @@ impl Pace {
         now >= not_before && (is_beyond || free_bytes.abs_diff(free_then) > WORTH_MEASURING_BYTES)
     }
 
+    /// What anybody has taken of the disk since the last measurement, if that is worth another.
+    pub fn taken_since(&self, free_bytes: u64) -> u64 {
+        let taken = self.last.map(|(_, free_then)| free_then.saturating_sub(free_bytes));
+        taken.filter(|bytes| *bytes > WORTH_MEASURING_BYTES).unwrap_or(0)
+    }
+
     /// It was done.
     pub fn measured(&mut self, now: Instant, took: Duration, free_bytes: u64) {
         self.last = Some((now + took * MEASURING_SHARE, free_bytes));

@@ -3,26 +3,28 @@
 use std::{path::Path, time::Duration};
 
 use ogel_service::disk_space;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 
+use super::pause::{self, DISK_BYTES_PER_S};
 use crate::{
     life::board::Board,
     postgres::{conf_file::ConfFile, disk_space::DiskSpace},
     propose::Progress,
 };
 
-/// At full speed Postgres writes some 50 MB between two looks.
+/// Where there is little room. At full speed Postgres writes some 50 MB between two looks.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Watches the disk of a life while Postgres runs. Never ends.
 pub async fn watch(pgdata: &Path, conf_file: &ConfFile, progress: &Progress, board: &Board) {
-    let (mut ticks, mut space) = (interval(INTERVAL), DiskSpace::Enough);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut pause, mut space) = (Duration::ZERO, DiskSpace::Enough);
     loop {
-        ticks.tick().await;
+        sleep(std::mem::replace(&mut pause, INTERVAL)).await;
         let Ok(free_bytes) = disk_space::free_bytes(pgdata) else { continue };
-        let next = space.next(free_bytes, conf_file.disk_space_limits());
+        let limits = conf_file.disk_space_limits();
+        let next = space.next(free_bytes, limits);
         if next == space {
+            pause = pause::for_room(free_bytes.saturating_sub(limits.scarce_bytes()), DISK_BYTES_PER_S, INTERVAL);
             continue;
         }
         progress.hold_writers(next == DiskSpace::Out);

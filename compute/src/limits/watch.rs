@@ -6,12 +6,13 @@ use std::{
 };
 
 use nix::sys::statvfs::statvfs;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{sleep_until, timeout};
 
 use super::{
     Limits,
     disk::{Files, Pace, Use, allowed_bytes},
     memory::Processes,
+    pause::{self, DISK_BYTES_PER_S, MEMORY_BYTES_PER_S},
     refusal::Refusal,
     sessions::Sessions,
 };
@@ -20,10 +21,10 @@ use crate::{
     postgres::{conf_file::ConfFile, run_user::RunUser},
 };
 
-/// A session writes some 100 MB between two looks, where the disk is fast.
+/// Near the limit. A session writes some 100 MB between two looks, where the disk is fast.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Memory is looked at with each of so many looks.
-const LOOKS_FOR_MEMORY: u32 = 2;
+/// Between two looks at memory near the limit.
+const MEMORY_INTERVAL: Duration = Duration::from_millis(500);
 /// Smaller temporary files are not worth the statement.
 const WORTH_ENDING_BYTES: u64 = 16 << 20;
 /// For a statement to be ended.
@@ -38,6 +39,8 @@ pub struct Watch<'a> {
     conf_file: &'a ConfFile,
     board: &'a Board,
     disk: Use,
+    /// What the files can still grow by, at least.
+    disk_room_bytes: u64,
     pace: Pace,
     /// Those who take too much of the disk, and of the memory.
     sorters: Sessions,
@@ -55,21 +58,25 @@ impl<'a> Watch<'a> {
         let sessions = || Sessions::new(pgdata, run_user);
         let (sorters, eaters) = (sessions(), sessions());
         let (disk, pace) = Default::default();
-        Self { limits, pgdata, postmaster, run_user, conf_file, board, disk, pace, sorters, eaters }
+        Self { limits, pgdata, postmaster, run_user, conf_file, board, disk, disk_room_bytes: 0, pace, sorters, eaters }
     }
 
     /// Never ends.
     pub async fn run(mut self) {
-        let mut ticks = interval(INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for look in 0_u32.. {
-            ticks.tick().await;
+        let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
+        let mut memory_due = Instant::now();
+        loop {
+            let now = Instant::now();
             self.look_at_disk().await;
-            if let Some(allowed) = self.limits.memory_bytes
-                && look % LOOKS_FOR_MEMORY == 0
-            {
-                self.look_at_memory(allowed).await;
+            let mut due = now + pause::for_room(self.disk_room_bytes, DISK_BYTES_PER_S, INTERVAL);
+            if let Some(allowed) = self.limits.memory_bytes {
+                if now >= memory_due {
+                    let room_bytes = self.look_at_memory(allowed).await;
+                    memory_due = now + pause::for_room(room_bytes, processors * MEMORY_BYTES_PER_S, MEMORY_INTERVAL);
+                }
+                due = due.min(memory_due);
             }
+            sleep_until(due.into()).await;
         }
     }
 
@@ -78,6 +85,7 @@ impl<'a> Watch<'a> {
         let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
         let (began, free) = (Instant::now(), bytes(disk.blocks_available()));
         if !self.pace.is_due(began, free, self.disk == Use::Beyond) {
+            self.disk_room_bytes = self.disk_room_bytes.saturating_sub(self.pace.taken_since(free));
             return;
         }
         let (pgdata, user) = (self.pgdata.to_owned(), self.run_user);
@@ -85,6 +93,7 @@ impl<'a> Watch<'a> {
         let Ok(files) = measured.await else { return };
         self.pace.measured(Instant::now(), began.elapsed(), free);
         let allowed = allowed_bytes(self.limits.disk_bytes, free, bytes(disk.blocks()));
+        self.disk_room_bytes = (allowed / 4 * 3).min(free).saturating_sub(files.bytes);
         let next = self.disk.next(files.bytes, allowed, self.conf_file.file_cache_bytes());
         let refusal = Refusal::disk(files.bytes, allowed);
         if next != self.disk {
@@ -124,7 +133,8 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    async fn look_at_memory(&mut self, allowed: u64) {
+    /// Returns how many bytes are left.
+    async fn look_at_memory(&mut self, allowed: u64) -> u64 {
         let processes = Processes::of(self.postmaster);
         match processes.largest() {
             Some(process) if processes.are_beyond(allowed) => {
@@ -133,6 +143,7 @@ impl<'a> Watch<'a> {
             }
             _ => self.eaters.calm(),
         }
+        allowed.saturating_sub(processes.bytes())
     }
 }
 

@@ -28,12 +28,16 @@ impl Limits {
     pub fn new(max_apply_lag_mb: u64, file_cache_mb: u64) -> Self {
         Self { out_bytes: FOR_OTHERS_BYTES + (max_apply_lag_mb << 20), file_cache_bytes: file_cache_mb << 20 }
     }
+
+    pub fn scarce_bytes(self) -> u64 {
+        2 * self.out_bytes
+    }
 }
 
 impl DiskSpace {
     /// Going back takes more than came of giving up, or it would swing.
     pub fn next(self, free_bytes: u64, limits: Limits) -> Self {
-        let (out, scarce) = (limits.out_bytes, 2 * limits.out_bytes);
+        let (out, scarce) = (limits.out_bytes, limits.scarce_bytes());
         let more = |was: bool, bytes: u64| if was { bytes } else { 0 };
         if free_bytes < out + more(self == Self::Out, out / 4) {
             Self::Out

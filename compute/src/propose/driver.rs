@@ -14,10 +14,7 @@ use quorum::{
     feedback::Holds,
     proposer::{NodeState, NodeStatus},
 };
-use tokio::{
-    sync::{mpsc, watch},
-    time::MissedTickBehavior,
-};
+use tokio::sync::{mpsc, watch};
 
 use crate::config::endpoint;
 
@@ -29,6 +26,8 @@ use super::{
 };
 
 const TICK: Duration = Duration::from_millis(100);
+/// While only heartbeats are due. A host has hundreds of such computes.
+const TICK_AT_REST: Duration = Duration::from_secs(1);
 /// Between two tries to attach to the walsender.
 const ATTACH_RETRY: Duration = Duration::from_millis(20);
 /// So many failures in a row are no short gap any more.
@@ -66,6 +65,7 @@ struct Driver {
     progress: Progress,
     own_highest_term: Option<Term>,
     started: Instant,
+    ticked: Instant,
     /// The term's first commit has happened.
     has_committed: bool,
     /// No more WAL may be taken in.
@@ -104,6 +104,7 @@ pub(super) async fn run(
         progress: spec.progress,
         own_highest_term: spec.own_highest_term,
         started: Instant::now(),
+        ticked: Instant::now(),
         has_committed: false,
         back_pressure: false,
         reported: (Lsn::INVALID, Lsn::INVALID),
@@ -114,9 +115,12 @@ pub(super) async fn run(
         feedback_due: false,
     };
     driver.tick();
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = std::pin::pin!(tokio::time::sleep(TICK));
     loop {
+        let due = (driver.ticked + if driver.is_at_rest() { TICK_AT_REST } else { TICK }).into();
+        if tick.deadline() != due {
+            tick.as_mut().reset(due);
+        }
         let held_until = driver.held_until();
         tokio::select! {
             Some(event) = from_links.recv() => {
@@ -133,7 +137,7 @@ pub(super) async fn run(
             },
             Some(result) = attached.recv() => driver.on_attached(result),
             () = until(held_until) => driver.release_due(),
-            _ = ticks.tick() => driver.tick(),
+            () = &mut tick => driver.tick(),
         }
         driver.pass_feedback_on().await;
         driver.report().await;
@@ -165,8 +169,18 @@ impl Driver {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
+    /// No WAL has come for a while, all is committed, and Postgres has heard all that there is.
+    fn is_at_rest(&self) -> bool {
+        self.ticked.saturating_duration_since(self.wal_came[1]) > TICK_AT_REST
+            && matches!(self.stream, Stream::Attached { .. })
+            && self.proposer.commit_lsn() >= self.proposer.end_lsn()
+            && self.apply_lag_to_report() == 0
+            && !self.progress.holds_writers()
+    }
+
     fn tick(&mut self) {
         self.step(ProposerEvent::Tick { now_ms: self.now_ms() });
+        self.ticked = Instant::now();
         self.note_lowest_xmin();
         self.reserve.choose(&self.proposer);
         self.progress.set_term(self.proposer.term());

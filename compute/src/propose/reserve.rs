@@ -28,8 +28,8 @@ impl Reserve {
         self.feeds_pageserver = Some(node);
     }
 
-    /// To be called some times a second. A node that has not flushed by now what was committed at the last call hangs, and changes
-    /// places with the one in reserve.
+    /// To be called some times a second while WAL comes. A node that has not flushed by now what was committed at the
+    /// last call hangs, and changes places with the one in reserve.
     pub fn choose(&mut self, proposer: &Proposer) {
         let candidates = proposer.nodes().into_iter().filter(|status| proposer.can_spare(status.node));
         self.node = self.best(candidates);

@@ -31,7 +31,8 @@ impl Hosts {
             let is_there = placement.place(&compute.id) == Some(*host) || !placement.is_lost(host, self.now());
             is_there && compute.state != ComputeState::Failed
         };
-        all.filter(counts).filter_map(|(host, compute)| pick(host, compute)).collect()
+        // Each project of a lost pageserver picks its own few from all.
+        all.filter_map(|one| pick(one.0, one.1).filter(|_| counts(&one))).collect()
     }
 
     /// All computes, as of the last roll call.
