@@ -89,7 +89,7 @@ impl Workload {
     /// `aged`: the open layer is as old as it may get.
     fn maintain(&self, now_us: u64, aged: bool) {
         let timeline = self.timeline();
-        if aged || timeline.should_freeze() {
+        if aged || timeline.should_freeze(std::time::Duration::ZERO) {
             timeline.flush_all().unwrap();
         }
         let since = Duration::from_micros(now_us);

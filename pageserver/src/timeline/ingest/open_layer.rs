@@ -16,6 +16,8 @@ use crate::{
 
 /// Less than this is not worth a file, however many timelines are open.
 const MIN_SHARE_BYTES: usize = 64 << 10;
+/// Less than this is ingested again sooner than it is fetched.
+const MIN_BURST_BYTES: usize = 2 << 20;
 
 /// When the open layer is frozen.
 #[derive(Debug, Clone, Copy)]
@@ -35,6 +37,12 @@ impl FreezeLimits {
     fn share_bytes(&self, open_timelines: usize) -> usize {
         (self.all_open_bytes / open_timelines.max(1)).max(MIN_SHARE_BYTES)
     }
+
+    /// Whether a burst of writes is over and worth a file: by default 2 MiB, and then nothing for 10 s. If this
+    /// pageserver is lost, readers wait while another ingests all open layers again.
+    fn is_burst_over(&self, size_bytes: usize, quiet_for: Duration) -> bool {
+        size_bytes >= (self.size_bytes / 32).max(MIN_BURST_BYTES) && quiet_for >= self.age / 30
+    }
 }
 
 /// Its memory goes with it.
@@ -49,8 +57,8 @@ impl Drop for Timeline {
 }
 
 impl Timeline {
-    /// Whether the open layer has grown enough.
-    pub(in crate::timeline) fn should_freeze(&self) -> bool {
+    /// Whether the open layer has grown enough. The last record came `quiet_for` ago.
+    pub(in crate::timeline) fn should_freeze(&self, quiet_for: Duration) -> bool {
         let open = self.pin_layers().open.clone();
         let limits = &self.environment.freeze;
         let size_bytes = open.size_bytes();
@@ -60,6 +68,7 @@ impl Timeline {
             && (size_bytes >= limits.size_bytes
                 || wal_bytes >= limits.wal_bytes
                 || open.opened.elapsed() >= limits.age
+                || limits.is_burst_over(size_bytes, quiet_for)
                 || self.checkpoint_request.take()
                 || (crowded
                     && size_bytes >= limits.share_bytes(self.environment.open_timelines.load(Ordering::Relaxed))))
@@ -103,6 +112,14 @@ impl Timeline {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_burst_is_written_when_it_is_over_and_a_trickle_is_not() {
+        let age = Duration::from_secs(300);
+        let limits = FreezeLimits { size_bytes: 64 << 20, wal_bytes: 1 << 28, age, all_open_bytes: 1 << 29 };
+        let is_over = |(mb, quiet_s): (usize, u64)| limits.is_burst_over(mb << 20, Duration::from_secs(quiet_s));
+        assert_eq!([(2, 10), (60, 9), (1, 299)].map(is_over), [true, false, false]);
+    }
 
     #[test]
     fn however_many_timelines_are_open_they_share_one_bound() {
