@@ -66,6 +66,36 @@ async fn a_template_becomes_a_timeline_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cached_pages_come_as_they_were_made_among_other_answers() {
+    let Some(template) = template() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let (server, _safekeeper, _) = cluster(folder.path(), &template).await;
+    let (pg_proc, lsns) = (rel(1255), (NEWEST, Lsn(0)));
+    let mut first = server.pagestream_in(1, 1).await;
+    let made = first.pages(pg_proc, &Vec::from_iter(0..80), lsns).await.rest.split_off(2);
+    // The second read of a page puts it into the cache.
+    first.pages(pg_proc, &Vec::from_iter(0..40), lsns).await;
+    for version in [3, 2, 1] {
+        let mut client = server.pagestream_in(version, 1).await;
+        let requests = [70..72_u32, 0..40, 30..60, 20..40, 5..6];
+        for (id, blocks) in (0..).zip(&requests) {
+            client.ask(3, id, lsns, |out| {
+                support::put_rel(pg_proc, out);
+                out.extend_from_slice(&(blocks.len() as u16).to_be_bytes());
+                blocks.clone().for_each(|block| out.extend_from_slice(&block.to_be_bytes()));
+            });
+        }
+        for (id, blocks) in (0..).zip(&requests) {
+            let answer = client.answer().await;
+            assert_eq!((answer.id, &answer.rest[..2]), (id, &[0, blocks.len() as u8][..]));
+            assert!(answer.rest[2..] == made[blocks.start as usize * 8192..blocks.end as usize * 8192], "{blocks:?}");
+        }
+        assert_eq!(client.packed_pages, if version == 3 { 22 } else { 0 }, "all others come from the cache");
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_wait_for_wal_and_restarts_lose_nothing() {
     let Some(template) = template() else { return };
     let folder = tempfile::tempdir().unwrap();

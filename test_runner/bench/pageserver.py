@@ -22,6 +22,8 @@ from suites.walcheck import ROOT, Server, WalcheckFailed
 
 SETTINGS = {"fsync": "off", "max_wal_size": "30GB", "checkpoint_timeout": "1d", "autovacuum": "off", "log_min_messages": "log", "shared_buffers": "512MB",
             "listen_addresses": "", "max_connections": "60"}
+# The best of so many counts, here as in pageserver/benches/speed.rs.
+ROUNDS = 3
 # Name, full_page_writes, bound of the ratio.
 WORKLOADS = [("pgbench", "on", 1.2), ("pgbench without full-page images", "off", 1.0)]
 
@@ -50,15 +52,24 @@ def stock_redo(full_page_writes: str, folder: Path) -> tuple[float, Path]:
         for segment in (data / "pg_wal").glob("0*"):
             if len(segment.name) == 24:
                 shutil.copy(segment, wal)
-        server.program("pg_ctl", "-D", data, "-w", "-t", "1200", "-l", folder / "redo.log", "start")
-        log = (folder / "redo.log").read_text()
-        begin = re.search(r"redo starts at (\S+)", log)
-        done = re.search(r"redo done at (\S+) system usage: .* elapsed: (\S+) s", log)
-        if begin is None or done is None:
-            raise WalcheckFailed(f"PostgreSQL did not say how long redo took:\n{log[-2000:]}")
-        return (lsn(done.group(1)) - lsn(begin.group(1))) / float(done.group(2)) / 1e6, wal
+        crashed = data.rename(folder / "crashed")
+        return max(redo_speed(server, crashed, folder / f"redo-{number}.log") for number in range(ROUNDS)), wal
     finally:
         server.stop("immediate")
+
+
+def redo_speed(server: Server, crashed: Path, log_file: Path) -> float:
+    """MB/s of a start from a copy of the crashed folder."""
+    shutil.rmtree(server.data, ignore_errors=True)
+    subprocess.run(["cp", "-a", crashed, server.data], check=True)
+    server.program("pg_ctl", "-D", server.data, "-w", "-t", "1200", "-l", log_file, "start")
+    server.stop("immediate")
+    log = log_file.read_text()
+    begin = re.search(r"redo starts at (\S+)", log)
+    done = re.search(r"redo done at (\S+) system usage: .* elapsed: (\S+) s", log)
+    if begin is None or done is None:
+        raise WalcheckFailed(f"PostgreSQL did not say how long redo took:\n{log[-2000:]}")
+    return (lsn(done.group(1)) - lsn(begin.group(1))) / float(done.group(2)) / 1e6
 
 
 def bench(**env: str) -> str:
@@ -78,6 +89,7 @@ def main() -> int:
         folder = Path(tempfile.mkdtemp(prefix="ogel-ingest-"))
         try:
             stock, wal = stock_redo(full_page_writes, folder)
+            os.sync()  # or our flushes would wait for what stock has left unwritten
             printed = bench(OGEL_BENCH_WAL=str(wal))
             ours = re.search(r"ingest and flush\s+(\d+) MB/s", printed)
             if ours is None:

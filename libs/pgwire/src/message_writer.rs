@@ -2,7 +2,7 @@
 
 use std::io::IoSlice;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{BufMut, BytesMut};
 use tokio::io::AsyncWriteExt;
 
 use crate::{
@@ -42,7 +42,7 @@ impl Column {
 
 /// Puts messages on a byte stream.
 ///
-/// A cancelled `flush` or `send_copy_data` may have sent part of a message: the connection must then be dropped.
+/// A cancelled `flush`, `send_copy_data` or `send_copy_pieces` may have sent part of a message: the connection must then be dropped.
 pub struct MessageWriter {
     pub(crate) stream: WriteHalf,
     buffer: BytesMut,
@@ -92,22 +92,28 @@ impl MessageWriter {
     }
 
     /// Sends everything that is buffered, then a CopyData of `head` and `payload`, without copying the payload.
-    pub async fn send_copy_data(&mut self, head: &[u8], mut payload: &[u8]) -> Result<(), WireError> {
-        let length =
-            u32::try_from(4 + head.len() + payload.len()).map_err(|_| WireError::Malformed("copy piece over 4 GiB"))?;
+    pub async fn send_copy_data(&mut self, head: &[u8], payload: &[u8]) -> Result<(), WireError> {
+        self.send_copy_pieces(head, &[payload]).await
+    }
+
+    /// The same with a payload that lies in several places.
+    pub async fn send_copy_pieces(&mut self, head: &[u8], pieces: &[&[u8]]) -> Result<(), WireError> {
+        let length = 4 + head.len() + pieces.iter().map(|piece| piece.len()).sum::<usize>();
+        let length = u32::try_from(length).map_err(|_| WireError::Malformed("copy piece over 4 GiB"))?;
         self.buffer.put_u8(b'd');
         self.buffer.put_u32(length);
         self.buffer.put_slice(head);
-        while !self.buffer.is_empty() && !payload.is_empty() {
-            let sent = self.stream.write_vectored(&[IoSlice::new(&self.buffer), IoSlice::new(payload)]).await?;
-            if sent == 0 {
-                return Err(WireError::Closed);
+        let mut slices = Vec::with_capacity(1 + pieces.len());
+        slices.push(IoSlice::new(&self.buffer));
+        slices.extend(pieces.iter().map(|piece| IoSlice::new(piece)));
+        let mut left = &mut slices[..];
+        while !left.is_empty() {
+            match self.stream.write_vectored(left).await? {
+                0 => return Err(WireError::Closed),
+                sent => IoSlice::advance_slices(&mut left, sent),
             }
-            let from_buffer = sent.min(self.buffer.len());
-            self.buffer.advance(from_buffer);
-            payload = &payload[sent - from_buffer..];
         }
-        self.stream.write_all(payload).await?;
+        self.buffer.clear();
         self.flush().await
     }
 

@@ -55,6 +55,34 @@ async fn serve_one(listener: TcpListener) -> Result<(), WireError> {
     Ok(())
 }
 
+/// More pieces than one system call takes, and more bytes than a socket holds: writes end anywhere.
+#[tokio::test]
+async fn a_payload_in_pieces_arrives_whole_and_in_order() {
+    const MESSAGES: usize = 20;
+    let payload: Vec<u8> = (0..900_000_u32).map(|at| (at % 251) as u8).collect();
+    let pieces: Vec<&[u8]> = payload.chunks(701).flat_map(|piece| [piece, &[]]).collect();
+    let (listener, options) = listen().await;
+    let server = async {
+        let accepted = Connection::accept(listener.accept().await.unwrap().0, Limits::default()).await.unwrap();
+        let Accepted::Session(mut connection) = accepted else { panic!("no session") };
+        connection.welcome("17.11").await.unwrap();
+        connection.read_message().await.unwrap();
+        connection.writer().copy_both_response();
+        for _ in 0..MESSAGES {
+            connection.writer().copy_data(|out| out.extend_from_slice(b"buffered"));
+            connection.writer().send_copy_pieces(b"head", &pieces).await.unwrap();
+        }
+    };
+    let client = async {
+        let (mut reader, _writer) = Client::connect(&options).await.unwrap().copy_both("copy").await.unwrap();
+        for _ in 0..MESSAGES {
+            assert_eq!(reader.receive().await.unwrap().unwrap(), "buffered");
+            assert!(reader.receive().await.unwrap().unwrap() == [b"head", &payload[..]].concat());
+        }
+    };
+    tokio::join!(server, client);
+}
+
 #[tokio::test]
 async fn queries_errors_and_copies() {
     let (listener, options) = listen().await;

@@ -4,6 +4,7 @@
 //! lies in `(start, end]`; that is what a layer's [`LsnRange`] says.
 //!
 //! - [`memory`]: the open layer, appended to by ingest, and frozen ones that wait to be written.
+//!   `key_map` is their index.
 //! - [`file`]: the immutable files that they become; delta layers and image layers share one format (`docs/formats.md`).
 //! - [`desc`]: what is known about a file without opening it. [`partitions`]: which files serve which keys. Pure.
 //! - [`stored`]: a file in use.
@@ -16,6 +17,7 @@
 
 pub mod desc;
 pub mod file;
+mod key_map;
 pub mod memory;
 pub mod merge;
 pub mod partitions;

@@ -23,7 +23,7 @@ use crate::{
     layer::Io,
     metrics::{CacheLevel, CacheMetrics},
     pageserver::Pageserver,
-    timeline::{InUse, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
+    timeline::{InUse, KeptPage, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
 };
 
 /// Answers are sent when this much has been collected, even if more requests wait: the client works on them meanwhile,
@@ -31,6 +31,8 @@ use crate::{
 const MAX_ANSWER_BYTES: usize = 256 << 10;
 /// Of an answer, beside its pages; by estimate.
 const ANSWER_HEAD_BYTES: usize = 64;
+/// So many cached pages are worth a write of their own; fewer are copied, and go out with other answers.
+const MIN_UNCOPIED_PAGES: usize = 16;
 /// Requests taken up together.
 const MAX_REQUESTS: usize = 256;
 /// Pages read together; one request may ask for 128.
@@ -265,12 +267,37 @@ impl PageStream<'_> {
 
     async fn put_pages(&mut self, asked: &[Asked], lsn: Lsn, mut pages: PageMaker<'_>) -> Result<(), WireError> {
         for asked in asked {
-            self.put_answer(asked, lsn, &mut pages);
+            let count = asked.pages().map(|(_, blocks)| blocks.len()).filter(|count| *count >= MIN_UNCOPIED_PAGES);
+            match count.and_then(|count| pages.take_kept(count)) {
+                Some(kept) => self.send_kept(asked, lsn, &kept).await?,
+                None => self.put_answer(asked, lsn, &mut pages),
+            }
             if self.writer.pending_bytes() >= MAX_ANSWER_BYTES {
                 self.writer.flush().await?;
             }
         }
         Ok(())
+    }
+
+    /// The system takes the pages from where the page cache has them.
+    async fn send_kept(&mut self, asked: &Asked, lsn: Lsn, pages: &[KeptPage]) -> Result<(), WireError> {
+        const UNPACKED: [u8; 2] = (PAGE_SIZE as u16).to_be_bytes();
+        let mut head = BytesMut::with_capacity(ANSWER_HEAD_BYTES);
+        Answer::Pages(pages.len() as u16).put(asked.header.id, lsn, &mut head);
+        let mut checksum = crc32c::crc32c(&head);
+        let mut pieces: Vec<&[u8]> = Vec::with_capacity(2 * pages.len() + 1);
+        for page in pages {
+            if self.dialect.packed {
+                pieces.push(&UNPACKED);
+                checksum = crc32c::crc32c_append(checksum, &UNPACKED);
+            }
+            pieces.push(page.bytes());
+            checksum = page.checksum_behind(checksum);
+        }
+        let seal = checksum.to_be_bytes();
+        pieces.extend(self.dialect.checksums.then_some(&seal[..]));
+        self.source.pageserver.metrics().pages_served.inc_by(pages.len() as u64);
+        self.writer.send_copy_pieces(&head, &pieces).await
     }
 
     fn put_answer(&mut self, asked: &Asked, lsn: Lsn, pages: &mut PageMaker<'_>) {

@@ -54,7 +54,7 @@ pub use in_use::InUse;
 pub use ingest::{EffectWriter, FreezeLimits, IngestStatus, run as run_ingest};
 use layer_map::LayerMap;
 pub use read::{
-    BudgetError, DamagedPages, ImageRequests, PageBatch, PageCache, PageId, PageMaker, ReadError, WaitError,
+    BudgetError, DamagedPages, ImageRequests, KeptPage, PageBatch, PageCache, PageId, PageMaker, ReadError, WaitError,
 };
 use read::{Lineage, TimelinePages, Waiters};
 pub(crate) use upkeep::remove_leftovers;

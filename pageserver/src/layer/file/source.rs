@@ -159,7 +159,8 @@ impl Source {
         }
         match (local, &self.remote) {
             (Some(file), _) => {
-                let mut bytes = vec![0; (end - start) as usize];
+                // For zeros the allocator would give used pages back to the system, to be faulted in again.
+                let mut bytes = vec![u8::MAX; (end - start) as usize];
                 match io {
                     Io::MemoryOnly if !read_without_waiting(&file, &mut bytes, start) => {
                         return Err(LayerError::WouldBlock);

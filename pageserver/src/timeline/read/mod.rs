@@ -3,7 +3,7 @@
 //! | file | step |
 //! |---|---|
 //! | `wait.rs`, `waiters.rs` | until the LSN is ingested |
-//! | `page_cache.rs` | pages already made |
+//! | `page_cache.rs`, `kept_page.rs` | pages already made |
 //! | `lineage.rs` | the layers of a timeline and of those it branched from |
 //! | `pages.rs` | pages: located, fetched, made |
 //! | `bulk.rs` | pages of an export, past the page cache |
@@ -14,6 +14,7 @@
 mod bulk;
 mod damaged;
 mod image_requests;
+mod kept_page;
 mod lineage;
 mod page_cache;
 mod pages;
@@ -23,6 +24,7 @@ mod waiters;
 
 pub use damaged::DamagedPages;
 pub use image_requests::ImageRequests;
+pub use kept_page::KeptPage;
 pub(in crate::timeline) use lineage::Lineage;
 pub(in crate::timeline) use page_cache::TimelinePages;
 pub use page_cache::{BudgetError, PageCache};

@@ -33,7 +33,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
 };
@@ -43,6 +43,7 @@ use ogel_ids::{Lsn, TenantId};
 use parking_lot::{Mutex, RwLock};
 use quick_cache::{Weighter, sync::Cache};
 
+use super::KeptPage;
 use crate::{
     doorkeeper::Doorkeeper,
     keyspace::{Key, KeyKind},
@@ -62,6 +63,7 @@ struct Entry {
     /// [`FRESH`], [`OPEN`], or the LSN at which it was closed.
     state: AtomicU64,
     page: Bytes,
+    checksum: OnceLock<u32>,
     holder: Arc<TenantPages>,
 }
 
@@ -269,7 +271,7 @@ impl PageCache {
 /// What the cache says about a page.
 pub(in crate::timeline) enum Cached {
     /// It is this.
-    Valid(Bytes),
+    Valid(KeptPage),
     /// Its version at this LSN is this; whether that is the newest is not known.
     Version(Lsn, Bytes),
     /// Nothing.
@@ -336,7 +338,7 @@ impl TimelinePages {
         if at <= entry.read_at || whole && at <= entry.valid_through() {
             metrics.hits.inc();
             metrics.read_bytes.inc_by(entry.page.len() as u64);
-            return Cached::Valid(entry.page.clone());
+            return Cached::Valid(KeptPage::new(&entry.page, &entry.checksum));
         }
         metrics.misses.inc();
         Cached::Version(entry.version, entry.page.clone())
@@ -356,7 +358,8 @@ impl TimelinePages {
         let tenant = &self.tenant;
         tenant.hold((page.len() + ENTRY_COST_BYTES) as i64);
         let (page, holder) = (Bytes::copy_from_slice(page), tenant.clone());
-        let entry = Arc::new(Entry { version, read_at, state: AtomicU64::new(FRESH), page, holder });
+        let entry =
+            Arc::new(Entry { version, read_at, state: AtomicU64::new(FRESH), page, checksum: OnceLock::new(), holder });
         let inserted = self.with(|entries, space| {
             let place = (space, *key);
             // A look into the past does not push out what is newer.

@@ -57,6 +57,7 @@ impl Race {
         let mut read = Reconstruction::new(key, Lsn(at));
         let found = match self.pages.get(&key, Lsn(at)) {
             Cached::Valid(page) => {
+                let page = page.bytes().clone();
                 self.hits.fetch_add(1, Ordering::Relaxed);
                 Some(page)
             }
