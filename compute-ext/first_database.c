@@ -4,10 +4,10 @@
  *	  The database that the first client will probably ask for.
  *
  * The first connection to a database builds the descriptions of its catalogs,
- * and leaves them in a file for all later ones.  The supervisor's connection
- * does so for "postgres", and the client that has woken the server waits for
- * that.  Meanwhile a worker connects to the database that the server before has
- * worked with most, runs nothing, and ends.
+ * and leaves them in a file for all later ones.  The client that has woken the
+ * server is let in when the supervisor's stream of WAL runs.  Meanwhile a worker
+ * connects to the database that the server before has worked with most, runs
+ * nothing, and ends.
  *
  *-------------------------------------------------------------------------
  */
@@ -16,7 +16,6 @@
 #include <signal.h>
 #include <unistd.h>
 
-#include "catalog/pg_database_d.h"
 #include "catalog/pg_tablespace_d.h"
 #include "common/relpath.h"
 #include "first_database.h"
@@ -34,7 +33,7 @@ first_database_prepare(void)
 	BackgroundWorker worker = {0};
 
 	/* it may have been dropped since the list was made */
-	if (!OidIsValid(database) || database == PostgresDbOid ||
+	if (!OidIsValid(database) ||
 		access(GetDatabasePath(database, DEFAULTTABLESPACE_OID), F_OK) != 0)
 		return;
 	worker.bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION;

@@ -3,8 +3,8 @@
  * wal_arrival.c
  *	  The postmaster prepares itself while its supervisor still fetches WAL.
  *
- * Loading the program and making shared memory take as long as copying a
- * segment, and need no WAL.  So the supervisor starts the postmaster before
+ * Making shared memory needs no WAL, and copying a segment takes at least as
+ * long.  So the supervisor lets the postmaster go on before
  * pg_wal is complete, and gives it a pipe: one byte says that it is now.  Until
  * then the postmaster has no child and no socket.
  *

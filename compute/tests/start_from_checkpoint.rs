@@ -14,7 +14,7 @@ use compute::{
         slot_file,
     },
 };
-use ogel_ids::{Lsn, TenantId, Term, TimelineId};
+use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_pgwire::{Address, Client, ConnectOptions};
 use wal_decoder::control_file::ControlFile;
 
@@ -100,8 +100,6 @@ async fn postgres_starts_without_redo_and_keeps_wal_for_the_slot() -> anyhow::Re
         pg_version: manifest.pg_version(),
         tenant: manifest.tenant,
         timeline: manifest.timeline,
-        term: Term(3),
-        start_lsn: manifest.lsn,
         sql_listen: &sql_listen,
         socket_dir: &folder.path().canonicalize()?,
         ext_dir: None,
@@ -119,7 +117,7 @@ async fn postgres_starts_without_redo_and_keeps_wal_for_the_slot() -> anyhow::Re
         memory_bytes: None,
         run_user: owner,
         clients: None,
-        wal_arrival: None,
+        start_pipe: None,
         log: fs::File::create(&log_path)?,
     })?;
     let ready = postmaster.wait_ready(Duration::from_secs(60)).await;

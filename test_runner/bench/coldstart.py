@@ -62,6 +62,17 @@ def measure_ours(cluster: Cluster, starts: int, scale: int) -> list[dict[str, fl
     return runs
 
 
+def measure_branches(cluster: Cluster, count: int) -> list[float]:
+    """Milliseconds from `ogel branch create` to the first row. The first one also starts the control plane."""
+    totals = []
+    for number in range(count + 1):
+        began = time.perf_counter()
+        first_row(cluster.ogel("branch", "create", f"new-{number}")["connection_string"])
+        totals.append((time.perf_counter() - began) * 1e3)
+        cluster.ogel("compute", "stop", f"new-{number}")
+    return totals[1:]
+
+
 def measure_stock(starts: int) -> list[float]:
     """Milliseconds from exec of stock postgres to the first row, after a clean stop."""
     prefix = Path(pg_manifest()["stock"])
@@ -106,17 +117,19 @@ def main() -> int:
     cluster = Cluster()
     try:
         runs = measure_ours(cluster.up(), args.starts, args.scale)
+        branch = statistics.median(measure_branches(cluster, args.starts))
     finally:
         cluster.remove()
     stock = statistics.median(measure_stock(args.starts))
     medians = {name: statistics.median(run[name] for run in runs if name in run) for name in runs[0]}
     if args.json:
-        print(json.dumps({"median_ms": medians, "stock_ms": stock, "runs": runs}, indent=1))
+        print(json.dumps({"median_ms": medians, "stock_ms": stock, "new_branch_ms": branch, "runs": runs}, indent=1))
     else:
         for name, value in medians.items():
             print(f"{name:<22} {value:8.1f} ms")
         print(f"{'goal of the total':<22} {LONGEST_MS:8.1f} ms")
         print(f"{'stock, total':<22} {stock:8.1f} ms   (ours is {medians['total'] / stock:.1f} x; {compiled()})")
+        print(f"{'new branch, first row':<22} {branch:8.1f} ms")
     return 0
 
 

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 import psycopg
+import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, has_ended, process_status, wait_until
 
 
 def test_a_start_touches_little_of_its_shared_memory(make_cluster: Callable[..., Cluster]) -> None:
@@ -70,3 +76,44 @@ def test_postgres_waits_for_wal_that_comes_long_after_its_start(make_cluster: Ca
     cluster.ogel("compute", "start", "main")
     changes = cluster.sql("SELECT data FROM pg_logical_slot_get_changes('behind', NULL, NULL) WHERE data LIKE 'table%'")
     assert changes == [("table public.t: INSERT: a[integer]:7",)]
+
+
+def loaded_postmaster(cluster: Cluster) -> int | None:
+    """The process that works in a data directory of main which has nothing in it yet."""
+    empty = {str(folder) for folder in cluster.dir.glob("compute-main/lives/*/pgdata") if not any(folder.iterdir())}
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if os.readlink(process / "cwd") in empty:
+                return int(process.name)
+    return None
+
+
+@pytest.mark.parametrize("killed", ["postmaster", "supervisor"])
+def test_a_start_outlives_a_kill_before_its_election(make_cluster: Callable[..., Cluster], killed: str) -> None:
+    """Postgres is loaded while no quorum votes. It does not stay behind, and the one that serves has the new term."""
+    cluster = make_cluster().up()
+    cluster.sql("CREATE TABLE t AS SELECT 7 AS a")
+    cluster.ogel("compute", "stop", "main")
+    majority = ["safekeeper-1", "safekeeper-2"]
+    for name in majority:
+        cluster.chaos("freeze", name)
+    with ThreadPoolExecutor(1) as thread:
+        start = thread.submit(cluster.ogel, "compute", "start", "main")
+        loaded = wait_until(lambda: loaded_postmaster(cluster), "Postgres is loaded", 30)
+        os.kill(loaded if killed == "postmaster" else int(process_status(loaded)["PPid"]), signal.SIGKILL)
+        wait_until(lambda: has_ended(loaded), "it has ended", 30)
+        wait_until(lambda: "no quorum" in cluster.log("compute-main"), "the start says what it waits for")
+        for name in majority:
+            cluster.chaos("resume", name)
+        start.result()
+    assert cluster.sql("UPDATE t SET a = a + 1 RETURNING a") == [(8,)]
+    assert cluster.sql("SHOW ogel.term") == [(str(cluster.http("compute-main", "/v1/status")["term"]),)]
+
+
+def test_only_the_first_start_asks_postgres_for_its_version(make_cluster: Callable[..., Cluster]) -> None:
+    """The question loads the whole program once more, which is a tenth of a start."""
+    cluster = make_cluster().up()
+    cluster.ogel("compute", "stop", "main")
+    cluster.ogel("compute", "start", "main")
+    supervisor = cluster.node("compute-main")["process"]["pid"]
+    assert b"OGEL_KNOWN_PG_PREFIX=" in Path(f"/proc/{supervisor}/environ").read_bytes()

@@ -180,13 +180,12 @@ impl Follower<'_> {
             tenant: config.tenant,
             timeline: config.timeline,
             pg_version: config.pg_version,
-            term: Term(0),
-            start_lsn: start.lsn,
             sql_listen,
             socket_dir: Path::new(SOCKET_DIR),
             ext_dir: config.ext_dir.as_deref(),
             user: &config.pg_settings,
         })?;
+        arguments.extend(settings::of_term(Term(0), start.lsn).into_iter().flat_map(|setting| ["-c".into(), setting]));
         arguments.extend(standby::command_line(limits, self.relay_port(), config.feedback_hold.is_some()));
         Postmaster::spawn(PostmasterSpec {
             pg_prefix: &config.pg_prefix,
@@ -197,7 +196,7 @@ impl Follower<'_> {
             ticket_secret: config.ticket_secret.as_ref(),
             memory_bytes: config.limits.memory_bytes,
             clients: clients.as_ref().map(|(socket, _)| socket),
-            wal_arrival: None,
+            start_pipe: None,
             log: data_dir.open_log()?,
         })
     }

@@ -573,7 +573,7 @@ impl Host {
 
     async fn wait_until_ready(&self, entry: &Entry) -> anyhow::Result<()> {
         let address = entry.address();
-        let Err(error) = entry.node.wait_until_ready(|| self.http.ready(&address)).await else { return Ok(()) };
+        let Err(error) = entry.node.wait_until_ready(|| self.http.ready_soon(&address)).await else { return Ok(()) };
         let reason = error.last_words.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&error.last_words);
         Err(anyhow!("the compute does not start: {reason}"))
     }

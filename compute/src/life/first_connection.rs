@@ -1,6 +1,6 @@
-//! The supervisor's own session right after the start.
+//! The supervisor's first session in a new Postgres.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::Context;
 use ogel_pgwire::Client;
@@ -8,11 +8,32 @@ use ogel_service::auth::Password;
 
 use crate::{
     config::Auth,
+    life::board::{Board, State},
     postgres::{
         SUPERUSER,
         session::{DATABASES, TIME_LIMIT, connect},
     },
 };
+
+/// Whoever has woken the compute comes before the supervisor's looks.
+pub const DELAY: Duration = Duration::from_millis(500);
+
+/// The same as [`first_connection`], but clients wait for it only if there is a password to set.
+pub async fn if_needed(socket: &Path, auth: Auth, password: Option<&Password>, board: Board) -> anyhow::Result<()> {
+    if password.is_some() {
+        return first_connection(socket, auth, password).await;
+    }
+    let socket = socket.to_owned();
+    tokio::spawn(async move {
+        tokio::time::sleep(DELAY).await;
+        if let Err(error) = first_connection(&socket, auth, None).await
+            && board.shown().state == State::Running
+        {
+            tracing::warn!(error = format!("{error:#}"), "clients may not get a session either: see Postgres' log");
+        }
+    });
+    Ok(())
+}
 
 /// Makes sure that clients can connect: a first query (it also fills Postgres' cache of catalogs, so that the first client does
 /// not pay for it), and a password for the superuser if TCP clients need one and it has none.

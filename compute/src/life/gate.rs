@@ -1,8 +1,8 @@
 //! The gate between clients and Postgres.
 //!
 //! Whoever starts this process may hold the listening socket of its clients, and hand it over. Clients that come while Postgres starts, stops or is
-//! away then wait in the socket's queue instead of being refused. The gate says when Postgres takes them from there: from the supervisor's first
-//! connection on, until somebody wants to stop it (hazard H34).
+//! away then wait in the socket's queue instead of being refused. The gate says when Postgres takes them from there: from the end of the
+//! start on, until somebody wants to stop it (hazard H34).
 
 use std::{
     net::TcpListener,

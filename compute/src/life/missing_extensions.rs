@@ -1,14 +1,15 @@
 //! Extensions that databases use and this PostgreSQL does not have: it was replaced, or the data comes from elsewhere. What needs them cannot be
 //! read, and PostgreSQL says so only when somebody tries.
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use ogel_pgwire::WireError;
 
-use crate::{life::board::Board, postgres::session};
+use crate::{
+    life::{board::Board, first_connection::DELAY},
+    postgres::session,
+};
 
-/// Whoever has woken the compute comes first.
-const DELAY: Duration = Duration::from_millis(500);
 /// Databases that are looked at.
 const MAX_DATABASES: usize = 100;
 

@@ -7,7 +7,7 @@
 //! - [`local_wal`]: the WAL segments that a start needs.
 //! - [`slots`]: the users' replication slots, within [`slot_limit`].
 //! - [`start_checkpoint`]: the record that Postgres starts from.
-//! - [`first_connection`]: the supervisor's own, before any client's; then [`missing_extensions`] are looked for.
+//! - [`first_connection`]: the supervisor's own, which sets a password; then [`missing_extensions`] are looked for.
 //! - [`gate`]: when clients are let in.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
 //! - [`switch`]: another pageserver for the running Postgres.

@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::{self, PipeReader, PipeWriter, Write},
     path::Path,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -21,7 +20,7 @@ use crate::{
     life::{
         board::{Board, State},
         data_dir::{DataDir, Life, SOCKET_DIR},
-        first_connection::first_connection,
+        first_connection,
         gate::{ClientSocket, Gate},
         local_wal::{self, LocalWal},
         missing_extensions,
@@ -36,6 +35,7 @@ use crate::{
         run_user::RunUser,
         settings::{self, LifeSettings},
         slot_file,
+        start_pipe::StartPipe,
     },
     propose::Reign,
 };
@@ -52,6 +52,9 @@ const REACHABLE_WITHIN: Duration = Duration::from_secs(8);
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// For a quorum to get the WAL before the start of the term; an acceptor that is behind fetches it from the donor.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(45);
+
+/// A Postgres that has waited longer for its folder is loaded anew: its token may have been replaced meanwhile.
+const LOADED_FOR: Duration = Duration::from_secs(1);
 
 /// The election is won, but no quorum has all WAL up to the start of the term: the only node that had it may be lost
 /// for good. Another election, without that node, can succeed.
@@ -85,15 +88,20 @@ pub struct Starter<'a> {
     pub life: &'a Life,
 }
 
-/// A Postgres that was started, and waits for its WAL.
+/// A Postgres that was started, and waits for its folder.
+struct Loaded {
+    pipe: StartPipe,
+    at: Instant,
+    /// Where its part of the log begins.
+    log_start: u64,
+}
+
+/// A Postgres that has its folder, and waits for its WAL.
 struct Waiting<'a> {
     started: &'a mut Postmaster,
     plan: StartPlan,
     limit: SlotLimit,
-    /// Postgres ends when this is dropped without a word.
-    wal_arrival: PipeWriter,
-    /// Where its part of the log begins.
-    log_start: u64,
+    loaded: Loaded,
 }
 
 impl Starter<'_> {
@@ -101,6 +109,7 @@ impl Starter<'_> {
     /// this waits for ever and is dropped.
     pub async fn start(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<()> {
         self.board.phase(State::Electing, "election");
+        let loaded = self.load(postmaster)?;
         let victory = self.election().await?;
         tracing::info!(term = %victory.term, start_lsn = %victory.start_lsn, donor = %victory.donor, "elected");
         self.board.update(|shown| {
@@ -116,13 +125,13 @@ impl Starter<'_> {
         // and beside the part of Postgres' start that needs no WAL.
         let segment_start = victory.start_lsn.segment_start(segment_size_bytes);
         let copied = self.copy_wal(&victory, segment_start, victory.start_lsn, &local);
-        let spawned = self.spawn_on_basebackup(&victory, &local, postmaster);
+        let prepared = self.prepare_folder(&victory, &local, loaded, postmaster);
         let (waiting, ()) = tokio::select! {
-            both = async { tokio::try_join!(spawned, copied.map(Ok)) } => both?,
+            both = async { tokio::try_join!(prepared, copied.map(Ok)) } => both?,
             () = self.start_stays_uncommitted() => return Err(StartOver(victory).into()),
         };
 
-        let Waiting { started, plan, limit, mut wal_arrival, log_start } = waiting;
+        let Waiting { started, plan, limit, loaded: Loaded { pipe, log_start, .. } } = waiting;
         let slots_from = self.copy_older_wal(&victory, plan.checkpoint_lsn, &limit, &local).await?;
         self.write_own_slot(&plan)?;
         local.install(&self.life.pgdata.join("pg_wal")).context("moving WAL into the data directory")?;
@@ -135,8 +144,7 @@ impl Starter<'_> {
         }
 
         self.board.phase(State::Starting, "postgres start");
-        // When it has ended already, the wait for it says why.
-        let _ended = wal_arrival.write_all(b"!");
+        pipe.announce_wal();
         started
             .wait_ready(READY_WITHIN)
             .await
@@ -144,11 +152,12 @@ impl Starter<'_> {
         self.let_clients_in(started.pid(), &plan, log_start).await
     }
 
-    /// Fetches the basebackup, completes all of the folder but WAL and slots, and starts Postgres on it.
-    async fn spawn_on_basebackup<'p>(
+    /// Fetches the basebackup, completes all of the folder but WAL and slots, and has Postgres go on.
+    async fn prepare_folder<'p>(
         &self,
         victory: &Victory,
         local: &LocalWal,
+        mut loaded: Loaded,
         postmaster: &'p mut Option<Postmaster>,
     ) -> anyhow::Result<Waiting<'p>> {
         let manifest = self.basebackup(victory).await?;
@@ -181,11 +190,15 @@ impl Starter<'_> {
         write_settings(&self.life.pgdata, (self.config, self.conf_file, self.data_dir), self.run_user)?;
 
         self.board.phase(State::Starting, "wal prefix");
-        let log_start = fs::metadata(self.data_dir.log_path()).map_or(0, |metadata| metadata.len());
-        let (awaited, wal_arrival) = io::pipe().context("making a pipe to Postgres")?;
-        let started = postmaster.insert(self.spawn(victory, awaited)?);
+        if let Some(stale) = postmaster.as_mut().filter(|early| loaded.at.elapsed() > LOADED_FOR || early.has_ended()) {
+            drop(loaded);
+            stale.stop_immediately().await?;
+            loaded = self.load(postmaster)?;
+        }
+        loaded.pipe.announce_folder(&settings::of_term(victory.term, victory.start_lsn));
+        let started = postmaster.as_mut().context("Postgres was not started")?;
         self.board.update(|shown| shown.pid = Some(started.pid()));
-        Ok(Waiting { started, plan, limit, wal_arrival, log_start })
+        Ok(Waiting { started, plan, limit, loaded })
     }
 
     /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the
@@ -221,13 +234,14 @@ impl Starter<'_> {
         })
     }
 
-    /// Connects the proposer and the supervisor's own session to a Postgres that is ready, then opens the gate.
+    /// Connects the proposer to a Postgres that is ready, sets a first password, then opens the gate.
     async fn let_clients_in(&self, postmaster: i32, plan: &StartPlan, log_start: u64) -> anyhow::Result<()> {
         self.board.phase(State::Starting, "first connection");
         let socket = self.life.socket_path(self.sql_listen.port);
         self.reign.attach(socket.clone(), plan.end_lsn);
         let attached = self.reign.wait_for(|state| state.attached.then_some(()));
-        let session = first_connection(&socket, self.config.auth, self.config.password.as_ref());
+        let session =
+            first_connection::if_needed(&socket, self.config.auth, self.config.password.as_ref(), self.board.clone());
         let (session, attached) = tokio::join!(session, attached);
         if attached.is_err() {
             return std::future::pending().await;
@@ -380,19 +394,21 @@ impl Starter<'_> {
         self.write_file(&format!("pg_replslot/{}/state", slot_file::SLOT_NAME), &state)
     }
 
-    fn spawn(&self, victory: &Victory, wal_arrival: PipeReader) -> anyhow::Result<Postmaster> {
+    /// Starts Postgres into `postmaster`. It loads its libraries, and waits.
+    fn load(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<Loaded> {
+        let log = self.data_dir.open_log()?;
+        let log_start = log.metadata().map_or(0, |metadata| metadata.len());
+        let (pipe, awaited) = StartPipe::new().context("making a pipe to Postgres")?;
         let arguments = settings::command_line(&LifeSettings {
             tenant: self.config.tenant,
             timeline: self.config.timeline,
             pg_version: self.config.pg_version,
-            term: victory.term,
-            start_lsn: victory.start_lsn,
             sql_listen: self.sql_listen,
             socket_dir: Path::new(SOCKET_DIR),
             ext_dir: self.config.ext_dir.as_deref(),
             user: &self.config.pg_settings,
         })?;
-        Postmaster::spawn(PostmasterSpec {
+        *postmaster = Some(Postmaster::spawn(PostmasterSpec {
             pg_prefix: &self.config.pg_prefix,
             pgdata: &self.life.pgdata,
             arguments: &arguments,
@@ -401,9 +417,10 @@ impl Starter<'_> {
             ticket_secret: self.config.ticket_secret.as_ref(),
             memory_bytes: self.config.limits.memory_bytes,
             clients: self.clients.map(|(socket, _)| socket),
-            wal_arrival: Some(wal_arrival),
-            log: self.data_dir.open_log()?,
-        })
+            start_pipe: Some(awaited),
+            log,
+        })?);
+        Ok(Loaded { pipe, at: Instant::now(), log_start })
     }
 }
 

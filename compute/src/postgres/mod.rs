@@ -16,4 +16,5 @@ pub mod run_user;
 pub mod session;
 pub mod settings;
 pub mod slot_file;
+pub mod start_pipe;
 pub mod versioned_settings;

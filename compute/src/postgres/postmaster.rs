@@ -15,6 +15,7 @@ use nix::{
     unistd::Pid,
 };
 use ogel_api::proxy::TicketSecret;
+use ogel_process::stat::Stat;
 use tokio::process::{Child, Command};
 
 use super::{processes, run_user::RunUser};
@@ -43,8 +44,8 @@ pub struct PostmasterSpec<'a> {
     pub memory_bytes: Option<u64>,
     /// Where clients wait; without one it listens by itself.
     pub clients: Option<&'a ClientSocket>,
-    /// It makes its shared memory, and then waits for a byte from here, which says that `pg_wal` is complete (`compute-ext/wal_arrival.c`).
-    pub wal_arrival: Option<PipeReader>,
+    /// It waits for each step of its start there: see [`super::start_pipe`].
+    pub start_pipe: Option<PipeReader>,
     /// Takes standard output and error.
     pub log: fs::File,
 }
@@ -97,9 +98,9 @@ impl Postmaster {
         if let Some(number) = clients {
             command.env("OGEL_LISTEN_FD", number.to_string());
         }
-        let wal_arrival = spec.wal_arrival.as_ref().map(AsRawFd::as_raw_fd);
-        if let Some(number) = wal_arrival {
-            command.env("OGEL_WAL_ARRIVAL_FD", number.to_string());
+        let start_pipe = spec.start_pipe.as_ref().map(AsRawFd::as_raw_fd);
+        if let Some(number) = start_pipe {
+            command.env("OGEL_SETTINGS_FD", number.to_string()).env("OGEL_WAL_ARRIVAL_FD", number.to_string());
         }
         let (supervisor, memory_bytes) = (std::process::id(), spec.memory_bytes);
         // SAFETY: only async-signal-safe system calls. They run after the change of user, which would clear the setting.
@@ -109,7 +110,7 @@ impl Postmaster {
                     return Err(std::io::Error::last_os_error());
                 }
                 // Other programs that this one starts do not get them.
-                if [clients, wal_arrival].into_iter().flatten().any(|number| libc::fcntl(number, libc::F_SETFD, 0) != 0)
+                if [clients, start_pipe].into_iter().flatten().any(|number| libc::fcntl(number, libc::F_SETFD, 0) != 0)
                 {
                     return Err(std::io::Error::last_os_error());
                 }
@@ -141,6 +142,11 @@ impl Postmaster {
     /// Its data directory.
     pub fn pgdata(&self) -> &Path {
         &self.pgdata
+    }
+
+    /// Whether it has ended.
+    pub fn has_ended(&self) -> bool {
+        Stat::of(self.pid()).is_none_or(|stat| stat.has_ended)
     }
 
     /// Waits until it accepts connections; an error when it ends before, or takes longer than `limit`.

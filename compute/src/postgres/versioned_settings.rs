@@ -69,6 +69,10 @@ pub fn defaults(version: PgMajor, user: &BTreeMap<String, String>) -> Vec<(&'sta
     if version >= PgMajor::V18 {
         // Only with this method does PostgreSQL say ahead which pages it will read. I/O workers could read no page.
         all.push(("io_method", "sync"));
+        if !user.contains_key("io_method") {
+            // Such a read ends before the next begins. Each start would prepare 64 handles for every process.
+            all.push(("io_max_concurrency", "4"));
+        }
     }
     all
 }
@@ -103,7 +107,12 @@ mod tests {
         assert_eq!(defaults(PgMajor::V17, &user), []);
         assert_eq!(
             defaults(PgMajor::V18, &user),
-            [("max_active_replication_origins", "40"), ("io_max_combine_limit", "128kB"), ("io_method", "sync")]
+            [
+                ("max_active_replication_origins", "40"),
+                ("io_max_combine_limit", "128kB"),
+                ("io_method", "sync"),
+                ("io_max_concurrency", "4")
+            ]
         );
     }
 }

@@ -107,7 +107,7 @@ impl Server {
             ticket_secret: None,
             memory_bytes: Some(job.memory_bytes),
             clients: None,
-            wal_arrival: None,
+            start_pipe: None,
             log,
         })?;
         if let Err(error) = postmaster.wait_ready(START_LIMIT).await {

@@ -102,6 +102,7 @@ enum Order {
     Stop { patient: bool },
     Kill { forget: bool },
     Freeze,
+    Environment(Vec<(&'static str, Option<String>)>),
 }
 
 /// Handle of a node's task.
@@ -169,6 +170,11 @@ impl Node {
     /// Starts it when it does not run; wakes it when it is frozen.
     pub async fn start(&self) -> anyhow::Result<()> {
         self.order(Order::Start).await
+    }
+
+    /// Replaces [`Spec::environment`] from its next start on.
+    pub async fn set_environment(&self, variables: Vec<(&'static str, Option<String>)>) -> anyhow::Result<()> {
+        self.order(Order::Environment(variables)).await
     }
 
     /// Stops it cleanly; kills it when that takes too long. `patient` waits three times as long.
@@ -248,6 +254,10 @@ impl Task {
                     folder::delete(&self.spec.data)
                         .with_context(|| format!("cannot delete {}", self.spec.data.display()))?;
                 }
+                Ok(())
+            }
+            Order::Environment(variables) => {
+                self.spec.environment = variables;
                 Ok(())
             }
             Order::Freeze => {

@@ -1,18 +1,17 @@
 //! The HTTP side of a service.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{fmt, sync::Arc, time::Duration};
 
 use axum::{
     Json,
+    extract::{Query, rejection::QueryRejection},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use prometheus_client::{encoding::text::encode, registry::Registry};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::{sync::watch, time::timeout};
 use utoipa::ToSchema;
 
 mod bodies;
@@ -140,12 +139,12 @@ impl Answers for OpenMetrics {
 
 /// Whether the service serves, for `/readyz`. Clones share the state; a new one is not ready.
 #[derive(Debug, Clone)]
-pub struct Readiness(Arc<Mutex<Result<(), String>>>);
+pub struct Readiness(watch::Sender<Result<(), String>>);
 
 impl Readiness {
     /// Not ready, because it starts.
     pub fn starting() -> Self {
-        Self(Arc::new(Mutex::new(Err("starting".into()))))
+        Self(watch::Sender::new(Err("starting".into())))
     }
 
     /// It serves now.
@@ -159,12 +158,25 @@ impl Readiness {
     }
 
     fn set(&self, state: Result<(), String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = state;
+        self.0.send_modify(|before| *before = state);
     }
 
-    fn get(&self) -> Result<(), String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Answers as soon as it serves, else after `limit`.
+    async fn within(&self, limit: Duration) -> Result<(), String> {
+        if !limit.is_zero() {
+            drop(timeout(limit, self.0.subscribe().wait_for(Result::is_ok)).await);
+        }
+        self.0.borrow().clone()
     }
+}
+
+/// Everybody may ask whether a service serves, and its stop waits for the answer.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize, ToSchema)]
+struct ReadinessQuery {
+    /// A service that does not serve yet waits so long for that before it answers: 1000 at most.
+    wait_ms: Option<u64>,
 }
 
 /// A service that says no more of itself.
@@ -186,9 +198,14 @@ pub fn base_routes(readiness: Readiness, metrics: Arc<Registry>) -> Routes {
         .at("/healthz", get("The process runs.", async || "ok\n"))
         .at(
             "/readyz",
-            get("It serves.", move || async move {
+            get("It serves.", move |query: Result<Query<ReadinessQuery>, QueryRejection>| async move {
+                let wait_ms = asked(query, "give wait_ms as a number of milliseconds")?.wait_ms.unwrap_or(0);
                 let refused = |reason| ApiError::unavailable(format!("not ready: {reason}"), "ask again later");
-                readiness.get().map(|()| "ready\n").map_err(refused)
+                readiness
+                    .within(Duration::from_millis(wait_ms).min(LONGEST_WAIT))
+                    .await
+                    .map(|()| "ready\n")
+                    .map_err(refused)
             }),
         )
         .at(
@@ -199,4 +216,22 @@ pub fn base_routes(readiness: Readiness, metrics: Arc<Registry>) -> Routes {
                 encoded.map_err(|error| ApiError::internal(error, "report this"))
             }),
         )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn who_waits_hears_of_readiness_and_who_does_not_hears_why() {
+        let readiness = Readiness::starting();
+        assert_eq!(readiness.within(Duration::ZERO).await, Err("starting".into()));
+        assert_eq!(readiness.within(Duration::from_millis(1)).await, Err("starting".into()));
+        let start = async {
+            readiness.set_not_ready("no quorum");
+            tokio::task::yield_now().await;
+            readiness.set_ready();
+        };
+        assert_eq!(tokio::join!(readiness.within(Duration::from_secs(600)), start).0, Ok(()));
+    }
 }

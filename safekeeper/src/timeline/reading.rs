@@ -69,7 +69,8 @@ impl Timeline {
 }
 
 fn read_file(folder: &SegmentFolder, from: Lsn, to: Lsn) -> io::Result<Bytes> {
-    let mut bytes = vec![0; to.bytes_since(from) as usize];
+    // For zeros the allocator would give used pages back to the system, and each would be faulted in again.
+    let mut bytes = vec![u8::MAX; to.bytes_since(from) as usize];
     let (mut reader, mut done) = (SegmentReader::default(), 0);
     while done < bytes.len() {
         done += reader.read(folder, Lsn(from.0 + done as u64), &mut bytes[done..])?;

@@ -41,9 +41,13 @@ impl Doors {
             // It is frozen, or about to be started again.
             Some(node) => node,
             None => {
-                self.own.installation(door.wanted().pg_version)?;
+                let environment = self.own.installation(door.wanted().pg_version)?.environment();
                 let spec = self.own.spec(&door.id, &door.wanted())?;
-                door.next_node(spec).with_context(|| format!("{} is no branch any more", door.wanted().branch))?
+                let node =
+                    door.next_node(spec).with_context(|| format!("{} is no branch any more", door.wanted().branch))?;
+                // It may be the one that was made before any compute had run.
+                node.set_environment(environment).await?;
+                node
             }
         };
         node.start().await?;
@@ -138,7 +142,7 @@ impl Doors {
     async fn wait_until_ready(&self, door: &Door) -> anyhow::Result<()> {
         let node = self.node(door)?;
         let address = format!("127.0.0.1:{}", node.spec.http_port);
-        let Err(error) = node.wait_until_ready(|| self.http.ready(&address)).await else {
+        let Err(error) = node.wait_until_ready(|| self.http.ready_soon(&address)).await else {
             self.own.installation(door.wanted().pg_version)?.note_run();
             return Ok(());
         };

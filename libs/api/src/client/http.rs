@@ -48,7 +48,17 @@ impl Http {
 
     /// Whether the node says that it serves.
     pub async fn ready(&self, address: &str) -> bool {
-        let request = self.request(Method::GET, address, "/readyz").timeout(Duration::from_secs(2));
+        self.says_ready(address, "/readyz").await
+    }
+
+    /// The same of a node that starts: it keeps the question for a moment, and answers as soon as it serves. Asking
+    /// again and again would take processor time from that start.
+    pub async fn ready_soon(&self, address: &str) -> bool {
+        self.says_ready(address, "/readyz?wait_ms=100").await
+    }
+
+    async fn says_ready(&self, address: &str, path: &str) -> bool {
+        let request = self.request(Method::GET, address, path).timeout(Duration::from_secs(2));
         matches!(request.send().await, Ok(response) if response.status().is_success())
     }
 

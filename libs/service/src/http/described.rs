@@ -1,7 +1,11 @@
 //! Routes that describe themselves. What a handler takes and answers is read off its signature, so that the description
 //! (OpenAPI 3.1 at `GET /v1/openapi.json`) can say nothing else.
 
-use std::{any::type_name, collections::BTreeMap};
+use std::{
+    any::type_name,
+    collections::BTreeMap,
+    sync::{Arc, LazyLock},
+};
 
 use axum::{
     Extension, Json, Router,
@@ -24,6 +28,7 @@ const BYTES: &str = "application/octet-stream";
 const JSON: &str = "application/json";
 /// The field of an operation that says which right a caller needs.
 const NEEDS: &str = "x-needs";
+const OWN_PATH: &str = "/v1/openapi.json";
 const SEE_DESCRIPTION: &str = "GET /v1/openapi.json describes all paths";
 
 /// What is said of one method of a path.
@@ -168,33 +173,30 @@ macro_rules! signatures {
 
 signatures!([] [A] [A B] [A B C] [A B C D] [A B C D E]);
 
+/// One method of a path. It is described when somebody asks: a client waits for each start of a compute.
+struct Handled {
+    method: &'static str,
+    says: String,
+    needs: Option<Value>,
+    describe: fn(&mut Operation),
+}
+
 /// What can be done at one path.
 pub struct Methods<S> {
     router: MethodRouter<S>,
-    operations: Map<String, Value>,
-    schemas: BTreeMap<String, Value>,
-    /// The method that was added last.
-    last: &'static str,
+    handled: Vec<Handled>,
 }
 
 impl<S: Clone + Send + Sync + 'static> Methods<S> {
     /// Says which right a caller needs for the method that was added last. The service enforces it, from [`Routes::needs`].
     pub fn needs(mut self, right: impl Serialize) -> Self {
-        self.operations[self.last][NEEDS] = json!(right);
+        self.handled.last_mut().expect("it is made with a method").needs = Some(json!(right));
         self
     }
 
-    fn add<D, H: Described<D>>(mut self, method: &'static str, says: &str, router: MethodRouter<S>) -> Self {
-        let mut operation = Operation::default();
-        H::describe(&mut operation);
-        let mut described =
-            json!({ "summary": says, "parameters": operation.parameters, "responses": operation.answers });
-        if let Some(body) = operation.body {
-            described["requestBody"] = body;
-        }
-        self.operations.insert(method.to_owned(), described);
-        self.schemas.extend(operation.schemas);
-        Self { router: self.router.merge(router), last: method, ..self }
+    fn add(mut self, method: &'static str, says: &str, describe: fn(&mut Operation), router: MethodRouter<S>) -> Self {
+        self.handled.push(Handled { method, says: says.to_owned(), needs: None, describe });
+        Self { router: self.router.merge(router), ..self }
     }
 }
 
@@ -203,7 +205,7 @@ macro_rules! methods {
         impl<S: Clone + Send + Sync + 'static> Methods<S> { $(
             #[doc = concat!("Also `", stringify!($method), "`.")]
             pub fn $method<T: 'static, D, H: Handler<T, S> + Described<D>>(self, says: &str, handler: H) -> Self {
-                self.add::<D, H>(stringify!($method), says, routing::$method(handler))
+                self.add(stringify!($method), says, H::describe, routing::$method(handler))
             }
         )* }
 
@@ -215,8 +217,7 @@ macro_rules! methods {
                 T: 'static,
                 H: Handler<T, S> + Described<D>,
             {
-                let (operations, schemas) = (Map::new(), BTreeMap::new());
-                Methods { router: MethodRouter::new(), operations, schemas, last: "" }.$method(says, handler)
+                Methods { router: MethodRouter::new(), handled: Vec::new() }.$method(says, handler)
             }
         )*
     };
@@ -227,52 +228,40 @@ methods!(delete get patch post put);
 /// Paths, what can be done there, and its description.
 pub struct Routes<S = ()> {
     router: Router<S>,
-    paths: BTreeMap<String, Value>,
-    schemas: BTreeMap<String, Value>,
+    paths: BTreeMap<String, Vec<Handled>>,
 }
 
 impl<S: Clone + Send + Sync + 'static> Default for Routes<S> {
     fn default() -> Self {
-        Self { router: Router::new(), paths: BTreeMap::new(), schemas: BTreeMap::new() }
+        Self { router: Router::new(), paths: BTreeMap::new() }
     }
 }
 
 impl<S: Clone + Send + Sync + 'static> Routes<S> {
     /// Adds a path, written as `/v1/thing/{id}`.
     pub fn at(mut self, path: &str, methods: Methods<S>) -> Self {
-        let named = path.split(['{', '}']).skip(1).step_by(2);
-        let parameters: Vec<Value> = named
-            .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
-            .collect();
-        let mut described = Value::Object(methods.operations);
-        if !parameters.is_empty() {
-            described["parameters"] = parameters.into();
-        }
-        self.paths.insert(path.to_owned(), described);
-        self.learn(methods.schemas);
+        self.paths.insert(path.to_owned(), methods.handled);
         Self { router: self.router.route(path, methods.router), ..self }
     }
 
     /// Adds others.
     pub fn merge(mut self, other: Routes<S>) -> Self {
         self.paths.extend(other.paths);
-        self.learn(other.schemas);
         Self { router: self.router.merge(other.router), ..self }
     }
 
     /// Adds others below a path.
     pub fn nest(mut self, root: &str, other: Routes<S>) -> Self {
         self.paths.extend(other.paths.into_iter().map(|(path, described)| (format!("{root}{path}"), described)));
-        self.learn(other.schemas);
         Self { router: self.router.nest(root, other.router), ..self }
     }
 
     /// Each path and method, with the right that its description says it needs.
     pub fn needs(&self) -> impl Iterator<Item = (&str, Method, Option<&Value>)> {
-        self.paths.iter().flat_map(|(path, described)| {
-            let operations = described.as_object().into_iter().flatten().filter(|(_, one)| one.is_object());
-            operations
-                .filter_map(|(method, one)| Some((path.as_str(), method.to_uppercase().parse().ok()?, one.get(NEEDS))))
+        self.paths.iter().flat_map(|(path, handled)| {
+            handled
+                .iter()
+                .filter_map(|one| Some((path.as_str(), one.method.to_uppercase().parse().ok()?, one.needs.as_ref())))
         })
     }
 
@@ -283,39 +272,66 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
 
     /// Gives the handlers what they share.
     pub fn with_state(self, state: S) -> Routes {
-        Routes { router: self.router.with_state(state), paths: self.paths, schemas: self.schemas }
-    }
-
-    fn learn(&mut self, schemas: BTreeMap<String, Value>) {
-        for (name, schema) in schemas {
-            let known = self.schemas.entry(name).or_insert_with(|| schema.clone());
-            debug_assert_eq!(*known, schema, "two types have one name");
-        }
+        Routes { router: self.router.with_state(state), paths: self.paths }
     }
 }
 
 impl Routes {
     /// Serves them and their description. Whatever else is asked for is refused as everything is.
     pub fn into_router(self, title: &str) -> Router {
-        let (mut paths, own) = (self.paths, "/v1/openapi.json");
-        let json = json!({ "description": "OpenAPI 3.1.", "content": { JSON: { "schema": { "type": "object" } } } });
-        paths
-            .insert(own.to_owned(), json!({ "get": { "summary": "This description.", "responses": { "200": json } } }));
-        let bearer = json!({ "type": "http", "scheme": "bearer" });
-        let description = json!({
-            "openapi": "3.1.0",
-            "info": { "title": title, "version": env!("CARGO_PKG_VERSION") },
-            "paths": paths,
-            "components": { "schemas": self.schemas, "securitySchemes": { "token": bearer } },
-            "security": [{ "token": [] }, {}],
-        });
-        // Routers are cloned for each connection: as text it is shared.
-        let text = Bytes::from(description.to_string());
+        let (paths, title) = (self.paths, title.to_owned());
+        // Routers are cloned for each connection, and share the text.
+        let text = Arc::new(LazyLock::new(move || Bytes::from(description(&title, &paths).to_string())));
         self.router
-            .route(own, routing::get(move || async move { ([(CONTENT_TYPE, JSON)], text) }))
+            .route(OWN_PATH, routing::get(move || async move { ([(CONTENT_TYPE, JSON)], Bytes::clone(&text)) }))
             .method_not_allowed_fallback(not_allowed)
             .fallback(nothing_there)
     }
+}
+
+fn description(title: &str, paths: &BTreeMap<String, Vec<Handled>>) -> Value {
+    let mut schemas = BTreeMap::new();
+    let mut paths: BTreeMap<&str, Value> =
+        paths.iter().map(|(path, handled)| (path.as_str(), describe_path(path, handled, &mut schemas))).collect();
+    let json = json!({ "description": "OpenAPI 3.1.", "content": { JSON: { "schema": { "type": "object" } } } });
+    paths.insert(OWN_PATH, json!({ "get": { "summary": "This description.", "responses": { "200": json } } }));
+    let bearer = json!({ "type": "http", "scheme": "bearer" });
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": title, "version": env!("CARGO_PKG_VERSION") },
+        "paths": paths,
+        "components": { "schemas": schemas, "securitySchemes": { "token": bearer } },
+        "security": [{ "token": [] }, {}],
+    })
+}
+
+/// The types that it refers to are added to `schemas`.
+fn describe_path(path: &str, handled: &[Handled], schemas: &mut BTreeMap<String, Value>) -> Value {
+    let mut described = json!({});
+    for Handled { method, says, needs, describe } in handled {
+        let mut operation = Operation::default();
+        describe(&mut operation);
+        let one = &mut described[*method];
+        *one = json!({ "summary": says, "parameters": operation.parameters, "responses": operation.answers });
+        if let Some(body) = operation.body {
+            one["requestBody"] = body;
+        }
+        if let Some(right) = needs {
+            one[NEEDS] = right.clone();
+        }
+        for (name, schema) in operation.schemas {
+            let known = schemas.entry(name).or_insert_with(|| schema.clone());
+            debug_assert_eq!(*known, schema, "two types have one name");
+        }
+    }
+    let named = path.split(['{', '}']).skip(1).step_by(2);
+    let parameters: Vec<Value> = named
+        .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
+        .collect();
+    if !parameters.is_empty() {
+        described["parameters"] = parameters.into();
+    }
+    described
 }
 
 async fn not_allowed(method: Method, uri: Uri) -> ApiError {
@@ -368,18 +384,20 @@ mod tests {
     fn handlers_are_described_by_their_signatures() {
         let things = Routes::default().at("/{colour}", put("Makes one.", make));
         let routes = Routes::<u8>::default().at("/v1/things", get("All things.", list)).nest("/v1", things);
-        let all = &routes.paths["/v1/things"]["get"];
+        let whole = description("things", &routes.paths);
+        let (paths, schemas) = (&whole["paths"], whole["components"]["schemas"].as_object().expect("types"));
+        let all = &paths["/v1/things"]["get"];
         let schema = &all["responses"]["200"]["content"][JSON]["schema"];
         assert_eq!(schema["items"]["properties"]["weight"]["oneOf"][0]["description"], "What it weighs.");
         let parameters: Vec<_> = all["parameters"].as_array().expect("a list").iter().collect();
         let described: Vec<_> = parameters.iter().map(|one| (&one["name"], &one["required"])).collect();
         assert_eq!(described, [(&json!("colour"), &json!(true)), (&json!("size"), &json!(false))]);
-        let one = &routes.paths["/v1/{colour}"];
+        let one = &paths["/v1/{colour}"];
         assert_eq!(one["parameters"][0]["name"], "colour");
         assert_eq!(one["put"]["requestBody"]["content"][JSON]["schema"]["$ref"], "#/components/schemas/Thing");
         let answers: Vec<_> = one["put"]["responses"].as_object().expect("answers").keys().collect();
         assert_eq!(answers, ["200", "default"]);
-        assert_eq!(routes.schemas.keys().collect::<Vec<_>>(), ["Lsn", "ServiceError", "Thing"]);
-        assert_eq!(routes.schemas["Thing"]["properties"]["weight"]["oneOf"][0]["description"], "What it weighs.");
+        assert_eq!(schemas.keys().collect::<Vec<_>>(), ["Lsn", "ServiceError", "Thing"]);
+        assert_eq!(schemas["Thing"]["properties"]["weight"]["oneOf"][0]["description"], "What it weighs.");
     }
 }
