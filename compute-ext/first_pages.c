@@ -28,8 +28,8 @@
 #include "storage/shmem.h"
 #include "utils/relcache.h"
 
-/* Pages asked for at most: somewhat more than a connection needs */
-#define LARGEST_QUESTION	96
+/* Pages asked for at most: what a connection and its first statement need */
+#define LARGEST_QUESTION	160
 
 /* Of a sequence of pages, the others are the readahead's affair */
 #define SEQUENCE_BEGINNING	3
@@ -37,6 +37,7 @@
 typedef struct FirstPagesState
 {
 	pg_atomic_uint32 npages;	/* may count more than there is room for */
+	pg_atomic_uint32 session_asked;
 	HotPage		pages[FIRST_PAGES];
 } FirstPagesState;
 
@@ -118,6 +119,16 @@ ask(void)
 	readahead_send();
 }
 
+/*
+ * The catalog loader runs no statement, so the first session still needs the
+ * pages for that.
+ */
+static bool
+take_first_sessions_turn(void)
+{
+	return MyBackendType == B_BACKEND && pg_atomic_exchange_u32(&state->session_asked, 1) == 0;
+}
+
 void
 first_pages_read(const RelFork *key, BlockNumber first, uint64 blocks)
 {
@@ -130,7 +141,8 @@ first_pages_read(const RelFork *key, BlockNumber first, uint64 blocks)
 		return;
 
 	/* once they are built, a file spares the next connection most of this */
-	if (!asked && !criticalRelcachesBuilt && OidIsValid(MyDatabaseId) && key->dbOid == MyDatabaseId)
+	if (!asked && OidIsValid(MyDatabaseId) && key->dbOid == MyDatabaseId &&
+		(take_first_sessions_turn() || !criticalRelcachesBuilt))
 	{
 		asked = true;
 		ask();

@@ -96,7 +96,7 @@ def test_a_start_outlives_a_kill_before_its_election(make_cluster: Callable[...,
     cluster.ogel("compute", "stop", "main")
     majority = ["safekeeper-1", "safekeeper-2"]
     for name in majority:
-        cluster.chaos("freeze", name)
+        cluster.chaos("stop", name)
     with ThreadPoolExecutor(1) as thread:
         start = thread.submit(cluster.ogel, "compute", "start", "main")
         loaded = wait_until(lambda: loaded_postmaster(cluster), "Postgres is loaded", 30)

@@ -42,7 +42,7 @@ impl Column {
 
 /// Puts messages on a byte stream.
 ///
-/// A cancelled `flush`, `send_copy_data` or `send_copy_pieces` may have sent part of a message: the connection must then be dropped.
+/// A cancelled flush or send may have sent part of a message: the connection must then be dropped.
 pub struct MessageWriter {
     pub(crate) stream: WriteHalf,
     buffer: BytesMut,
