@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -66,6 +67,12 @@ def has_ended(pid: int) -> bool:
     except (FileNotFoundError, ProcessLookupError):  # the latter when it ends between open and read
         return True
     return stat.rpartition(")")[2].split()[0] in "ZX"
+
+
+def freeze(pid: int) -> None:
+    """Stops a process, and waits for that: its threads go on until one of them has taken the signal."""
+    os.kill(pid, signal.SIGSTOP)
+    wait_until(lambda: has_ended(pid) or process_status(pid)["State"][0] in "Tt", f"process {pid} is frozen")
 
 
 def process_status(pid: int) -> dict[str, str]:

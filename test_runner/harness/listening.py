@@ -16,7 +16,7 @@ import psycopg
 from psycopg import sql
 
 from harness.api import Api, read_url
-from harness.cluster import RELEASE, Cluster, free_port, wait_until
+from harness.cluster import RELEASE, Cluster, free_port, freeze, wait_until
 
 
 class Listener:
@@ -131,7 +131,7 @@ class Shop:
     @contextmanager
     def frozen_proxy(self) -> Iterator[None]:
         """Its own proxy does nothing."""
-        self.proxy.send_signal(signal.SIGSTOP)
+        freeze(self.proxy.pid)
         try:
             yield
         finally:

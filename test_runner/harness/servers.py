@@ -15,7 +15,7 @@ from typing import Any
 
 import psycopg
 
-from harness.cluster import ALIVE, PG_MAJOR, PG_MAJORS, RELEASE, OgelError, ext_dir, pg_manifest, wait_until
+from harness.cluster import ALIVE, PG_MAJOR, PG_MAJORS, RELEASE, OgelError, ext_dir, freeze, pg_manifest, wait_until
 
 PASSWORD = "first-password"
 MAIN = "00000000000000000000000000000001"
@@ -170,7 +170,7 @@ class Servers:
         self.stop(*names, how=signal.SIGKILL)
 
     def freeze(self, name: str) -> None:
-        self.processes[name].send_signal(signal.SIGSTOP)
+        freeze(self.processes[name].pid)
 
     def thaw(self, name: str) -> None:
         self.processes[name].send_signal(signal.SIGCONT)

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness.cluster import Cluster, row, wait_until
+from harness.cluster import Cluster, freeze, row, wait_until
 
 LIMIT_MB = 24
 LAG = "SELECT pageserver_lag_bytes, writers_slowed, waits_for FROM ogel.lsn"
@@ -64,7 +64,7 @@ def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behin
             wait_until(lambda: written() > before + (2 << 20), "it writes")
             try:
                 for pid in pids:
-                    os.kill(pid, signal.SIGSTOP)
+                    freeze(pid)
                 said = f"writers are slowed down for the {storage}"
                 wait_until(
                     lambda: (lag := row(watcher, LAG))[0] > 0.8 * (LIMIT_MB << 20) and said in lag[2],
@@ -102,7 +102,7 @@ def test_a_slow_pageserver_slows_smoothly(small_limit: Cluster):
         with cluster.connect() as watcher:
             watcher.execute(FELT)
             while not over.is_set():
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
                 while not over.is_set() and not row(watcher, FELT)[0]:
                     time.sleep(0.005)
                 os.kill(pid, signal.SIGCONT)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, freeze, wait_until
 from harness.replica import Replica
 
 ROWS = 1000
@@ -143,7 +143,7 @@ def test_any_quorum_knows_it_and_a_writer_starts_with_it(writer: Cluster):
         for rounds, (end, lost) in enumerate([("stop", "safekeeper-1"), ("kill", "safekeeper-3")], 1):
             writer.chaos("kill", lost)
             # A frozen replica repeats nothing: the next writer has only what the two others remember.
-            os.kill(replica.process.pid, signal.SIGSTOP)
+            freeze(replica.process.pid)
             try:
                 writer.ogel("compute", end, "main")
                 writer.ogel("compute", "start", "main")

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, freeze, wait_until
 from harness.listening import Listener, Shop, notify
 from harness.raw_login import Refused, log_in
 
@@ -154,7 +154,7 @@ def test_the_last_commit_before_a_stop_is_heard(shop: Shop, listen: Listen) -> N
         waits = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
         with shop.connect_directly() as watcher:
             for pid in frozen:
-                os.kill(pid, signal.SIGSTOP)
+                freeze(pid)
             try:
                 threads.submit(connection.execute, "INSERT INTO last VALUES (1); NOTIFY news, 'last'")
                 wait_until(lambda: watcher.execute(waits).fetchone(), "the commit waits")

@@ -16,7 +16,7 @@ import pytest
 
 from harness import metrics
 from harness.api import Api
-from harness.cluster import RELEASE, Cluster, wait_until
+from harness.cluster import RELEASE, Cluster, freeze, wait_until
 from harness.second_compute import SecondCompute
 
 # What the last release understands: it takes a file with another field for damaged.
@@ -237,7 +237,7 @@ def test_a_port_that_an_old_server_holds_is_taken_later(cluster: Cluster):
     cluster.ogel("branch", "create", "dev")
     writer = cluster.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][0]
     supervisor, host = cluster.node("compute-main")["process"]["pid"], host_of(cluster)
-    os.kill(writer, signal.SIGSTOP)
+    freeze(writer)
     try:
         for pid in (host, supervisor):
             os.kill(pid, signal.SIGKILL)
@@ -275,7 +275,7 @@ def test_a_start_beside_a_rename_leaves_nobody_behind(cluster: Cluster):
 
 
 def test_a_host_that_hangs_keeps_nobody_from_going_down(cluster: Cluster):
-    os.kill(host_of(cluster), signal.SIGSTOP)
+    freeze(host_of(cluster))
     began = time.monotonic()
     cluster.ogel("down")
     assert time.monotonic() - began < 30

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import random
-import signal
 import socket
 import subprocess
 import urllib.error
@@ -21,7 +20,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from harness.cluster import Cluster, lsn, pg_bin, wait_until
+from harness.cluster import Cluster, freeze, lsn, pg_bin, wait_until
 from twin import wire
 
 Connection = psycopg.Connection[tuple[Any, ...]]
@@ -390,7 +389,7 @@ def lose_a_commit(pair: Pair) -> None:
     ((sender,),) = pair.cluster.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender'")
     with pair.writer() as writer:
         writer.execute("SET synchronous_commit = off")
-        os.kill(sender, signal.SIGSTOP)
+        freeze(sender)
         writer.execute("INSERT INTO counters SELECT -1, 0 FROM generate_series(1, 5000)")
         pair.cluster.chaos("kill", "compute-main")
     pair.cluster.chaos("resume", "compute-main")

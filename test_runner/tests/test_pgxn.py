@@ -7,7 +7,6 @@ see. The first test that needs a build makes it, which takes minutes once.
 import os
 import pwd
 import queue
-import resource
 import shutil
 import signal
 import socket
@@ -21,7 +20,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from harness.cluster import NO_CHECKSUMS, PG_MAJOR, PG_MAJORS
+from harness.cluster import NO_CHECKSUMS, PG_MAJOR, PG_MAJORS, freeze
 
 REPO = Path(__file__).resolve().parents[2]
 PG = REPO / "pgxn" / "pg"
@@ -71,16 +70,12 @@ def test_an_unknown_major_version_is_refused():
     assert refused.returncode != 0 and "one of: 18 17" in refused.stderr
 
 
-def test_repeated_build_is_instant(built, tmp_path):
-    # Processor time, which does not depend on what else the machine does.
-    def children_s():
-        usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return usage.ru_utime + usage.ru_stime
-
-    start = children_s()
-    pg("build", "all")
-    pg("manifest", tmp_path / "pg.json")
-    assert children_s() - start < 1.0
+def test_repeated_build_compiles_nothing(built, tmp_path):
+    for tool in ("make", "tar", "patch"):
+        (tmp_path / tool).symlink_to("/bin/false")
+    without_tools = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    pg("build", "all", **without_tools)
+    pg("manifest", tmp_path / "pg.json", **without_tools)
     assert built["patched"].name in (tmp_path / "pg.json").read_text()
 
 
@@ -493,7 +488,7 @@ def test_only_the_quorum_ends_a_commit_wait(quorum):
 def test_a_standby_cannot_pose_as_the_quorum(quorum):
     receiver = quorum.receive("quorum", "true")
     quorum.sql("CREATE TABLE t (a int)")
-    receiver.send_signal(signal.SIGSTOP)
+    freeze(receiver.pid)
     commit = quorum.session("INSERT INTO t VALUES (1)")
     quorum.wait_for_waiters(1)
     # The right name, and it confirms all that it gets; but another slot.
@@ -528,7 +523,7 @@ def test_two_phase_waits_although_commits_are_asynchronous(quorum):
 def test_wal_readers_see_only_what_the_quorum_has(quorum):
     receiver = quorum.receive("quorum", "true")
     quorum.sql("CREATE TABLE t (a int)", "SELECT pg_create_logical_replication_slot('logical', 'test_decoding')")
-    receiver.send_signal(signal.SIGSTOP)
+    freeze(receiver.pid)
     commit = quorum.session("INSERT INTO t VALUES (7)")
     quorum.wait_for_waiters(1)
     changes = "SELECT count(*) FROM pg_logical_slot_peek_changes('logical', NULL, NULL) WHERE data LIKE '%INSERT%'"
@@ -568,7 +563,7 @@ def test_a_subscriber_gets_every_single_commit_at_once(quorum):
 def test_a_sequence_value_is_safe_whoever_has_logged_it(quorum):
     receiver = quorum.receive("quorum", "true")
     quorum.sql("CREATE SEQUENCE s", "CREATE SEQUENCE cached CACHE 10")
-    receiver.send_signal(signal.SIGSTOP)
+    freeze(receiver.pid)
     # The first logs 32 values ahead; the second takes one of them. Were that WAL lost, others would get both again.
     sessions = [quorum.session("SELECT nextval('s')")]
     quorum.wait_for_waiters(1)

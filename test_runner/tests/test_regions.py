@@ -21,7 +21,7 @@ import pytest
 
 from harness import runbooks
 from harness.bucket_keys import BucketKeys
-from harness.cluster import RELEASE, Cluster, wait_until
+from harness.cluster import RELEASE, Cluster, freeze, wait_until
 from harness.ministack import Ministack
 from harness.servers import Servers
 from test_restore import burn, content, goes_on, rows, store_pages
@@ -243,7 +243,7 @@ def test_one_of_two_takeovers_wins_and_opens_before_all_is_brought_over_although
     new, loser = clusters
     late = begin(loser)
     wait_until((loser.dir / "ogel-takeover/preview").exists, "it has found no marker")
-    late.send_signal(signal.SIGSTOP)
+    freeze(late.pid)
     try:
         end_at(begin(new), second / "taken-over.json", signal.SIGKILL)
     finally:
@@ -313,11 +313,11 @@ def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
 
     with copier_of(servers, second, stop_s) as (copier, status):
         wait_until(lambda: any(second.glob("numbered/*")), "a copy is made")
-        copier.send_signal(signal.SIGSTOP)
+        freeze(copier.pid)
         wait_until(commits_wait, "commits wait", timeout_s=30)
         copier.send_signal(signal.SIGCONT)
         writer.more()
-        copier.send_signal(signal.SIGSTOP)
+        freeze(copier.pid)
         wait_until(commits_wait, "commits wait again", timeout_s=30)
         servers.stop("safekeeper-1", "safekeeper-2")
         servers.start("safekeeper-1", "safekeeper-2")

@@ -18,7 +18,7 @@ import pytest
 
 from harness import runbooks
 from harness.api import Api
-from harness.cluster import RELEASE, ROOT, Cluster, wait_until
+from harness.cluster import RELEASE, ROOT, Cluster, freeze, wait_until
 from test_hosts import another_host
 
 
@@ -180,7 +180,7 @@ def test_a_replica_that_does_not_open_keeps_nobody_waiting(cluster: Cluster):
     folder = cluster.dir / "host/computes" / shop.replica
     pageserver = cluster.node("pageserver")["process"]["pid"]
     with ThreadPoolExecutor() as pool:
-        os.kill(pageserver, signal.SIGSTOP)
+        freeze(pageserver)
         try:
             start = pool.submit(shop.api.refusal, "POST", f"/projects/{shop.id}/endpoints/{shop.replica}/start")
             wait_until(folder.exists, "the replica waits for its basebackup")

@@ -11,7 +11,7 @@ from typing import Callable, Iterator
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, pg_bin, wait_until
+from harness.cluster import Cluster, freeze, pg_bin, wait_until
 
 LOGIN_TRIGGER = """
     CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'nobody may come in'; END $$;
@@ -97,7 +97,7 @@ def test_a_crash_during_a_stop_is_told(cluster: Cluster):
     """The stop succeeds all the same, so nothing else shows that PostgreSQL has a fault."""
     with cluster.connect() as connection, ThreadPoolExecutor() as pool:
         pid = connection.info.backend_pid
-        os.kill(pid, signal.SIGSTOP)
+        freeze(pid)
         stop = pool.submit(cluster.ogel, "compute", "stop", "main")
         wait_until(lambda: "received fast shutdown request" in cluster.logs_tail(), "the stop begins")
         os.kill(pid, signal.SIGKILL)

@@ -15,7 +15,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from harness.cluster import PG_MAJOR, process_status, row, wait_until
+from harness.cluster import PG_MAJOR, freeze, process_status, row, wait_until
 from harness.page_proxy import PageProxy
 from harness.servers import MAIN, PASSWORD, Servers
 
@@ -132,7 +132,7 @@ def test_the_host_tells_what_postgres_uses_and_an_order_outlives_restarts(
     old, new = wires
     host.want("c", old.address)
     postmaster = host.postmaster("c")
-    os.kill(postmaster, signal.SIGSTOP)
+    freeze(postmaster)
     try:
         answer = host.ask("PUT", "/v1/pageservers/switch", {"computes": {"c": new.address, "other": new.address}})
         assert list(answer["computes"]) == ["c"]

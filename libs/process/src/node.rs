@@ -262,7 +262,7 @@ impl Task {
             }
             Order::Freeze => {
                 let Some(pid) = self.pid() else { bail!("{} does not run", self.spec.name) };
-                tree::signal(&[pid], Signal::SIGSTOP);
+                tree::freeze(pid).await;
                 self.phase(Phase::Frozen);
                 Ok(())
             }
@@ -342,7 +342,7 @@ impl Task {
         self.restart = None;
         if let Some(pid) = self.pid() {
             // Freeze the parent first: it could start new processes between the reading and the killing.
-            tree::signal(&[pid], Signal::SIGSTOP);
+            tree::freeze(pid).await;
             let mut all = tree::descendants(pid);
             while !all.is_empty() {
                 tree::signal(&all, Signal::SIGKILL);

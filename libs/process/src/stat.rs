@@ -9,6 +9,8 @@ pub struct Stat {
     pub parent: i32,
     /// Its first thread has ended, and nobody has waited for it yet.
     pub has_ended: bool,
+    /// A signal or a tracer has stopped its first thread.
+    pub is_stopped: bool,
     /// Its processor time and that of the children that it has waited for.
     pub cpu_ticks: u64,
 }
@@ -42,10 +44,11 @@ impl Stat {
     /// `ID (NAME) STATE PARENT`, nine other fields, then four times. The name may hold anything.
     fn parse(line: &str) -> Option<Stat> {
         let mut fields = line.rsplit_once(')')?.1.split_ascii_whitespace();
-        let has_ended = matches!(fields.next()?, "Z" | "X");
+        let state = fields.next()?;
+        let (has_ended, is_stopped) = (matches!(state, "Z" | "X"), matches!(state, "T" | "t"));
         let parent = fields.next()?.parse().ok()?;
         let cpu_ticks = fields.skip(9).take(4).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-        Some(Stat { parent, has_ended, cpu_ticks })
+        Some(Stat { parent, has_ended, is_stopped, cpu_ticks })
     }
 }
 
@@ -56,8 +59,12 @@ mod tests {
     #[test]
     fn a_name_may_look_like_the_rest() {
         let running = Stat::parse("7 (a) Z 1 (b) S 42 7 7 0 -1 4194304 500 600 700 800 1 2 4 8 20 0");
-        assert_eq!(running, Some(Stat { parent: 42, has_ended: false, cpu_ticks: 15 }));
-        assert_eq!(Stat::parse("7 (sh) Z 1 7"), Some(Stat { parent: 1, has_ended: true, cpu_ticks: 0 }));
+        assert_eq!(running, Some(Stat { parent: 42, has_ended: false, is_stopped: false, cpu_ticks: 15 }));
+        assert_eq!(
+            Stat::parse("7 (sh) Z 1 7"),
+            Some(Stat { parent: 1, has_ended: true, is_stopped: false, cpu_ticks: 0 })
+        );
+        assert!(Stat::parse("7 (sh) T 1 7").is_some_and(|stat| stat.is_stopped));
         assert_eq!(Stat::parse("7"), None);
     }
 }

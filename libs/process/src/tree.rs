@@ -1,6 +1,13 @@
 //! Processes and their descendants, read from `/proc`.
 
-use std::{collections::HashMap, ffi::OsStr, fs, os::unix::ffi::OsStrExt, path::Path};
+use std::{
+    collections::HashMap,
+    ffi::OsStr,
+    fs,
+    os::unix::ffi::OsStrExt,
+    path::Path,
+    time::{Duration, Instant},
+};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -8,6 +15,9 @@ use nix::{
 };
 
 use crate::stat::{self, Stat};
+
+/// A process that hangs in the kernel, on a disk for example, is waited for no longer.
+const FROZEN_WITHIN: Duration = Duration::from_secs(2);
 
 /// All processes of one moment. To read them takes tens of milliseconds where there are thousands.
 pub struct Processes {
@@ -65,6 +75,15 @@ pub fn descendants(root: i32) -> Vec<i32> {
 pub fn signal(pids: &[i32], signal: Signal) {
     for &pid in pids {
         let _ = kill(Pid::from_raw(pid), signal);
+    }
+}
+
+/// Stops a process, and waits for that: its threads go on until one of them gets a processor and takes the signal.
+pub async fn freeze(pid: i32) {
+    signal(&[pid], Signal::SIGSTOP);
+    let began = Instant::now();
+    while Stat::of(pid).is_some_and(|stat| !stat.is_stopped && !stat.has_ended) && began.elapsed() < FROZEN_WITHIN {
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
