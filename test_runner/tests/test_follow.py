@@ -14,8 +14,9 @@ import psycopg
 import pytest
 
 from harness.api import Api
-from harness.cluster import Cluster, lsn, pg_bin, pgbench, wait_until
+from harness.cluster import Cluster, freeze, lsn, pg_bin, pgbench, wait_until
 from harness.page_proxy import PageProxy
+from harness.preload import preloaded
 from harness.replica import Replica
 
 SMALL = {"shared_buffers": "1MB"}
@@ -203,7 +204,7 @@ def test_it_outlasts_each_safekeeper_and_the_pageserver(keeping: Cluster):
 
         commit_arrives()
         for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
+            freeze(pid)
             try:
                 commit_arrives()
             finally:
@@ -358,6 +359,31 @@ def test_the_books_balance_from_the_first_answer_whenever_it_starts(make_cluster
             assert load.poll() is None
         finally:
             load.terminate()
+
+
+LATE_FIRST_WAL = r"""
+#include <sys/socket.h>
+#include <time.h>
+ssize_t send(int socket, const void *message, size_t size, int flags) {
+    static int sent = 0;
+    const char *bytes = message;
+    /* Copy data that is longer than a keepalive, which may come in front of it */
+    if (size > 60 && bytes[0] == 'd' && (bytes[5] == 'w' || bytes[5] == 'k') && sent++ == 0)
+        for (struct timespec left = {2, 0}; nanosleep(&left, &left) != 0;) {}
+    return sendto(socket, message, size, flags, NULL, 0);
+}
+"""
+
+
+def test_it_has_the_limits_of_a_writer_that_has_just_started(
+    make_cluster: Callable[..., Cluster], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """Else it starts anew when they arrive, and its first sessions end (H69)."""
+    monkeypatch.setenv("OGEL_PG_MANIFEST", preloaded(tmp_path, LATE_FIRST_WAL))
+    cluster = make_cluster(**WRITER, max_connections="120").up()
+    with Replica(cluster, SMALL) as replica:
+        assert replica.sql("SHOW max_connections") == [("120",)]
+        assert "starts anew" not in cluster.log(replica.name)
 
 
 def test_it_has_the_writers_limits_also_when_they_grow(make_cluster: Callable[..., Cluster]):

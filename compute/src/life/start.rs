@@ -52,6 +52,8 @@ const REACHABLE_WITHIN: Duration = Duration::from_secs(8);
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// For a quorum to get the WAL before the start of the term; an acceptor that is behind fetches it from the donor.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(45);
+/// Safekeepers with full disks vote but take no WAL. Clients are let in after this time all the same.
+const LIMITS_COMMITTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// A Postgres that has waited longer for its folder is loaded anew: its token may have been replaced meanwhile.
 const LOADED_FOR: Duration = Duration::from_secs(1);
@@ -247,6 +249,11 @@ impl Starter<'_> {
             return std::future::pending().await;
         }
         session.map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
+        if self.has_new_limits(plan) {
+            // A replica that starts before they are committed has the old ones, and ends its sessions to start anew.
+            let committed = self.reign.committed_beyond(plan.end_lsn);
+            let _readers_need_no_commit = tokio::time::timeout(LIMITS_COMMITTED_WITHIN, committed).await;
+        }
         crate::http::publishing::prepare(&socket, &self.config.pg_settings).await;
         if let Some((_, gate)) = self.clients {
             gate.open(postmaster)?;
@@ -254,6 +261,12 @@ impl Starter<'_> {
         self.board.update(|shown| shown.socket = Some(socket.clone()));
         tokio::spawn(missing_extensions::look(socket, self.board.clone()));
         Ok(())
+    }
+
+    /// Whether Postgres has begun its WAL with other values of the settings that replicas must follow (H69).
+    fn has_new_limits(&self, plan: &StartPlan) -> bool {
+        let limits = |file: &[u8]| ControlFile::parse(file).ok().map(|control| control.settings);
+        fs::read(self.life.pgdata.join("global/pg_control")).is_ok_and(|now| limits(&now) != limits(&plan.control_file))
     }
 
     /// Waits for ever when there is no quorum, and says so; also when the reign ends, which the caller watches. Fails

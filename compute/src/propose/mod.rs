@@ -12,7 +12,7 @@ mod progress;
 mod reserve;
 mod walsender;
 
-use std::{path::PathBuf, thread};
+use std::{path::PathBuf, thread, time::Duration};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -76,6 +76,7 @@ pub struct ReignState {
 pub struct Reign {
     state: watch::Receiver<ReignState>,
     commands: mpsc::UnboundedSender<Command>,
+    progress: Progress,
     thread: Option<thread::JoinHandle<()>>,
 }
 
@@ -99,11 +100,12 @@ impl Reign {
             .enable_all()
             .build()
             .context("starting the proposer's runtime")?;
+        let progress = spec.progress.clone();
         let thread = thread::Builder::new()
             .name("proposer".into())
             .spawn(move || runtime.block_on(driver::run(spec, command_receiver, state_sender)))
             .context("starting the proposer's thread")?;
-        Ok(Self { state, commands, thread: Some(thread) })
+        Ok(Self { state, commands, progress, thread: Some(thread) })
     }
 
     /// Waits until `done` finds what it looks for. A reign that has ended (or broken down) is the error.
@@ -122,6 +124,13 @@ impl Reign {
             if state.changed().await.is_err() {
                 return Err(ReignEnd::Failed("the proposer's thread has ended; this is a bug, report it".into()));
             }
+        }
+    }
+
+    /// Waits until a quorum has WAL behind `lsn`. It polls, because the path of a commit wakes nobody.
+    pub async fn committed_beyond(&self, lsn: Lsn) {
+        while self.progress.commit_lsn() <= lsn {
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
