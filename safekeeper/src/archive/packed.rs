@@ -247,7 +247,8 @@ impl Index {
         }
         let touched = self.touched(&wal);
         let (start, end) = (self.wal_of(touched.start).start, self.wal_of(touched.end - 1).end);
-        let mut unpacked = vec![0; (end - start) as usize];
+        // For zeros the allocator would give used pages back to the system, and each would be faulted in again.
+        let mut unpacked = vec![u8::MAX; (end - start) as usize];
         let mut rest = stored;
         for (number, into) in touched.zip(unpacked.chunks_mut(PIECE_BYTES as usize)) {
             let (piece, behind) = rest.split_at(self.pieces[number].length as usize);

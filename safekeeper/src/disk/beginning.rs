@@ -19,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use ogel_service::durable_file;
 
-use crate::archive::packed::{self, HEAD_BYTES, Index, PackedError};
+use crate::archive::packed::{self, HEAD_BYTES, Index, PIECE_BYTES, PackedError};
 
 /// How the names begin.
 pub const PREFIX: &str = ".packed-";
@@ -137,6 +137,17 @@ pub fn read(segment: &Path, offset: u64, into: &mut [u8]) -> io::Result<usize> {
 pub fn read_all(segment: &Path) -> io::Result<Option<Bytes>> {
     let Some((file, wal_bytes)) = open(segment)? else { return Ok(None) };
     read_range(&file, wal_bytes, 0..wal_bytes).map(Some)
+}
+
+/// The CRC-32C of all that is kept of the segment. Every piece is checked, and only one is in memory at a time.
+pub fn checksum(segment: &Path) -> io::Result<Option<u32>> {
+    let Some((file, wal_bytes)) = open(segment)? else { return Ok(None) };
+    let mut checksum = 0;
+    for start in (0..wal_bytes).step_by(PIECE_BYTES as usize) {
+        let piece = read_range(&file, wal_bytes, start..wal_bytes.min(start + PIECE_BYTES))?;
+        checksum = crc32c::crc32c_append(checksum, &piece);
+    }
+    Ok(Some(checksum))
 }
 
 fn read_range(file: &File, wal_bytes: u64, range: Range<u64>) -> io::Result<Bytes> {

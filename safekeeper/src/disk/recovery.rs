@@ -118,7 +118,7 @@ pub fn recover(path: &Path, sync: bool, checks: Checks) -> Result<Recovered, Rec
     let acked = AckedFile::open(path)?;
     let acknowledged = acked.end().max(state.commit_lsn);
     let (number, size) = (state.commit_lsn.segment_number(folder.segment_size_bytes()), folder.segment_size_bytes());
-    match beginning::read_all(&folder.segment_path(number)) {
+    match beginning::checksum(&folder.segment_path(number)) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return Err(RecoveryError::Rot {
                 acked: acknowledged,
@@ -126,7 +126,7 @@ pub fn recover(path: &Path, sync: bool, checks: Checks) -> Result<Recovered, Rec
                 reason: error.to_string(),
             });
         }
-        kept => drop(kept?),
+        kept => _ = kept?,
     }
     let mut reserved = HashMap::new();
     let (flush_lsn, reason) = scan(&folder, &state, &mut reserved)?;

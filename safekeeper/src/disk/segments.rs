@@ -643,6 +643,7 @@ mod tests {
         let begin: Vec<u8> = (0..75_001_u32).flat_map(|number| (number / 500).to_be_bytes()).collect();
         let (at, path) = (Lsn(SIZE + begin.len() as u64), folder.segment_path(1));
         assert!(beginning::keep(&path, &begin).unwrap());
+        assert_eq!(beginning::checksum(&path).unwrap(), Some(crc32c::crc32c(&begin)));
         let taken: u64 = fs::read_dir(folder.path())
             .unwrap()
             .map(|entry| entry.unwrap().metadata().unwrap().blocks() * DISK_SECTOR_BYTES)

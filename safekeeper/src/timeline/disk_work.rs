@@ -273,8 +273,8 @@ impl Disk {
         let Some(tail) = self.archived else { return Ok(None) };
         let size = self.folder.segment_size_bytes();
         let number = tail.end.segment_number(size);
-        let kept = beginning::read_all(&self.folder.segment_path(number)).ok().flatten();
-        let is_kept = kept.is_some_and(|wal| crc32c::crc32c(&wal) == tail.crc32c);
+        let kept = beginning::checksum(&self.folder.segment_path(number)).ok().flatten();
+        let is_kept = kept == Some(tail.crc32c);
         let wal = if is_kept {
             Bytes::new()
         } else {

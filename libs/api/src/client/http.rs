@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use ogel_service::{auth::TokenSource, http::ApiError};
 use reqwest::{
     Method, RequestBuilder, Response, StatusCode,
@@ -95,9 +96,9 @@ impl Http {
     }
 
     /// GET of bytes.
-    pub async fn get_bytes(&self, address: &str, path: &str) -> Result<Vec<u8>, ApiError> {
+    pub async fn get_bytes(&self, address: &str, path: &str) -> Result<Bytes, ApiError> {
         let response = send(self.request(Method::GET, address, path), path).await?;
-        response.bytes().await.map(Vec::from).map_err(|error| unanswered(error, path))
+        response.bytes().await.map_err(|error| unanswered(error, path))
     }
 
     /// POST.
@@ -135,12 +136,7 @@ impl Http {
     }
 
     /// PUT of bytes.
-    pub async fn put_bytes<T: DeserializeOwned>(
-        &self,
-        address: &str,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Result<T, ApiError> {
+    pub async fn put_bytes<T: DeserializeOwned>(&self, address: &str, path: &str, body: Bytes) -> Result<T, ApiError> {
         json(self.request(Method::PUT, address, path).body(body), path).await
     }
 
