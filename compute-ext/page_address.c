@@ -184,6 +184,15 @@ refresh_current(void)
 	setting_is_name = has_name(setting.text);
 }
 
+/* A rename over another file makes ext4 write to the disk.  An exchange does not. */
+static bool
+replace_receipt(const char *beside)
+{
+	if (renameat2(AT_FDCWD, beside, AT_FDCWD, RECEIPT_FILE, RENAME_EXCHANGE) == 0)
+		return unlink(beside) == 0;
+	return rename(beside, RECEIPT_FILE) == 0;
+}
+
 /* Whole or not at all.  It never throws: the postmaster calls it. */
 static void
 write_receipt(void)
@@ -192,7 +201,7 @@ write_receipt(void)
 	int			fd = open(beside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, pg_file_create_mode);
 	ssize_t		size = strlen(current.text);
 
-	if (fd < 0 || write(fd, current.text, size) != size || rename(beside, RECEIPT_FILE) != 0)
+	if (fd < 0 || write(fd, current.text, size) != size || !replace_receipt(beside))
 		ereport(LOG,
 				(errcode_for_file_access(),
 				 errmsg("could not write file \"%s\": %m", RECEIPT_FILE),

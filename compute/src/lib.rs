@@ -33,3 +33,4 @@ pub mod pageserver;
 pub mod postgres;
 pub mod propose;
 pub mod upgrade;
+mod volatile_file;

@@ -147,7 +147,7 @@ impl Parts {
         let (looks, state_changes) = (Arc::<Looks>::default(), Arc::<StateChanges>::default());
         let (pauses, under_way) = (Arc::new(Pauses::new(&state_changes)), Arc::<UnderWay>::default());
         let main_database = Arc::new(MainDatabase::new(&config));
-        let series = Arc::new(Series::open(&config, &store, &hosts)?);
+        let series = Arc::new(Series::open(&config, &store, &hosts, &pageservers)?);
         let keys = part!(FirstKeys: config, store);
         let host_list = part!(HostList: store, hosts);
         let making = Arc::new(InTheMaking::new(&store));

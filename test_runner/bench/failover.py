@@ -32,15 +32,22 @@ def make_project(servers: Servers, number: int) -> psycopg.Connection[Any]:
     return client
 
 
+def number_from(client: psycopg.Connection[Any], query: str) -> int:
+    """Waits in libpq. psycopg would wake each of hundreds of threads ten times a second, on the servers' processors."""
+    result = client.pgconn.exec_(query.encode())
+    assert result.ntuples == 1, result.error_message
+    return int(result.get_value(0, 0) or b"")
+
+
 def scan(client: psycopg.Connection[Any]) -> float:
     """When the right answer has come."""
-    assert row(client, "SELECT sum(n) FROM t") == (PAGES * (PAGES + 1) // 2,)
+    assert number_from(client, "SELECT sum(n) FROM t") == PAGES * (PAGES + 1) // 2
     return time.monotonic()
 
 
 def read_and_scan(client: psycopg.Connection[Any], page: int) -> tuple[float, float]:
     """When the right answer has come for one page that is in no cache, and then for all."""
-    assert row(client, f"SELECT n FROM t WHERE ctid = '({page},1)'") == (page + 1,)
+    assert number_from(client, f"SELECT n FROM t WHERE ctid = '({page},1)'") == page + 1
     return time.monotonic(), scan(client)
 
 

@@ -46,6 +46,7 @@ use super::{
     folders::EndedFolders,
     installations::{Installation, Installations},
     program::{STOP_TIMEOUT, own_program},
+    readiness::{self, Readiness},
     settings,
     socket::Socket,
     start_point,
@@ -98,6 +99,7 @@ pub struct Entry {
     pub counter: Counter,
     /// What it gets of busy processors.
     pub cpu_share: CpuShare,
+    readiness: Readiness,
 }
 
 /// All of them.
@@ -230,18 +232,29 @@ impl Host {
         }
         let clients = self.clients.lately().await;
         let clients = |entry: &Entry| clients.get(&entry.sql_port).copied().unwrap_or_default();
-        join_all(all.iter().map(|(id, entry)| self.describe(id, entry, clients(entry)))).await
+        let max_age = readiness::max_age(all.len());
+        join_all(all.iter().map(|(id, entry)| self.describe(id, entry, clients(entry), max_age))).await
     }
 
     /// What one of them does, and how many clients it has.
     pub async fn describe_one(&self, id: &str, entry: &Entry) -> Compute {
         let clients = self.clients.now().await.get(&entry.sql_port).copied().unwrap_or_default();
-        self.describe(id, entry, clients).await
+        self.describe(id, entry, clients, Duration::ZERO).await
     }
 
-    async fn describe(&self, id: &str, entry: &Entry, clients: u32) -> Compute {
+    async fn ask_ready(&self, entry: &Entry, max_age: Duration) -> bool {
+        let (Some(pid), now) = (entry.pid(), Instant::now()) else { return false };
+        if entry.readiness.was_ready(pid, max_age, now) {
+            return true;
+        }
+        let is_ready = self.http.ready(&entry.address()).await;
+        entry.readiness.note(pid, is_ready, now);
+        is_ready
+    }
+
+    async fn describe(&self, id: &str, entry: &Entry, clients: u32, max_age: Duration) -> Compute {
         let process = entry.node.state();
-        let is_ready = async { process.phase == Phase::Running && self.http.ready(&entry.address()).await };
+        let is_ready = async { process.phase == Phase::Running && self.ask_ready(entry, max_age).await };
         let (is_ready, used) = tokio::join!(is_ready, switch::used(&self.http, entry));
         let state = match process.phase {
             _ if is_ready => ComputeState::Running,
@@ -400,7 +413,7 @@ impl Host {
         }
         // Nobody is connected to one that has just started. To count takes long where others have thousands of
         // connections, and somebody waits.
-        Ok(if runs { self.describe_one(id, &entry).await } else { self.describe(id, &entry, 0).await })
+        Ok(if runs { self.describe_one(id, &entry).await } else { self.describe(id, &entry, 0, Duration::ZERO).await })
     }
 
     /// Stops a compute and forgets it. Tells what it has used, if there was one.
@@ -525,6 +538,7 @@ impl Host {
             uid,
             counter: Counter::new(life.number),
             cpu_share: CpuShare::default(),
+            readiness: Readiness::default(),
         });
         computes.insert(id.to_owned(), entry.clone());
         Ok(entry)

@@ -38,6 +38,7 @@ mod pageserver_http;
 mod processors;
 mod program;
 mod reach;
+mod readiness;
 mod registration;
 mod settings;
 mod slots;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::computes::Entry;
+use crate::volatile_file;
 
 /// For a supervisor's answer. It waits for its Postgres for a part of that.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl PageserverOrder {
             .parent()
             .map_or(Ok(()), |folder| privacy::create_folder(folder, Others::StayOut))
             .and_then(|()| fs::write(&beside, address))
-            .and_then(|()| fs::rename(&beside, &self.file))
+            .and_then(|()| volatile_file::replace(&beside, &self.file))
             .context("writing the address of the compute's pageserver")
     }
 }

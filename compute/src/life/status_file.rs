@@ -9,6 +9,7 @@ use tokio::time::MissedTickBehavior;
 use crate::{
     postgres::run_user::RunUser,
     propose::{NodesQuery, Progress},
+    volatile_file,
 };
 
 /// The extension reads it under this name.
@@ -92,6 +93,6 @@ impl StatusFile {
             _ => {}
         }
         self.run_user.write_file(&beside, &serde_json::to_vec(status)?)?;
-        fs::rename(&beside, &path)
+        volatile_file::replace(&beside, &path)
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The first and the longest pause between two looks at what Postgres uses.
-const LOOK_AFTER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const LOOK_AFTER: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 /// Postgres is told again after so long: its disk may have had no room.
 const TELL_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Who asks waits no longer for Postgres.
@@ -66,7 +66,7 @@ impl Switch {
                 }
             }
             sleep(pause).await;
-            pause = (pause * 2).min(LOOK_AFTER.1);
+            pause = (pause * 4).min(LOOK_AFTER.1);
         }
     }
 
@@ -83,7 +83,7 @@ impl Switch {
                 return Switched { pageserver, error: Some(error) };
             }
             sleep(pause).await;
-            pause = (pause * 2).min(LOOK_AFTER.1);
+            pause = (pause * 4).min(LOOK_AFTER.1);
         }
     }
 }

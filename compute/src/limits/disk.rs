@@ -42,10 +42,15 @@ pub enum Use {
     Beyond,
 }
 
+/// From here on a compute is [`Use::Near`].
+pub fn near_bytes(allowed_bytes: u64) -> u64 {
+    allowed_bytes / 4 * 3
+}
+
 impl Use {
     /// Going back takes more than came of giving up, or it would swing.
     pub fn next(self, used_bytes: u64, allowed_bytes: u64, file_cache_bytes: u64) -> Self {
-        let near = allowed_bytes / 4 * 3;
+        let near = near_bytes(allowed_bytes);
         let back = if self == Self::Beyond { allowed_bytes / 8 * 7 } else { allowed_bytes };
         if used_bytes > back {
             Self::Beyond

@@ -10,7 +10,7 @@ use tokio::time::{sleep_until, timeout};
 
 use super::{
     Limits,
-    disk::{Files, Pace, Use, allowed_bytes},
+    disk::{Files, Pace, Use, allowed_bytes, near_bytes},
     memory::Processes,
     pause::{self, DISK_BYTES_PER_S, MEMORY_BYTES_PER_S},
     refusal::Refusal,
@@ -93,7 +93,7 @@ impl<'a> Watch<'a> {
         let Ok(files) = measured.await else { return };
         self.pace.measured(Instant::now(), began.elapsed(), free);
         let allowed = allowed_bytes(self.limits.disk_bytes, free, bytes(disk.blocks()));
-        self.disk_room_bytes = (allowed / 4 * 3).min(free).saturating_sub(files.bytes);
+        self.disk_room_bytes = near_bytes(allowed).min(free).saturating_sub(files.bytes);
         let next = self.disk.next(files.bytes, allowed, self.conf_file.file_cache_bytes());
         let refusal = Refusal::disk(files.bytes, allowed);
         if next != self.disk {

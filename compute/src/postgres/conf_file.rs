@@ -19,6 +19,7 @@ use crate::{
         run_user::RunUser,
         settings::{self, Machine},
     },
+    volatile_file,
 };
 
 /// Below this, parallel queries would run out of `/dev/shm`.
@@ -180,7 +181,7 @@ impl ConfFile {
         let _is_not_there = std::fs::remove_file(&beside);
         self.run_user
             .write_file(&beside, conf.as_bytes())
-            .and_then(|()| std::fs::rename(&beside, &path))
+            .and_then(|()| volatile_file::replace(&beside, &path))
             .context("writing postgresql.conf")
     }
 }

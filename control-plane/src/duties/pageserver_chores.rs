@@ -10,7 +10,7 @@ use tokio::{sync::Semaphore, time::sleep};
 use super::task::Duty;
 use crate::{pageservers::Pageservers, parts::Parts, problem::Problem};
 
-/// Projects that are mended at once. Most of that time is waiting for the object store.
+/// Projects that are claimed at once, which mostly waits for the object store. As many are switched meanwhile.
 const PARALLEL: usize = 64;
 /// The pause before a project is looked at again that could not be mended.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -18,7 +18,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub struct PageserverChores {
     pageservers: Arc<Pageservers>,
-    permits: Arc<Semaphore>,
+    claims: Arc<Semaphore>,
+    switches: Arc<Semaphore>,
     mending: Arc<Mutex<HashSet<TenantId>>>,
     moving: Arc<Mutex<HashSet<TenantId>>>,
     /// The first failure since a round has found nothing amiss.
@@ -53,7 +54,8 @@ impl PageserverChores {
     pub fn new(parts: &Parts) -> Self {
         Self {
             pageservers: parts.pageservers.clone(),
-            permits: Arc::new(Semaphore::new(PARALLEL)),
+            claims: Arc::new(Semaphore::new(PARALLEL)),
+            switches: Arc::new(Semaphore::new(PARALLEL)),
             mending: Arc::default(),
             moving: Arc::default(),
             failure: Arc::default(),
@@ -61,10 +63,14 @@ impl PageserverChores {
     }
 
     async fn mend(self, tenant: TenantId) {
-        let permit = self.permits.acquire().await;
-        let mended = self.pageservers.mend(tenant).await;
-        drop(permit);
-        if let Err(problem) = mended {
+        let mended = async {
+            let permit = self.claims.acquire().await;
+            self.pageservers.settle(tenant).await?;
+            drop(permit);
+            let _permit = self.switches.acquire().await;
+            self.pageservers.mend(tenant).await
+        };
+        if let Err(problem) = mended.await {
             self.failure.lock().get_or_insert(problem);
             sleep(RETRY_PAUSE).await;
         }

@@ -121,6 +121,11 @@ impl Pageservers {
         self.is_several() || self.settings.addresses.iter().any(|address| address.parse::<SocketAddr>().is_err())
     }
 
+    /// Whether clients are likely to wait for the successor of a pageserver.
+    pub fn is_in_takeover(&self) -> bool {
+        self.state.lock().ledger.roster.is_in_takeover(self.now())
+    }
+
     pub async fn until_several(&self) {
         let _the_sender_is_ours = self.is_several.subscribe().wait_for(|is_several| *is_several).await.is_ok();
     }

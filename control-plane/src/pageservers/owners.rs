@@ -35,7 +35,7 @@ fn another_store(number: NodeId) -> ApiError {
 
 impl Pageservers {
     /// Sees to it that a tenant has an owner that is not lost. That costs nothing while the owner is known.
-    pub(super) async fn settle(&self, tenant: TenantId) -> Result<(), Problem> {
+    pub async fn settle(&self, tenant: TenantId) -> Result<(), Problem> {
         let lock = {
             let mut state = self.state.lock();
             if state.ledger.owner(tenant).is_some() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt, future::join_all, stream};
+use futures::{Stream, StreamExt, future::join_all};
 use jiff::Timestamp;
 use ogel_api::{
     client::http::Http,
@@ -63,11 +63,11 @@ impl Places {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// What computes count, with their names.
-    pub async fn metrics(&self, places: Vec<Place>) -> Vec<(String, String)> {
-        let asked = stream::iter(places).map(|place| async move {
+    /// What computes count, with their names and the time of each answer. Places are taken as their turn comes.
+    pub async fn metrics(&self, places: impl Stream<Item = Place>) -> Vec<(String, Timestamp, String)> {
+        let asked = places.map(|place| async move {
             let text = timeout(READ_TIMEOUT, self.0.get_text(&place.host, &place.path(), &[])).await;
-            Some((place.compute, text.ok()?.ok()?))
+            Some((place.compute, Timestamp::now(), text.ok()?.ok()?))
         });
         asked.buffer_unordered(PARALLEL_QUESTIONS).filter_map(std::future::ready).collect().await
     }

@@ -19,6 +19,7 @@ use std::{
     time::Duration,
 };
 
+use futures::{StreamExt, future::ready, stream};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::series;
 use parking_lot::Mutex;
@@ -31,6 +32,7 @@ use self::{
 use crate::{
     config::Config,
     hosts::Hosts,
+    pageservers::Pageservers,
     problem::Problem,
     store::{Branch, Endpoint, Record, Store},
 };
@@ -56,6 +58,7 @@ struct Before {
 pub struct Series {
     store: Store,
     hosts: Arc<Hosts>,
+    pageservers: Arc<Pageservers>,
     minutes: Minutes,
     pub places: Places,
     /// The last sample of each branch, asleep or not.
@@ -63,9 +66,15 @@ pub struct Series {
 }
 
 impl Series {
-    pub fn open(config: &Config, store: &Store, hosts: &Arc<Hosts>) -> anyhow::Result<Self> {
+    pub fn open(
+        config: &Config,
+        store: &Store,
+        hosts: &Arc<Hosts>,
+        pageservers: &Arc<Pageservers>,
+    ) -> anyhow::Result<Self> {
         let (minutes, places) = (Minutes::open(&config.data_dir.join("series.sqlite"))?, Places::new(config)?);
-        Ok(Self { store: store.clone(), hosts: hosts.clone(), minutes, places, before: Mutex::default() })
+        let (store, hosts, pageservers) = (store.clone(), hosts.clone(), pageservers.clone());
+        Ok(Self { store, hosts, pageservers, minutes, places, before: Mutex::default() })
     }
 
     /// The last minutes of a branch.
@@ -117,10 +126,13 @@ impl Series {
         let doors = self.hosts.awake_doors().into_iter();
         running.extend(doors.map(|(compute, (host, root))| Place { host, compute, root }));
         running.retain(|place| awake.contains_key(&place.compute));
-        let read = places.metrics(running).await;
-        let seen = read.iter().filter_map(|(id, text)| {
+        // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
+        // The next look has what is counted meanwhile.
+        let goes_on = |_: &Place| ready(only.is_some() || !self.pageservers.is_in_takeover());
+        let read = places.metrics(stream::iter(running).take_while(goes_on).boxed()).await;
+        let seen = read.iter().filter_map(|(id, at, text)| {
             let Endpoint { branch, since: woken_at, .. } = awake.get(id)?;
-            let (at, sample) = (Timestamp::now(), Sample::read(text));
+            let (at, sample) = (*at, Sample::read(text));
             let mut all = self.before.lock();
             let before = all.get(branch).copied();
             let counters = sample.counters.or(before.and_then(|before| before.counters));
@@ -141,7 +153,7 @@ impl Series {
         });
         let seen: Vec<Seen> = seen.collect();
         self.minutes.add(seen).await?;
-        Ok(read)
+        Ok(read.into_iter().map(|(id, _, text)| (id, text)).collect())
     }
 
     /// Brings a chart up to date for somebody who looks at it: with a point of now, or with the reason why the branch

@@ -13,6 +13,8 @@ use ogel_ids::{FolderId, NodeId, TenantId};
 
 /// A pageserver that is silent for so long is lost, if a [`Witness`] agrees.
 pub const LOST_AFTER: Duration = Duration::from_secs(3);
+/// So long after a pageserver fell silent, its clients may still wait for another one.
+const TAKEOVER: Duration = Duration::from_secs(20);
 /// A pageserver that could not read or write a claim is asked last for so long.
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
 /// A pageserver that needs this share of its disk is full.
@@ -207,6 +209,12 @@ impl Roster {
                 }
             }
         }
+    }
+
+    /// Whether a pageserver has just fallen silent, so that clients are likely to wait for their pages.
+    pub fn is_in_takeover(&self, now: Duration) -> bool {
+        let serving = self.members.values().filter(|member| !member.listing.is_draining);
+        serving.filter_map(|member| member.silent_for(now)).any(|silence| silence < TAKEOVER)
     }
 
     /// The pageservers that have been silent for so long that a witness is needed.

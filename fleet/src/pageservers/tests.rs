@@ -86,6 +86,14 @@ fn a_pageserver_is_lost_only_when_others_miss_it_too() {
 }
 
 #[test]
+fn a_takeover_begins_with_the_silence_and_ends_though_the_pageserver_stays_away() {
+    let mut ledger = two(1);
+    assert!(!ledger.roster.is_in_takeover(at(1)));
+    hear(&mut ledger, 1, &[heard(2, 2, "b", &[])]);
+    assert_eq!([1, 20, 21].map(|seconds| ledger.roster.is_in_takeover(at(seconds))), [true, true, false]);
+}
+
+#[test]
 fn the_tenants_of_a_lost_one_are_spread_before_any_claim_is_answered() {
     let mut ledger = two(6);
     hear(&mut ledger, 1, &[heard(2, 2, "b", &[]), heard(3, 3, "c", &[])]);

@@ -9,11 +9,14 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
-use object_store::{GetOptions, PutMode, PutPayload, multipart::MultipartStore, path::Path};
+use object_store::{
+    GetOptions, GetResult, GetResultPayload, PutMode, PutPayload, multipart::MultipartStore, path::Path,
+};
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::{
-    ObjectInfo, StoreError, StoreMetrics, behind::Behind, error::Failure, folder::Folder, retry, settings::Settings,
+    ObjectInfo, Rush, StoreError, StoreMetrics, behind::Behind, error::Failure, folder::Folder, retry,
+    settings::Settings, transfer,
 };
 
 /// Requests under way at once, of one process.
@@ -37,6 +40,7 @@ pub(crate) struct Inner {
     metrics: StoreMetrics,
     pub(crate) timeout: Duration,
     requests: Semaphore,
+    rush: Rush,
     pub(crate) probed: OnceCell<()>,
     /// Pauses are divided by this: 1, but for tests with faults.
     haste: u32,
@@ -55,6 +59,7 @@ impl ObjectStore {
             metrics: self.inner.metrics.clone(),
             timeout: self.inner.timeout,
             requests: Semaphore::new(MAX_REQUESTS),
+            rush: Rush::default(),
             probed: OnceCell::new(),
             haste: 50,
             faults: Some(faults),
@@ -98,6 +103,7 @@ impl ObjectStore {
             metrics,
             timeout,
             requests: Semaphore::new(MAX_REQUESTS),
+            rush: Rush::default(),
             probed: OnceCell::new(),
             haste: 1,
             #[cfg(feature = "faults")]
@@ -120,6 +126,11 @@ impl ObjectStore {
     /// after. `None`: it is no folder, or there is none.
     pub fn folder_identity(&self) -> Option<(u64, u64)> {
         self.inner.backend.folder.as_ref()?.identity()
+    }
+
+    /// The urgent work of all who share this handle.
+    pub fn rush(&self) -> &Rush {
+        &self.inner.rush
     }
 
     /// What is counted.
@@ -166,9 +177,9 @@ impl ObjectStore {
             return Ok(false);
         }
         let mut rest = bytes.clone();
-        let mut pieces = result.into_stream();
+        let mut pieces = pieces_of(result);
         while let Some(piece) = pieces.next().await {
-            let piece = piece.map_err(Failure::from)?;
+            let piece = piece?;
             if piece.len() > rest.len() || rest.split_to(piece.len()) != piece {
                 return Ok(false);
             }
@@ -207,7 +218,7 @@ impl ObjectStore {
                     remedy: "somebody else has written there: restore the object, or use another bucket or prefix",
                 });
             }
-            in_time(retry::time_limit(self.inner.timeout, size), collect(result.into_stream(), size)).await?
+            in_time(retry::time_limit(self.inner.timeout, size), collect(result, size)).await?
         })
         .await
     }
@@ -233,7 +244,7 @@ impl ObjectStore {
         self.attempts("get", key, size, || async {
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
             let result = self.inner.backend.store.get_opts(&path, options).await?;
-            collect(result.into_stream(), size).await
+            collect(result, size).await
         })
         .await
     }
@@ -402,14 +413,24 @@ async fn in_time<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<
     answer.map_err(|_| Failure::transient(format!("no answer within {} s", limit.as_secs())))
 }
 
+/// A local file comes in one piece. As a stream, each 8 KiB of it would go to another thread and back.
+/// `GetResult::bytes` clears its buffer byte by byte where that library is not optimised.
+fn pieces_of(answer: GetResult) -> stream::BoxStream<'static, Result<Bytes, Failure>> {
+    match answer.payload {
+        GetResultPayload::File(file, _) => {
+            let Range { start, end } = answer.range;
+            let read = async move { transfer::read(&Arc::new(file), start, end - start).await };
+            stream::once(read).map_err(Failure::transient).boxed()
+        }
+        GetResultPayload::Stream(pieces) => pieces.map_err(Failure::from).boxed(),
+    }
+}
+
 /// Takes an answer's body, which must have exactly this length.
-async fn collect(
-    mut pieces: stream::BoxStream<'static, object_store::Result<Bytes>>,
-    size: u64,
-) -> Result<Bytes, Failure> {
-    let mut content = BytesMut::new();
+async fn collect(answer: GetResult, size: u64) -> Result<Bytes, Failure> {
+    let (mut pieces, mut content) = (pieces_of(answer), BytesMut::new());
     while let Some(piece) = pieces.next().await {
-        let piece = piece.map_err(Failure::from)?;
+        let piece = piece?;
         if content.is_empty() && piece.len() as u64 == size {
             return Ok(piece);
         }

@@ -182,7 +182,7 @@ async fn open(path: &FilePath) -> io::Result<(Arc<File>, u64)> {
     opened.await.unwrap_or_else(|join| Err(io::Error::other(join)))
 }
 
-async fn read(file: &Arc<File>, start: u64, length: u64) -> io::Result<Bytes> {
+pub(crate) async fn read(file: &Arc<File>, start: u64, length: u64) -> io::Result<Bytes> {
     let file = file.clone();
     let read = tokio::task::spawn_blocking(move || {
         let mut content = vec![0; length as usize];

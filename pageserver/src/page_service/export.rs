@@ -99,7 +99,7 @@ async fn send_pages(
                 Ok((crc32c::crc32c(pages.as_flattened()), pages))
             };
             let checksum;
-            (checksum, pages) = pool.run(read).await.map_err(|error| unreadable(&error))?;
+            (checksum, pages) = pool.run_scan(read).await.map_err(|error| unreadable(&error))?;
             let head = checksum.to_be_bytes();
             let sent = tokio::time::timeout(READER_PATIENCE, writer.send_copy_data(&head, pages.as_flattened())).await;
             sent.map_err(|_elapsed| WireError::TimedOut("the client takes nothing of its export"))??;

@@ -184,14 +184,14 @@ impl Source<'_> {
         let timeline = self.timeline.clone();
         let mut batch = match self.timeline.locate_pages(&pages, lsn, Io::MemoryOnly) {
             Err(error) if error.would_block() => {
-                return self.pool.run(move || timeline.gather_pages(&pages, lsn, Io::MayBlock)).await;
+                return self.pool.run(pages.len(), move || timeline.gather_pages(&pages, lsn, Io::MayBlock)).await;
             }
             located => located?,
         };
         match self.timeline.fetch_pages(&mut batch, Io::MemoryOnly) {
             Err(error) if error.would_block() => {
                 let fetch = move || timeline.fetch_pages(&mut batch, Io::MayBlock).map(|()| batch);
-                self.pool.run(fetch).await
+                self.pool.run(pages.len(), fetch).await
             }
             other => {
                 self.memory.seconds.observe(began.elapsed().as_secs_f64());
@@ -323,7 +323,7 @@ impl PageStream<'_> {
         let found = match find(&self.source.timeline, body, lsn, Io::MemoryOnly) {
             Err(error) if error.would_block() => {
                 let (timeline, body) = (self.source.timeline.clone(), body.clone());
-                self.source.pool.run(move || find(&timeline, &body, lsn, Io::MayBlock)).await
+                self.source.pool.run(1, move || find(&timeline, &body, lsn, Io::MayBlock)).await
             }
             other => other,
         };

@@ -67,6 +67,7 @@ impl Pageserver {
 
     /// Claims the generation after the one named, and opens the timelines of the order.
     pub async fn claim_on_order(self: &Arc<Self>, id: TenantId, order: ClaimOrder) -> Result<ClaimAnswer, OrderError> {
+        let _urgent = (!order.open.is_empty()).then(|| self.store.rush().join());
         let tenant = self.tenants.get(id);
         let claimed = self.claim_after(&tenant, id, order.after).await;
         let (is_granted, owner) = match claimed {
@@ -91,6 +92,10 @@ impl Pageserver {
     /// Does what no waiting compute needs. A lost owner may have left WAL of sleeping branches unread, of which the
     /// safekeepers have told before the claim and do not tell again.
     async fn take_up_the_rest(self: Arc<Self>, id: TenantId) {
+        tokio::select! {
+            () = self.store.rush().give_way() => {}
+            () = self.shutdown.wait() => return,
+        }
         for timeline in self.news.unread_of(id) {
             let _the_next_reader_tries_again = self.attach(id, timeline).await;
         }

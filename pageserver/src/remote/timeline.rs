@@ -181,13 +181,17 @@ impl TimelineStore {
         if tenant.is_movable() {
             // After the loss of a pageserver many computes wait for this at once.
             let this = this.clone();
-            tokio::spawn(async move { this.clear_log(place).await });
+            tokio::spawn(async move {
+                this.store().rush().give_way().await;
+                this.clear_log(place).await;
+            });
         } else {
             this.clear_log(place).await;
         }
         let (tenant, first_base) = (tenant.clone(), manifest.clone());
         // Whoever wakes the timeline does not wait for it.
         tokio::spawn(async move {
+            tenant.store.rush().give_way().await;
             if let Err(error) = orphans::clear(&tenant, &first_base).await {
                 tracing::warn!(%timeline, %error, "layers that earlier processes left behind stay until the next start");
             }

@@ -283,6 +283,7 @@ fn read_without_waiting(file: &File, bytes: &mut [u8], at: u64) -> bool {
 /// Brings a layer to the local disk.
 async fn download(source: Arc<Source>) {
     let Some(remote) = &source.remote else { return };
+    remote.reader.store.rush().give_way().await;
     let Ok(_place) = remote.reader.downloads.clone().acquire_owned().await else { return };
     let partial = source.path.with_extension("download");
     let downloaded = remote.reader.store.download(&remote.key, source.size_bytes, &partial).await;
