@@ -69,10 +69,11 @@ def has_ended(pid: int) -> bool:
     return stat.rpartition(")")[2].split()[0] in "ZX"
 
 
-def freeze(pid: int) -> None:
-    """Stops a process, and waits for that: its threads go on until one of them has taken the signal."""
-    os.kill(pid, signal.SIGSTOP)
-    wait_until(lambda: has_ended(pid) or process_status(pid)["State"][0] in "Tt", f"process {pid} is frozen")
+def freeze(*pids: int) -> None:
+    """Stops processes, and waits for that: the threads of each go on until one of them has taken the signal."""
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    wait_until(lambda: all(has_ended(pid) or process_status(pid)["State"][0] in "Tt" for pid in pids), "they stand")
 
 
 def process_status(pid: int) -> dict[str, str]:

@@ -63,8 +63,7 @@ def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behin
             running = pool.submit(cluster.sql, statement)
             wait_until(lambda: written() > before + (2 << 20), "it writes")
             try:
-                for pid in pids:
-                    freeze(pid)
+                freeze(*pids)
                 said = f"writers are slowed down for the {storage}"
                 wait_until(
                     lambda: (lag := row(watcher, LAG))[0] > 0.8 * (LIMIT_MB << 20) and said in lag[2],

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// A list asks about so many ready computes in a second.
+/// On average, lists ask about so many ready computes in a second.
 const ASKED_PER_S: usize = 40;
 const OLDEST: Duration = Duration::from_secs(5);
 

@@ -36,6 +36,7 @@ use crate::{
         settings::{self, LifeSettings},
         slot_file,
         start_pipe::StartPipe,
+        tenant_file,
     },
     propose::Reign,
 };
@@ -252,7 +253,9 @@ impl Starter<'_> {
         if self.has_new_limits(plan) {
             // A replica that starts before they are committed has the old ones, and ends its sessions to start anew.
             let committed = self.reign.committed_beyond(plan.end_lsn);
-            let _readers_need_no_commit = tokio::time::timeout(LIMITS_COMMITTED_WITHIN, committed).await;
+            if tokio::time::timeout(LIMITS_COMMITTED_WITHIN, committed).await.is_err() {
+                tracing::warn!("no quorum takes the first WAL: clients can read, commits wait; see the safekeepers");
+            }
         }
         crate::http::publishing::prepare(&socket, &self.config.pg_settings).await;
         if let Some((_, gate)) = self.clients {
@@ -266,7 +269,8 @@ impl Starter<'_> {
     /// Whether Postgres has begun its WAL with other values of the settings that replicas must follow (H69).
     fn has_new_limits(&self, plan: &StartPlan) -> bool {
         let limits = |file: &[u8]| ControlFile::parse(file).ok().map(|control| control.settings);
-        fs::read(self.life.pgdata.join("global/pg_control")).is_ok_and(|now| limits(&now) != limits(&plan.control_file))
+        tenant_file::read(&self.life.pgdata.join("global/pg_control"), plan.control_file.len() as u64)
+            .is_ok_and(|now| limits(&now) != limits(&plan.control_file))
     }
 
     /// Waits for ever when there is no quorum, and says so; also when the reign ends, which the caller watches. Fails

@@ -1,6 +1,6 @@
 //! `postgresql.conf` of the current life, and the settings that change while Postgres runs.
 
-use std::{collections::BTreeMap, fs::File, io::Read, os::unix::fs::OpenOptionsExt, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use nix::{
@@ -18,6 +18,7 @@ use crate::{
         processes,
         run_user::RunUser,
         settings::{self, Machine},
+        tenant_file,
     },
     volatile_file,
 };
@@ -109,12 +110,8 @@ impl ConfFile {
     pub fn pageserver_in_use(&self) -> Option<String> {
         let inner = self.inner.lock();
         let Some(life) = &inner.life else { return Some(self.pageserver.address()) };
-        // The folder is the tenant's, who could put a link or a pipe there.
-        let mut options = File::options();
-        options.read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
-        let file = options.open(life.pgdata.join(PAGESERVER_RECEIPT)).ok()?;
-        let mut address = String::new();
-        file.take(MAX_ADDRESS_BYTES as u64 + 1).read_to_string(&mut address).ok()?;
+        let receipt = tenant_file::read(&life.pgdata.join(PAGESERVER_RECEIPT), MAX_ADDRESS_BYTES as u64 + 1);
+        let address = String::from_utf8(receipt.ok()?).ok()?;
         check_address(&address).is_ok().then_some(address)
     }
 

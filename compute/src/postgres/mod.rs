@@ -17,4 +17,5 @@ pub mod session;
 pub mod settings;
 pub mod slot_file;
 pub mod start_pipe;
+pub mod tenant_file;
 pub mod versioned_settings;

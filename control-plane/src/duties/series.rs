@@ -18,6 +18,7 @@ use crate::{
         watches::Watches,
     },
     metrics::Metrics,
+    pageservers::Pageservers,
     parts::Parts,
     problem::Problem,
     series::{Series, since, start_phases},
@@ -34,12 +35,14 @@ pub struct Charts {
     store: Store,
     metrics: Arc<Metrics>,
     series: Arc<Series>,
+    pageservers: Arc<Pageservers>,
     lives: Arc<Lives>,
     watches: Arc<Watches>,
     maintenance: Arc<MaintenanceWatch>,
     looked: Instant,
     tidied: Option<Instant>,
     minute: i64,
+    is_sample_due: bool,
     /// The computes whose sleep is to be marked.
     awake: HashSet<String>,
     /// The computes that were woken ahead of users who have not come yet.
@@ -64,7 +67,12 @@ impl Duty for Charts {
         if minute != self.minute {
             let from = std::mem::replace(&mut self.minute, minute);
             self.mark_restores(from).await?;
+            self.is_sample_due = true;
+        }
+        if !self.pageservers.is_in_takeover() && std::mem::take(&mut self.is_sample_due) {
             self.series.sample(None).await?;
+            // A takeover has cut it short.
+            self.is_sample_due = self.pageservers.is_in_takeover();
         }
         if self.tidied.is_none_or(|at| at.elapsed() > TIDY_EVERY) {
             self.tidied = Some(Instant::now());
@@ -84,12 +92,14 @@ impl Charts {
             store: parts.store.clone(),
             metrics: parts.metrics.clone(),
             series: parts.series.clone(),
+            pageservers: parts.pageservers.clone(),
             lives: parts.lives.clone(),
             watches: parts.watches.clone(),
             maintenance: parts.maintenance.clone(),
             looked: Instant::now(),
             tidied: None,
             minute: this_minute(),
+            is_sample_due: false,
             awake: HashSet::default(),
             expecting: HashSet::default(),
         }

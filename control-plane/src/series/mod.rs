@@ -127,7 +127,6 @@ impl Series {
         running.extend(doors.map(|(compute, (host, root))| Place { host, compute, root }));
         running.retain(|place| awake.contains_key(&place.compute));
         // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
-        // The next look has what is counted meanwhile.
         let goes_on = |_: &Place| ready(only.is_some() || !self.pageservers.is_in_takeover());
         let read = places.metrics(stream::iter(running).take_while(goes_on).boxed()).await;
         let seen = read.iter().filter_map(|(id, at, text)| {

@@ -3,11 +3,13 @@
 
 use std::{
     fs, io,
-    os::unix::fs::MetadataExt,
+    ops::Range,
+    os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
 
+use bytes::Bytes;
 use ogel_service::durable_file;
 
 /// Unfinished files that nobody has written to for so long have no writer any more.
@@ -25,6 +27,19 @@ impl Folder {
     /// Which folder is there now. Another one may come to its place: below the mount point of a volume that is gone, for example.
     pub(crate) fn identity(&self) -> Option<(u64, u64)> {
         fs::metadata(&self.0).ok().map(|folder| (folder.dev(), folder.ino()))
+    }
+
+    /// Bytes of an object, by one visit to another thread. `None` for any failure: the library's way names that.
+    pub(crate) async fn read(&self, key: &str, range: Range<u64>) -> Option<Bytes> {
+        let path = self.0.join(key);
+        let read = move || {
+            let file = fs::File::open(path).ok()?;
+            let is_within = range.end <= file.metadata().ok()?.len();
+            let mut bytes = is_within.then(|| vec![0; (range.end - range.start) as usize])?;
+            file.read_exact_at(&mut bytes, range.start).ok()?;
+            Some(bytes.into())
+        };
+        tokio::task::spawn_blocking(read).await.ok()?
     }
 
     /// Makes the names that lead to an object durable. Its content is, before it gets its name. Blocks.

@@ -38,8 +38,13 @@ impl Rush {
 
     /// Waits for the end of a rush, if there is one.
     pub async fn give_way(&self) {
+        self.give_way_while(|| true).await;
+    }
+
+    /// The same, as long as the work `can_wait`.
+    pub async fn give_way_while(&self, can_wait: impl Fn() -> bool) {
         let began = Instant::now();
-        while self.is_on() && began.elapsed() < LONGEST_WAIT {
+        while self.is_on() && can_wait() && began.elapsed() < LONGEST_WAIT {
             sleep(LOOK_AGAIN).await;
         }
     }
@@ -66,6 +71,8 @@ impl Drop for Urgent<'_> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -80,6 +87,7 @@ mod tests {
         assert_eq!(wait().await, Duration::ZERO);
         urgent.push(rush.join());
         assert_eq!(wait().await, LONGEST_WAIT);
+        assert!(rush.give_way_while(|| false).now_or_never().is_some());
         urgent.clear();
         assert_eq!(wait().await, AFTERMATH);
         drop(rush.join());

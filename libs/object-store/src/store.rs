@@ -242,6 +242,11 @@ impl ObjectStore {
         let path = self.path(key)?;
         let size = range.end - range.start;
         self.attempts("get", key, size, || async {
+            if let Some(folder) = &self.inner.backend.folder
+                && let Some(bytes) = folder.read(path.as_ref(), range.clone()).await
+            {
+                return Ok(bytes);
+            }
             let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
             let result = self.inner.backend.store.get_opts(&path, options).await?;
             collect(result, size).await

@@ -9,10 +9,13 @@ const BOUNDS: (usize, usize) = (8, 128);
 const SMALL_PAGES: usize = 4;
 
 /// A bounded number of threads for reads that may block; more reads wait in line, and the network threads never do.
-/// Scans have a line of their own, so that a read of a few pages does not wait behind hundreds of them.
+///
+/// Scans have a line of their own, so that a read of a few pages does not wait behind hundreds of them. While small
+/// reads have all their threads, one scan goes on at a time: a step of it is as much work as many of those.
 pub struct ReadPool {
     small: Semaphore,
     scans: Semaphore,
+    yielding_scan: Semaphore,
 }
 
 impl ReadPool {
@@ -20,21 +23,29 @@ impl ReadPool {
     pub fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (processors * PER_PROCESSOR).clamp(BOUNDS.0, BOUNDS.1);
-        Self { small: Semaphore::new(threads), scans: Semaphore::new(threads) }
+        Self { small: Semaphore::new(threads), scans: Semaphore::new(threads), yielding_scan: Semaphore::new(1) }
     }
 
     /// Runs a `read` of so many pages on one of the threads.
     pub async fn run<T: Send + 'static>(&self, pages: usize, read: impl FnOnce() -> T + Send + 'static) -> T {
-        Self::run_in(if pages > SMALL_PAGES { &self.scans } else { &self.small }, read).await
+        if pages > SMALL_PAGES { self.run_scan(read).await } else { Self::run_in(&self.small, read).await }
     }
 
     /// Runs a part of a scan, however short that part is.
     pub async fn run_scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
-        Self::run_in(&self.scans, read).await
+        let _permit = self.scans.acquire().await;
+        if self.small.available_permits() == 0 {
+            return Self::run_in(&self.yielding_scan, read).await;
+        }
+        Self::on_thread(read).await
     }
 
     async fn run_in<T: Send + 'static>(line: &Semaphore, read: impl FnOnce() -> T + Send + 'static) -> T {
-        let _permit = line.acquire().await.expect("the pool is never closed");
+        let _permit = line.acquire().await;
+        Self::on_thread(read).await
+    }
+
+    async fn on_thread<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> T {
         match tokio::task::spawn_blocking(read).await {
             Ok(result) => result,
             Err(failed) => match failed.try_into_panic() {
@@ -55,14 +66,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_page_is_read_while_scans_have_all_their_threads() {
-        let pool = ReadPool::new();
-        let (_holds, held): (Vec<_>, Vec<_>) = (0..=BOUNDS.1).map(|_| mpsc::channel::<()>()).unzip();
-        let scans = join_all(held.into_iter().map(|held| pool.run(64, move || held.recv())));
-        tokio::select! {
-            biased;
-            _ = scans => panic!("they are held"),
-            read = timeout(Duration::from_secs(60), pool.run(1, || 7)) => assert_eq!(read, Ok(7)),
+    async fn small_reads_and_scans_do_not_stop_each_other() {
+        for (pages_of_held, pages) in [(64, 1), (1, 64)] {
+            let pool = ReadPool::new();
+            let (_holds, held): (Vec<_>, Vec<_>) = (0..=BOUNDS.1).map(|_| mpsc::channel::<()>()).unzip();
+            let held = join_all(held.into_iter().map(|held| pool.run(pages_of_held, move || held.recv())));
+            tokio::select! {
+                biased;
+                _ = held => panic!("they are held"),
+                read = timeout(Duration::from_secs(60), pool.run(pages, || 7)) => assert_eq!(read, Ok(7)),
+            }
         }
     }
 }

@@ -36,8 +36,8 @@ const SILENCE_BEFORE_WAL: Duration = Duration::from_secs(60);
 const SILENCE: Duration = Duration::from_secs(10);
 /// A proposer that takes nothing for so long is gone.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a thread that waits looks whether it still should.
-const LOOK_AROUND: Duration = Duration::from_secs(1);
+/// How often a thread that waits looks whether it still should. A heartbeat comes sooner, so it wakes only once.
+const LOOK_AROUND: Duration = Duration::from_millis(1200);
 /// A proposer whose WAL is not taken any more is heard for so long: it has yet to say what a quorum has acknowledged.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 /// Of a connection's thread.

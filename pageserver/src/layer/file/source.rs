@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Instant,
@@ -24,6 +24,7 @@ use crate::layer::Io;
 /// A layer is downloaded whole once this share of it (or this many ranges) has been read piecemeal.
 const DOWNLOAD_AFTER_SHARE: u64 = 4;
 const DOWNLOAD_AFTER_READS: u32 = 16;
+const DOWNLOAD_IN_RUSH_AFTER_READS: u32 = 128;
 /// Layers that are downloaded at once.
 const PARALLEL_DOWNLOADS: usize = 2;
 
@@ -213,7 +214,7 @@ impl Source {
         let reads = remote.remote_reads.fetch_add(1, Ordering::Relaxed) + 1;
         let often = reads >= DOWNLOAD_AFTER_READS || so_far >= self.size_bytes / DOWNLOAD_AFTER_SHARE;
         if often && !remote.downloading.swap(true, Ordering::Relaxed) {
-            remote.reader.runtime.spawn(download(self.clone()));
+            remote.reader.runtime.spawn(download_after_rush(Arc::downgrade(self), remote.reader.clone()));
         }
         Ok(bytes)
     }
@@ -280,10 +281,18 @@ fn read_without_waiting(file: &File, bytes: &mut [u8], at: u64) -> bool {
     rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(wanted)
 }
 
+/// First pages come before whole layers, unless a layer is read all the time. It may be closed or replaced meanwhile.
+async fn download_after_rush(source: Weak<Source>, reader: Arc<RemoteReader>) {
+    let reads = || Some(source.upgrade()?.remote.as_ref()?.remote_reads.load(Ordering::Relaxed));
+    reader.store.rush().give_way_while(|| reads().is_some_and(|reads| reads < DOWNLOAD_IN_RUSH_AFTER_READS)).await;
+    if let Some(source) = source.upgrade().filter(|source| !source.discarded.load(Ordering::Relaxed)) {
+        download(source).await;
+    }
+}
+
 /// Brings a layer to the local disk.
 async fn download(source: Arc<Source>) {
     let Some(remote) = &source.remote else { return };
-    remote.reader.store.rush().give_way().await;
     let Ok(_place) = remote.reader.downloads.clone().acquire_owned().await else { return };
     let partial = source.path.with_extension("download");
     let downloaded = remote.reader.store.download(&remote.key, source.size_bytes, &partial).await;

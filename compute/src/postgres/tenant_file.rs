@@ -1,0 +1,16 @@
+//! Files in the folder of a running Postgres. It is the tenant's, who could put a link or a pipe there.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+
+/// At most `limit_bytes` of the file. It follows no link of that name, and waits for no writer.
+pub fn read(path: &Path, limit_bytes: u64) -> io::Result<Vec<u8>> {
+    let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
+    let mut bytes = Vec::new();
+    file.take(limit_bytes).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
