@@ -46,7 +46,7 @@ def scan(client: psycopg.Connection[Any]) -> float:
 
 
 def read_and_scan(client: psycopg.Connection[Any], page: int) -> tuple[float, float]:
-    """When the right answer has come for one page that is in no cache, and then for all."""
+    """When the right answer has come for one row that is in no cache, and then for all."""
     assert number_from(client, f"SELECT n FROM t WHERE ctid = '({page},1)'") == page + 1
     return time.monotonic(), scan(client)
 
