@@ -23,6 +23,7 @@
 
 #include <arpa/inet.h>
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "common/file_perm.h"
@@ -188,7 +189,11 @@ refresh_current(void)
 static bool
 replace_receipt(const char *beside)
 {
-	if (renameat2(AT_FDCWD, beside, AT_FDCWD, RECEIPT_FILE, RENAME_EXCHANGE) == 0)
+	struct stat old;
+
+	/* it would also move a folder, which is then in the way of the next file */
+	if (lstat(RECEIPT_FILE, &old) == 0 && S_ISREG(old.st_mode) &&
+		renameat2(AT_FDCWD, beside, AT_FDCWD, RECEIPT_FILE, RENAME_EXCHANGE) == 0)
 		return unlink(beside) == 0;
 	return rename(beside, RECEIPT_FILE) == 0;
 }

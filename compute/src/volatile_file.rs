@@ -8,11 +8,12 @@ use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 ///
 /// A rename over another file makes ext4 write to the disk, and wait where that is busy. An exchange does not.
 pub fn replace(new: &Path, path: &Path) -> io::Result<()> {
-    match renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE) {
-        Ok(()) => fs::remove_file(new),
-        // It is the first of its name, or the file system cannot exchange.
-        Err(_) => fs::rename(new, path),
+    // An exchange would also move a folder, which is then in the way of each later file.
+    let is_file = fs::symlink_metadata(path).is_ok_and(|old| old.is_file());
+    if is_file && renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE).is_ok() {
+        return fs::remove_file(new);
     }
+    fs::rename(new, path)
 }
 
 #[cfg(test)]
@@ -29,5 +30,15 @@ mod tests {
             assert_eq!((fs::read_to_string(&path).unwrap().as_str(), new.exists()), (content, false));
         }
         assert!(replace(&new, &path).is_err() && path.exists());
+    }
+
+    #[test]
+    fn a_folder_is_refused_and_stays_where_it_is() {
+        let folder = tempfile::tempdir().unwrap();
+        let (new, path) = (folder.path().join("new"), folder.path().join("file"));
+        fs::create_dir(&path).unwrap();
+        fs::write(&new, "content").unwrap();
+        assert!(replace(&new, &path).is_err());
+        assert!(path.is_dir() && new.is_file());
     }
 }
