@@ -7,10 +7,14 @@ use std::{
     path::Path,
 };
 
-/// At most `limit_bytes` of the file. It follows no link of that name, and waits for no writer.
+/// Opens it for reading. That follows no link of this name, and waits for no writer.
+pub fn open(path: &Path) -> io::Result<File> {
+    File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
+}
+
+/// At most `limit_bytes` of the file.
 pub fn read(path: &Path, limit_bytes: u64) -> io::Result<Vec<u8>> {
-    let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     let mut bytes = Vec::new();
-    file.take(limit_bytes).read_to_end(&mut bytes)?;
+    open(path)?.take(limit_bytes).read_to_end(&mut bytes)?;
     Ok(bytes)
 }

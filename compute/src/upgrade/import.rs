@@ -1,9 +1,8 @@
 //! The new folder goes to the pageserver, as a tar archive (`docs/protocols.md` §5).
 
 use std::{
-    fs::{self, OpenOptions},
+    fs,
     io::{self, BufWriter, Read, Write},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
@@ -16,6 +15,7 @@ use super::{
     folder::{Folder, NEW},
     job::Refusal,
 };
+use crate::postgres::tenant_file;
 
 /// `pg_upgrade`'s logs and dumps, and a cache that each server makes anew.
 const LEFT_OUT: [&str; 2] = ["pg_upgrade_output.d", "pg_internal.init"];
@@ -76,8 +76,7 @@ fn pack(pgdata: &Path, description: &[u8], out: impl Write) -> anyhow::Result<()
             } else if kind.is_dir() {
                 folders.push(path);
             } else if kind.is_file() {
-                let file =
-                    OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&path)?;
+                let file = tenant_file::open(&path)?;
                 let size_bytes = file.metadata()?.len();
                 append(&mut archive, path.strip_prefix(pgdata)?, size_bytes, file.take(size_bytes))?;
             } else {

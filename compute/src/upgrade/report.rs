@@ -2,13 +2,12 @@
 
 use std::{
     collections::BTreeMap,
-    fs::OpenOptions,
     io::{self, Read, Seek, SeekFrom},
-    os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use super::folder::Folder;
+use crate::postgres::tenant_file;
 
 /// The end of a longer file is shown: a log has its error there.
 const MAX_BYTES: u64 = 64 << 10;
@@ -26,7 +25,7 @@ const PASSING: [&str; 5] = [
 
 /// The end of a file.
 pub fn end_of(path: &Path) -> io::Result<String> {
-    let mut file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
+    let mut file = tenant_file::open(path)?;
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_BYTES)))?;
     let mut bytes = Vec::new();
     file.take(MAX_BYTES).read_to_end(&mut bytes)?;
