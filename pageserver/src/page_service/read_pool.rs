@@ -1,12 +1,16 @@
 //! Threads that may wait for disks.
 
-use tokio::sync::Semaphore;
+use std::time::Duration;
+
+use tokio::{sync::Semaphore, time::timeout};
 
 /// Reads of one line that wait for a disk at the same time, per processor, and at least and at most.
 const PER_PROCESSOR: usize = 4;
 const BOUNDS: (usize, usize) = (8, 128);
 /// A read of more pages is taken for a scan.
 const SMALL_PAGES: usize = 4;
+/// A scan waits no longer for its turn: the one in front of it may hang on the object store.
+const LONGEST_YIELD: Duration = Duration::from_secs(1);
 
 /// A bounded number of threads for reads that may block; more reads wait in line, and the network threads never do.
 ///
@@ -28,20 +32,20 @@ impl ReadPool {
 
     /// Runs a `read` of so many pages on one of the threads.
     pub async fn run<T: Send + 'static>(&self, pages: usize, read: impl FnOnce() -> T + Send + 'static) -> T {
-        if pages > SMALL_PAGES { self.run_scan(read).await } else { Self::run_in(&self.small, read).await }
+        if pages > SMALL_PAGES {
+            return self.run_scan(read).await;
+        }
+        let _permit = self.small.acquire().await;
+        Self::on_thread(read).await
     }
 
     /// Runs a part of a scan, however short that part is.
     pub async fn run_scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
         let _permit = self.scans.acquire().await;
-        if self.small.available_permits() == 0 {
-            return Self::run_in(&self.yielding_scan, read).await;
-        }
-        Self::on_thread(read).await
-    }
-
-    async fn run_in<T: Send + 'static>(line: &Semaphore, read: impl FnOnce() -> T + Send + 'static) -> T {
-        let _permit = line.acquire().await;
+        let _turn = match self.small.available_permits() {
+            0 => timeout(LONGEST_YIELD, self.yielding_scan.acquire()).await.ok(),
+            _ => None,
+        };
         Self::on_thread(read).await
     }
 
@@ -58,10 +62,10 @@ impl ReadPool {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::mpsc, time::Duration};
+    use std::sync::mpsc;
 
     use futures::future::join_all;
-    use tokio::time::timeout;
+    use tokio::time::Instant;
 
     use super::*;
 
@@ -75,6 +79,21 @@ mod tests {
                 biased;
                 _ = held => panic!("they are held"),
                 read = timeout(Duration::from_secs(60), pool.run(pages, || 7)) => assert_eq!(read, Ok(7)),
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn beside_many_small_reads_a_scan_waits_for_another_but_not_for_ever() {
+        let pool = ReadPool::new();
+        let _all_threads = pool.small.acquire_many(pool.small.available_permits() as u32).await;
+        let (_hold, held) = mpsc::channel::<()>();
+        let began = Instant::now();
+        tokio::select! {
+            biased;
+            _ = pool.run_scan(move || held.recv()) => panic!("it is held"),
+            ran = timeout(30 * LONGEST_YIELD, pool.run_scan(Instant::now)) => {
+                assert!(ran.expect("the second scan goes on") >= began + LONGEST_YIELD);
             }
         }
     }
