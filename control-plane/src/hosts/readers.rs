@@ -80,10 +80,11 @@ impl Hosts {
             Problem::not_now(format!("the host {host} does not switch computes to their pageserver: {}", error.error))
         })?;
         if let Some(computes) = self.reported.lock().get_mut(host) {
-            computes.retain(|compute| !order.computes.contains_key(&compute.id) || switched.contains_key(&compute.id));
-            for compute in computes {
-                if let Some(switched) = switched.get(&compute.id) {
-                    compute.pageserver.clone_from(&switched.pageserver);
+            for id in order.computes.keys() {
+                let Some(place) = computes.iter().position(|compute| compute.id == *id) else { continue };
+                match switched.get(id) {
+                    Some(switched) => computes[place].pageserver.clone_from(&switched.pageserver),
+                    None => drop(computes.remove(place)),
                 }
             }
         }
