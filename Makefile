@@ -268,8 +268,8 @@ bench-wake: postgres-all ext build-rust ## How soon a database is as fast as bef
 bench-replica: postgres-all ext build-rust ## Replicas: start to first answer, lag beside a stock standby's, and what two cost their writer
 	$(MODULE) bench.replica $(BENCH_ARGS)
 
-bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase by phase
-	$(MODULE) bench.coldstart
+bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase by phase; BENCH_ARGS="--wal-mb 15" is the worst case
+	$(MODULE) bench.coldstart $(BENCH_ARGS)
 
 bench-branch: postgres ext build-rust ## Branch creation, on a small and on a larger database
 	$(MODULE) bench.branch

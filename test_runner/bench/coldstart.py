@@ -1,7 +1,7 @@
 """Cold start of a compute, phase by phase (`make bench-coldstart`).
 
-From `ogel compute start` on a stopped branch that holds a pgbench database to the first row of a table, storage warm, everything on loopback; beside it the start of
-stock PostgreSQL on the same machine in the same run. Prints medians over N starts.
+From `ogel compute start` on a stopped branch that holds a pgbench database to the first row of a table, storage warm,
+everything on loopback, in turns with the start of stock PostgreSQL. Prints medians over N starts.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Generator
+from contextlib import closing
 from pathlib import Path
 
 import psycopg
 
 from bench.commit import compiled
-from harness.cluster import NO_CHECKSUMS, RELEASE, Cluster, pg_manifest, pgbench
+from harness.cluster import NO_CHECKSUMS, RELEASE, Cluster, pg_manifest, pgbench, row
 
 LONGEST_MS = 100
 
@@ -42,24 +44,28 @@ def first_row(url: str) -> tuple[float, float]:
     return (connected - began) * 1e3, (answered - connected) * 1e3
 
 
-def measure_ours(cluster: Cluster, starts: int, scale: int) -> list[dict[str, float]]:
+def load(cluster: Cluster, scale: int, wal_mb: int) -> None:
+    """A start copies the WAL of the last segment, so its length is not left to the speed of pgbench."""
     cluster.sql("CREATE TABLE cold AS SELECT generate_series(1, 1000) AS a")
-    if scale:
-        pgbench(cluster, "-i", "-s", str(scale), "-q")
-        pgbench(cluster, "-c", "8", "-j", "2", "-T", "10")
-    url = cluster.url()
-    runs = []
-    for _ in range(starts):
-        cluster.ogel("compute", "stop", "main")
-        began = time.perf_counter()
-        starter = subprocess.Popen([RELEASE / "ogel", "--dir", cluster.dir,
-                                    "compute", "start", "main"], stdout=subprocess.DEVNULL)
-        connect_ms, query_ms = first_row(url)
-        total_ms = (time.perf_counter() - began) * 1e3
-        assert starter.wait(60) == 0
-        phases = {phase["name"]: phase["ms"] for phase in cluster.http("compute-main", "/v1/startup")["phases"]}
-        runs.append({**phases, "first connection": connect_ms, "first query": query_ms, "total": total_ms})
-    return runs
+    if not scale:
+        return
+    pgbench(cluster, "-i", "-s", str(scale), "-q")
+    pgbench(cluster, "-c", "8", "-j", "2", "-T", "10")
+    with psycopg.connect(cluster.url(), autocommit=True) as client:
+        while row(client, "SELECT file_offset >> 20 FROM pg_walfile_name_offset(pg_current_wal_lsn())") != (wal_mb,):
+            pgbench(cluster, "-c", "4", "-t", "100", "-n")
+
+
+def measure_ours(cluster: Cluster, url: str) -> dict[str, float]:
+    """Milliseconds of one start, by phase."""
+    began = time.perf_counter()
+    command = [str(RELEASE / "ogel"), "--dir", str(cluster.dir), "compute", "start", "main"]
+    starter = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+    connect_ms, query_ms = first_row(url)
+    total_ms = (time.perf_counter() - began) * 1e3
+    assert starter.wait(60) == 0
+    phases = {phase["name"]: phase["ms"] for phase in cluster.http("compute-main", "/v1/startup")["phases"]}
+    return {**phases, "first connection": connect_ms, "first query": query_ms, "total": total_ms}
 
 
 def measure_branches(cluster: Cluster, count: int) -> list[float]:
@@ -73,7 +79,7 @@ def measure_branches(cluster: Cluster, count: int) -> list[float]:
     return totals[1:]
 
 
-def measure_stock(starts: int) -> list[float]:
+def measure_stock(starts: int) -> Generator[float, None, None]:
     """Milliseconds from exec of stock postgres to the first row, after a clean stop."""
     prefix = Path(pg_manifest()["stock"])
     folder = Path(tempfile.mkdtemp(prefix="ogel-bench-"))
@@ -84,7 +90,6 @@ def measure_stock(starts: int) -> list[float]:
     data = folder / "data"
     try:
         subprocess.run([*as_user, prefix / "bin/initdb", *NO_CHECKSUMS, "-D", data, "-U", "postgres", "-A", "trust", "-N"], check=True, stdout=subprocess.DEVNULL)
-        totals = []
         for number in range(starts + 1):
             began = time.perf_counter()
             server = subprocess.Popen([*as_user, prefix / "bin/postgres", "-D", data, "-k", folder, "-c", "listen_addresses="],
@@ -100,10 +105,11 @@ def measure_stock(starts: int) -> list[float]:
                         continue
             else:
                 first_row(url)
-                totals.append((time.perf_counter() - began) * 1e3)
+            total_ms = (time.perf_counter() - began) * 1e3
             server.terminate()
             server.wait(30)
-        return totals
+            if number:
+                yield total_ms
     finally:
         shutil.rmtree(folder, ignore_errors=True)
 
@@ -112,15 +118,24 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--starts", type=int, default=11, help="measured starts [default: %(default)s]")
     parser.add_argument("--scale", type=int, default=10, help="pgbench scale of what the branch holds; 0 is an empty branch [default: %(default)s]")
+    parser.add_argument(
+        "--wal-mb", type=int, default=8, choices=range(16), help="WAL in the last segment [default: %(default)s]"
+    )
     parser.add_argument("--json", action="store_true")
     args = parser.parse_args()
     cluster = Cluster()
     try:
-        runs = measure_ours(cluster.up(), args.starts, args.scale)
+        load(cluster.up(), args.scale, args.wal_mb)
+        url, runs, stock_runs = cluster.url(), [], []
+        with closing(measure_stock(args.starts)) as stock_starts:
+            for _ in range(args.starts):
+                cluster.ogel("compute", "stop", "main")
+                stock_runs.append(next(stock_starts))
+                runs.append(measure_ours(cluster, url))
         branch = statistics.median(measure_branches(cluster, args.starts))
     finally:
         cluster.remove()
-    stock = statistics.median(measure_stock(args.starts))
+    stock = statistics.median(stock_runs)
     medians = {name: statistics.median(run[name] for run in runs if name in run) for name in runs[0]}
     if args.json:
         print(json.dumps({"median_ms": medians, "stock_ms": stock, "new_branch_ms": branch, "runs": runs}, indent=1))
