@@ -32,7 +32,7 @@ const PARALLEL_DOWNLOADS: usize = 2;
 pub struct RemoteReader {
     store: ObjectStore,
     runtime: tokio::runtime::Handle,
-    downloads: Arc<Semaphore>,
+    downloads: Semaphore,
     started: Instant,
 }
 
@@ -42,7 +42,7 @@ impl RemoteReader {
         Arc::new(RemoteReader {
             store,
             runtime: tokio::runtime::Handle::current(),
-            downloads: Arc::new(Semaphore::new(PARALLEL_DOWNLOADS)),
+            downloads: Semaphore::new(PARALLEL_DOWNLOADS),
             started: Instant::now(),
         })
     }
@@ -285,6 +285,7 @@ fn read_without_waiting(file: &File, bytes: &mut [u8], at: u64) -> bool {
 async fn download_after_rush(source: Weak<Source>, reader: Arc<RemoteReader>) {
     let reads = || Some(source.upgrade()?.remote.as_ref()?.remote_reads.load(Ordering::Relaxed));
     reader.store.rush().give_way_while(|| reads().is_some_and(|reads| reads < DOWNLOAD_IN_RUSH_AFTER_READS)).await;
+    let _place = reader.downloads.acquire().await;
     if let Some(source) = source.upgrade().filter(|source| !source.discarded.load(Ordering::Relaxed)) {
         download(source).await;
     }
@@ -293,7 +294,6 @@ async fn download_after_rush(source: Weak<Source>, reader: Arc<RemoteReader>) {
 /// Brings a layer to the local disk.
 async fn download(source: Arc<Source>) {
     let Some(remote) = &source.remote else { return };
-    let Ok(_place) = remote.reader.downloads.clone().acquire_owned().await else { return };
     let partial = source.path.with_extension("download");
     let downloaded = remote.reader.store.download(&remote.key, source.size_bytes, &partial).await;
     let (arrived, file_source) = (partial.clone(), source.clone());
@@ -329,6 +329,7 @@ fn store_error(error: &StoreError) -> String {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use futures::FutureExt;
     use ogel_object_store::StoreMetrics;
 
     use super::*;
@@ -351,6 +352,25 @@ mod tests {
         std::fs::write(&path, b"1234").unwrap();
         for source in [only_copy, copied] {
             assert_eq!(source.read(1, 3, Io::MayBlock).unwrap(), (Bytes::from_static(b"23"), Origin::Local));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_layer_that_is_closed_while_it_waits_for_its_turn_is_not_downloaded() {
+        let reader = RemoteReader::new(ObjectStore::memory(StoreMetrics::default()));
+        reader.store.put_new("x", "1234").await.unwrap();
+        for stays_open in [true, false] {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("x.layer");
+            let layer = RemoteLayer { reader: reader.clone(), key: "x".to_owned(), uploaded: true };
+            let source = Arc::new(Source::remote(path.clone(), 4, layer));
+            let others = reader.downloads.acquire_many(PARALLEL_DOWNLOADS as u32).await;
+            let mut waiting = Box::pin(download_after_rush(Arc::downgrade(&source), reader.clone()));
+            assert!(waiting.as_mut().now_or_never().is_none());
+            let _open = stays_open.then_some(source);
+            drop(others);
+            waiting.await;
+            assert_eq!(path.exists(), stays_open);
         }
     }
 }
