@@ -44,6 +44,11 @@ def first_row(url: str) -> tuple[float, float]:
     return (connected - began) * 1e3, (answered - connected) * 1e3
 
 
+def last_segment_mb(cluster: Cluster) -> int:
+    with psycopg.connect(cluster.url(), autocommit=True) as client:
+        return int(row(client, "SELECT file_offset >> 20 FROM pg_walfile_name_offset(pg_current_wal_lsn())")[0])
+
+
 def load(cluster: Cluster, scale: int, wal_mb: int) -> None:
     """A start copies the WAL of the last segment, so its length is not left to the speed of pgbench."""
     cluster.sql("CREATE TABLE cold AS SELECT generate_series(1, 1000) AS a")
@@ -51,9 +56,8 @@ def load(cluster: Cluster, scale: int, wal_mb: int) -> None:
         return
     pgbench(cluster, "-i", "-s", str(scale), "-q")
     pgbench(cluster, "-c", "8", "-j", "2", "-T", "10")
-    with psycopg.connect(cluster.url(), autocommit=True) as client:
-        while row(client, "SELECT file_offset >> 20 FROM pg_walfile_name_offset(pg_current_wal_lsn())") != (wal_mb,):
-            pgbench(cluster, "-c", "4", "-t", "100", "-n")
+    while last_segment_mb(cluster) != wal_mb:
+        pgbench(cluster, "-c", "4", "-t", "100", "-n")
 
 
 def measure_ours(cluster: Cluster, url: str) -> dict[str, float]:
@@ -119,7 +123,7 @@ def main() -> int:
     parser.add_argument("--starts", type=int, default=11, help="measured starts [default: %(default)s]")
     parser.add_argument("--scale", type=int, default=10, help="pgbench scale of what the branch holds; 0 is an empty branch [default: %(default)s]")
     parser.add_argument(
-        "--wal-mb", type=int, default=8, choices=range(16), help="WAL in the last segment [default: %(default)s]"
+        "--wal-mb", type=int, default=8, choices=range(16), help="in the last segment, unless --scale is 0 [default: 8]"
     )
     parser.add_argument("--json", action="store_true")
     args = parser.parse_args()
@@ -132,6 +136,8 @@ def main() -> int:
                 cluster.ogel("compute", "stop", "main")
                 stock_runs.append(next(stock_starts))
                 runs.append(measure_ours(cluster, url))
+        if args.scale and last_segment_mb(cluster) < args.wal_mb:
+            sys.exit("bench-coldstart: a new segment began between the starts, which flatters them: run it again")
         branch = statistics.median(measure_branches(cluster, args.starts))
     finally:
         cluster.remove()
