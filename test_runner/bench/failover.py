@@ -13,6 +13,7 @@ from typing import Any
 import psycopg
 
 from harness.cluster import row, wait_until
+from harness.far_store import far_store
 from harness.servers import Servers
 
 GOAL_S = 10
@@ -77,6 +78,14 @@ def lose(servers: Servers, clients: list[psycopg.Connection[Any]], number: int, 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--projects", type=int, default=200)
+    parser.add_argument(
+        "--store-ms",
+        type=int,
+        default=0,
+        choices=range(1001),
+        metavar="0..1000",
+        help="delay of the successor's requests to the store [default: 0]",
+    )
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     servers = Servers(pageservers=2)
@@ -87,6 +96,8 @@ def main() -> None:
         print(f"making {options.projects} projects", file=sys.stderr)
         with ThreadPoolExecutor(4) as threads:
             clients = list(threads.map(lambda number: make_project(servers, number), range(options.projects)))
+        if options.store_ms:
+            servers.env["pageserver"] = far_store(servers.dir / "remote", options.store_ms)
         servers.start("pageserver-2")
         # A frozen one refuses no connection, as a machine that is gone.
         results = [lose(servers, clients, 1, "killed"), lose(servers, clients, 2, "frozen")]
@@ -96,7 +107,7 @@ def main() -> None:
     finally:
         servers.remove()
     if options.json:
-        print(json.dumps({"projects": options.projects, "losses": results}))
+        print(json.dumps({"projects": options.projects, "store_ms": options.store_ms, "losses": results}))
         return
     print(f"{options.projects} awake projects read a page, then scan {PAGES}; seconds from the loss to their answers")
     print(f"{'pageserver':<12}{'first':>7}{'median':>8}{'last':>7}{'goal':>7}{'last scan':>11}{'without a loss':>16}")

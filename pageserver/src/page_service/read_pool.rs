@@ -7,6 +7,8 @@ use tokio::{sync::Semaphore, time::timeout};
 /// Reads of one line that wait for a disk at the same time, per processor, and at least and at most.
 const PER_PROCESSOR: usize = 4;
 const BOUNDS: (usize, usize) = (8, 128);
+/// After the loss of a pageserver small reads wait for the object store, which takes no processor.
+const LEAST_SMALL_THREADS: usize = 64;
 /// A read of more pages is taken for a scan.
 const SMALL_PAGES: usize = 4;
 /// A scan waits no longer for its turn: the one in front of it may hang on the object store.
@@ -27,7 +29,8 @@ impl ReadPool {
     pub fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (processors * PER_PROCESSOR).clamp(BOUNDS.0, BOUNDS.1);
-        Self { small: Semaphore::new(threads), scans: Semaphore::new(threads), yielding_scan: Semaphore::new(1) }
+        let small = Semaphore::new(threads.max(LEAST_SMALL_THREADS));
+        Self { small, scans: Semaphore::new(threads), yielding_scan: Semaphore::new(1) }
     }
 
     /// Runs a `read` of so many pages on one of the threads.
@@ -69,18 +72,26 @@ mod tests {
 
     use super::*;
 
+    async fn assert_passes(held_reads: usize, pages_of_held: usize, pages: usize) {
+        let pool = ReadPool::new();
+        let (_holds, held): (Vec<_>, Vec<_>) = (0..held_reads).map(|_| mpsc::channel::<()>()).unzip();
+        let held = join_all(held.into_iter().map(|held| pool.run(pages_of_held, move || held.recv())));
+        tokio::select! {
+            biased;
+            _ = held => panic!("they are held"),
+            read = timeout(Duration::from_secs(60), pool.run(pages, || 7)) => assert_eq!(read, Ok(7)),
+        }
+    }
+
     #[tokio::test]
     async fn small_reads_and_scans_do_not_stop_each_other() {
-        for (pages_of_held, pages) in [(64, 1), (1, 64)] {
-            let pool = ReadPool::new();
-            let (_holds, held): (Vec<_>, Vec<_>) = (0..=BOUNDS.1).map(|_| mpsc::channel::<()>()).unzip();
-            let held = join_all(held.into_iter().map(|held| pool.run(pages_of_held, move || held.recv())));
-            tokio::select! {
-                biased;
-                _ = held => panic!("they are held"),
-                read = timeout(Duration::from_secs(60), pool.run(pages, || 7)) => assert_eq!(read, Ok(7)),
-            }
-        }
+        assert_passes(BOUNDS.1 + 1, 64, 1).await;
+        assert_passes(BOUNDS.1 + 1, 1, 64).await;
+    }
+
+    #[tokio::test]
+    async fn a_small_read_passes_dozens_that_wait_for_the_store() {
+        assert_passes(60, 1, 1).await;
     }
 
     #[tokio::test]
