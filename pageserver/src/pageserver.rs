@@ -188,6 +188,7 @@ impl Pageserver {
                 open_bytes: AtomicU64::new(0),
                 open_timelines: AtomicUsize::new(0),
                 flush_helper: FlushHelper::default(),
+                merges_wanted: tokio::sync::Notify::new(),
                 seen_time: SeenTime::begin(),
                 inflow: Inflow::new(Instant::now()),
                 metrics,

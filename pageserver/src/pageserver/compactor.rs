@@ -33,6 +33,7 @@ impl Pageserver {
             while trims.try_join_next().is_some() {}
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
+                () = self.environment.merges_wanted.notified() => {}
                 () = self.shutdown.wait() => return,
             }
             let timelines = self.timeline_ids(); // in order

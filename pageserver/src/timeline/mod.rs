@@ -104,6 +104,8 @@ pub struct Environment {
     pub open_timelines: AtomicUsize,
     /// Helps whoever writes a large layer file.
     pub flush_helper: FlushHelper,
+    /// Told when an ingest pauses for merges, so that they begin at once.
+    pub merges_wanted: Notify,
     /// Since the process started.
     pub seen_time: SeenTime,
     /// WAL that comes in, of all timelines.
