@@ -21,11 +21,13 @@ impl<V: Default> KeyMap<V> {
         self.hashed.get(key).map(|place| &self.values[*place as usize])
     }
 
-    pub fn get_or_add(&mut self, key: Key) -> &mut V {
-        let place = *self.hashed.entry(key).or_insert_with(|| {
+    pub fn get_or_add(&mut self, key: &Key) -> &mut V {
+        // Not `entry`, which takes a copy of the key: nearly all keys are there already.
+        let place = self.hashed.get(key).copied().unwrap_or_else(|| {
             let place = u32::try_from(self.values.len()).expect("a layer is frozen long before 4 billion keys");
             self.values.push(V::default());
-            self.ordered.insert(key, place);
+            self.hashed.insert(*key, place);
+            self.ordered.insert(*key, place);
             place
         });
         &mut self.values[place as usize]

@@ -4,7 +4,7 @@
 //! lies in `(start, end]`; that is what a layer's [`LsnRange`] says.
 //!
 //! - [`memory`]: the open layer, appended to by ingest, and frozen ones that wait to be written.
-//!   `key_map` is their index.
+//!   `key_map` is their index, and `arena` has the values of large ones.
 //! - [`file`]: the immutable files that they become; delta layers and image layers share one format (`docs/formats.md`).
 //! - [`desc`]: what is known about a file without opening it. [`partitions`]: which files serve which keys. Pure.
 //! - [`stored`]: a file in use.
@@ -15,6 +15,7 @@
 //! A tombstone at LSN T hides versions below T. Within the record that ends at T, order counts: what it put before the tombstone is
 //! taken out when the tombstone is put (see [`memory::WriteBatch`]), what it puts afterwards stays.
 
+mod arena;
 pub mod desc;
 pub mod file;
 mod key_map;
@@ -73,6 +74,19 @@ pub fn bring_near<'v>(values: impl Iterator<Item = &'v [u8]>) {
         seen ^= value.last().copied().unwrap_or_default();
     }
     std::hint::black_box(seen);
+}
+
+/// Has the processor begin to fetch this byte, and does not wait for it.
+#[inline]
+pub fn prefetch(byte: &u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every x86-64 processor has the instruction, and it changes no memory.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+        _mm_prefetch(std::ptr::from_ref(byte).cast(), _MM_HINT_T1);
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _fetched_when_needed = byte;
 }
 
 /// Whether a read may wait for the disk.

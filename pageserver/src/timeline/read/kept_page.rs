@@ -5,6 +5,8 @@ use std::sync::{LazyLock, OnceLock};
 use bytes::Bytes;
 use wal_decoder::key::PAGE_SIZE;
 
+use crate::layer::prefetch;
+
 /// What each byte of a CRC-32C becomes when a page follows. `crc32c_combine` works that out anew at each call, which
 /// takes far longer than reading the page.
 static PAST_A_PAGE: LazyLock<[[u32; 256]; 4]> = LazyLock::new(|| {
@@ -21,6 +23,8 @@ pub struct KeptPage {
 impl KeptPage {
     /// The first hit fills `checksum`: many pages leave the cache without one.
     pub fn new(bytes: &Bytes, checksum: &OnceLock<u32>) -> Self {
+        // The page is about to be copied, and is in none of the processor's caches. Other hits are looked up meanwhile.
+        bytes.iter().step_by(PAGE_SIZE / 4).for_each(prefetch);
         Self { bytes: bytes.clone(), checksum: *checksum.get_or_init(|| crc32c::crc32c(bytes)) }
     }
 
