@@ -242,7 +242,7 @@ bench-redo: postgres-all ## WAL decoding against stock PostgreSQL's own crash re
 
 bench-pageserver: postgres-all ## Page reads beside a bare echo server, ingest beside stock PostgreSQL's crash redo of the same WAL
 	$(CARGO) bench -p pageserver --bench speed --no-run
-	$(MODULE) bench.pageserver
+	$(MODULE) bench.pageserver $(BENCH_ARGS)
 
 bench-proxy: postgres-all ext build-rust ## The proxy beside PgBouncer in front of the same server; memory of idle clients; waking
 	$(MODULE) bench.proxy $(BENCH_ARGS)

@@ -28,7 +28,7 @@ ROUNDS = 3
 WORKLOADS = [("pgbench", "on", 1.2), ("pgbench without full-page images", "off", 1.0)]
 
 
-def stock_redo(full_page_writes: str, folder: Path) -> tuple[float, Path]:
+def stock_redo(full_page_writes: str, folder: Path, scale: int) -> tuple[float, Path]:
     """Stock's redo in MB/s, and a folder with the WAL."""
     server = Server("stock", folder, {})
     data = server.data
@@ -44,8 +44,8 @@ def stock_redo(full_page_writes: str, folder: Path) -> tuple[float, Path]:
     subprocess.run(["chmod", "-R", "u=rwX,go=", data], check=True)
     try:
         server.start()
-        server.program("pgbench", "-i", "-s", "20", "-q")
-        server.program("pgbench", "-n", "-c", "8", "-j", "2", "-t", "20000")
+        server.program("pgbench", "-i", "-s", str(scale), "-q")
+        server.program("pgbench", "-n", "-c", "8", "-j", "2", "-t", str(1000 * scale))
         server.stop("immediate")
         wal = folder / "wal"
         wal.mkdir()
@@ -82,13 +82,21 @@ def bench(**env: str) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=["pages", "ingest"])
+    parser.add_argument(
+        "--scale",
+        type=int,
+        default=20,
+        choices=range(1, 201),
+        metavar="1..200",
+        help="of pgbench, 16 MB of WAL each; from about 25 on, ingest waits for merges [default: %(default)s]",
+    )
     args = parser.parse_args()
     if args.only != "ingest":
         print(bench(), end="", flush=True)
     for name, full_page_writes, bound in WORKLOADS if args.only != "pages" else []:
         folder = Path(tempfile.mkdtemp(prefix="ogel-ingest-"))
         try:
-            stock, wal = stock_redo(full_page_writes, folder)
+            stock, wal = stock_redo(full_page_writes, folder, args.scale)
             os.sync()  # or our flushes would wait for what stock has left unwritten
             printed = bench(OGEL_BENCH_WAL=str(wal))
             ours = re.search(r"ingest and flush\s+(\d+) MB/s", printed)
