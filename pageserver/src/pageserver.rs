@@ -55,8 +55,8 @@ use crate::{
     template::Templates,
     tenant_config::TenantConfig,
     timeline::{
-        CompactionLimits, Environment, FlushHelper, FreezeLimits, InUse, PageCache, Retention, SeenTime, Timeline,
-        run_ingest,
+        CompactionLimits, Environment, FlushHelper, FreezeLimits, InUse, MergeDemand, PageCache, Retention, SeenTime,
+        Timeline, run_ingest,
     },
     upgrade::STAGING_FOLDER,
 };
@@ -188,7 +188,7 @@ impl Pageserver {
                 open_bytes: AtomicU64::new(0),
                 open_timelines: AtomicUsize::new(0),
                 flush_helper: FlushHelper::default(),
-                merges_wanted: tokio::sync::Notify::new(),
+                merge_demand: MergeDemand::default(),
                 seen_time: SeenTime::begin(),
                 inflow: Inflow::new(Instant::now()),
                 metrics,

@@ -9,9 +9,11 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.request import Request, urlopen
 
 import psycopg
 
+from harness import metrics
 from harness.cluster import row, wait_until
 from harness.far_store import far_store
 from harness.servers import Servers
@@ -75,6 +77,16 @@ def lose(servers: Servers, clients: list[psycopg.Connection[Any]], number: int, 
     return {"how": how, **times, "last_scan_s": scanned_s, "last_scan_without_a_loss_s": undisturbed_s}
 
 
+def mean_get_ms(servers: Servers, name: str) -> float:
+    """How long a pageserver's reads of the store have taken."""
+    token = (servers.keys / "control-plane" / "admin.token").read_text().strip()
+    request = Request(f"http://{servers.http_address(name)}/metrics", headers={"authorization": f"Bearer {token}"})
+    metric = "pageserver_object_store_request_seconds"
+    with urlopen(request, timeout=30) as answer:
+        values = metrics.read(answer.read().decode())[metric].values
+    return 1000 * values[f'{metric}_sum{{operation="get"}}'] / values[f'{metric}_count{{operation="get"}}']
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--projects", type=int, default=200)
@@ -101,6 +113,8 @@ def main() -> None:
         servers.start("pageserver-2")
         # A frozen one refuses no connection, as a machine that is gone.
         results = [lose(servers, clients, 1, "killed"), lose(servers, clients, 2, "frozen")]
+        get_ms = mean_get_ms(servers, "pageserver-1")
+        assert get_ms >= options.store_ms, f"the store was not delayed: a read took {get_ms:.1f} ms"
     except BaseException:
         print(servers.logs_tail(), file=sys.stderr)
         raise
@@ -110,6 +124,7 @@ def main() -> None:
         print(json.dumps({"projects": options.projects, "store_ms": options.store_ms, "losses": results}))
         return
     print(f"{options.projects} awake projects read a page, then scan {PAGES}; seconds from the loss to their answers")
+    print(f"the store is delayed by {options.store_ms} ms; a read of it took {get_ms:.1f} ms on average")
     print(f"{'pageserver':<12}{'first':>7}{'median':>8}{'last':>7}{'goal':>7}{'last scan':>11}{'without a loss':>16}")
     for one in results:
         times = f"{one['first_s']:7.1f}{one['median_s']:8.1f}{one['last_s']:7.1f}{GOAL_S:7}"

@@ -100,3 +100,4 @@ def test_packages_optimise_what_make_up_does_not() -> None:
 
     packaged = levels("Cargo.toml") | levels("package/optimised.toml")
     assert [name for name, level in packaged.items() if level not in (1, 2, 3)] == []
+    assert tomllib.loads((ROOT / "package/optimised.toml").read_text())["profile"]["release"]["opt-level"] == 3

@@ -1,6 +1,6 @@
 //! The moves that nobody names one by one: those that drain a pageserver, fill one, or relieve a full one.
 //!
-//! None of them swings (H75). Moves under way count where they will end, and a pageserver gives tenants away from 85 %
+//! None of them swings. Moves under way count where they will end, and a pageserver gives tenants away from 85 %
 //! of its disk on, while it takes them only up to 75 %.
 
 use std::{collections::BTreeSet, time::Duration};

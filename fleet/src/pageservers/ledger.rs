@@ -154,7 +154,7 @@ impl Ledger {
     }
 
     /// The next thing to do so that a tenant has an owner. A claim counts for its pageserver from here on, so that many
-    /// at once are spread (H75).
+    /// at once are spread.
     pub fn decide(&mut self, tenant: TenantId) -> Verdict {
         if let Some(owner) = self.owner(tenant) {
             return Verdict::Serves(owner);

@@ -7,8 +7,9 @@ use tokio::{sync::Semaphore, time::timeout};
 /// Reads of one line that wait for a disk at the same time, per processor, and at least and at most.
 const PER_PROCESSOR: usize = 4;
 const BOUNDS: (usize, usize) = (8, 128);
-/// After the loss of a pageserver small reads wait for the object store, which takes no processor.
-const LEAST_SMALL_THREADS: usize = 64;
+/// After the loss of a pageserver small reads wait for the object store, which takes no processor. Half of the store's
+/// 64 requests are left for claims and uploads.
+const LEAST_SMALL_THREADS: usize = 32;
 /// A read of more pages is taken for a scan.
 const SMALL_PAGES: usize = 4;
 /// A scan waits no longer for its turn: the one in front of it may hang on the object store.
@@ -17,9 +18,11 @@ const LONGEST_YIELD: Duration = Duration::from_secs(1);
 /// A bounded number of threads for reads that may block; more reads wait in line, and the network threads never do.
 ///
 /// Scans have a line of their own, so that a read of a few pages does not wait behind hundreds of them. While small
-/// reads have all their threads, one scan goes on at a time: a step of it is as much work as many of those.
+/// reads use as many threads as scans may, one scan goes on at a time: a step of it is as much work as many of those.
 pub struct ReadPool {
     small: Semaphore,
+    /// How many more threads small reads have than scans.
+    extra_small: usize,
     scans: Semaphore,
     yielding_scan: Semaphore,
 }
@@ -29,8 +32,13 @@ impl ReadPool {
     pub fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (processors * PER_PROCESSOR).clamp(BOUNDS.0, BOUNDS.1);
-        let small = Semaphore::new(threads.max(LEAST_SMALL_THREADS));
-        Self { small, scans: Semaphore::new(threads), yielding_scan: Semaphore::new(1) }
+        let extra_small = LEAST_SMALL_THREADS.saturating_sub(threads);
+        Self {
+            small: Semaphore::new(threads + extra_small),
+            extra_small,
+            scans: Semaphore::new(threads),
+            yielding_scan: Semaphore::new(1),
+        }
     }
 
     /// Runs a `read` of so many pages on one of the threads.
@@ -45,9 +53,9 @@ impl ReadPool {
     /// Runs a part of a scan, however short that part is.
     pub async fn run_scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
         let _permit = self.scans.acquire().await;
-        let _turn = match self.small.available_permits() {
-            0 => timeout(LONGEST_YIELD, self.yielding_scan.acquire()).await.ok(),
-            _ => None,
+        let _turn = match self.small.available_permits() <= self.extra_small {
+            true => timeout(LONGEST_YIELD, self.yielding_scan.acquire()).await.ok(),
+            false => None,
         };
         Self::on_thread(read).await
     }
@@ -91,13 +99,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_small_read_passes_dozens_that_wait_for_the_store() {
-        assert_passes(60, 1, 1).await;
+        assert_passes(30, 1, 1).await;
     }
 
     #[tokio::test]
     async fn beside_many_small_reads_a_scan_waits_for_another_but_not_for_ever() {
         let pool = ReadPool::new();
-        let _all_threads = pool.small.acquire_many(pool.small.available_permits() as u32).await;
+        let _many = pool.small.acquire_many(pool.scans.available_permits() as u32).await;
         let (_hold, held) = mpsc::channel::<()>();
         let began = Instant::now();
         tokio::select! {

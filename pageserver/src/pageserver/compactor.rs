@@ -33,7 +33,7 @@ impl Pageserver {
             while trims.try_join_next().is_some() {}
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
-                () = self.environment.merges_wanted.notified() => {}
+                () = self.environment.merge_demand.until_pause() => {}
                 () = self.shutdown.wait() => return,
             }
             let timelines = self.timeline_ids(); // in order

@@ -59,8 +59,8 @@ pub use read::{
 use read::{Lineage, TimelinePages, Waiters};
 pub(crate) use upkeep::remove_leftovers;
 pub use upkeep::{
-    CheckpointError, CompactionLimits, CompactionReport, FlushHelper, GcReport, LayerInfo, LayerSummary, Moment,
-    REPLICA_LEASE, Retention, SeenTime, WalTrimReport,
+    CheckpointError, CompactionLimits, CompactionReport, FlushHelper, GcReport, LayerInfo, LayerSummary, MergeDemand,
+    Moment, REPLICA_LEASE, Retention, SeenTime, WalTrimReport,
 };
 use upkeep::{CheckpointRequest, Window};
 
@@ -104,8 +104,7 @@ pub struct Environment {
     pub open_timelines: AtomicUsize,
     /// Helps whoever writes a large layer file.
     pub flush_helper: FlushHelper,
-    /// Told when an ingest pauses for merges, so that they begin at once.
-    pub merges_wanted: Notify,
+    pub merge_demand: MergeDemand,
     /// Since the process started.
     pub seen_time: SeenTime,
     /// WAL that comes in, of all timelines.

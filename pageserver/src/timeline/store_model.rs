@@ -247,7 +247,7 @@ impl World {
             open_bytes: AtomicU64::new(0),
             open_timelines: AtomicUsize::new(0),
             flush_helper,
-            merges_wanted: tokio::sync::Notify::new(),
+            merge_demand: MergeDemand::default(),
             seen_time: SeenTime::begin(),
             inflow: ogel_service::Inflow::new(std::time::Instant::now()),
             metrics: Metrics::default(),

@@ -129,7 +129,7 @@ impl Life {
             if is_done && ended.reason == MoveReason::Full {
                 self.tally.moves_off_full += 1;
                 if self.left_full_at.insert(tenant, self.now).is_some_and(|before| self.now - before < HOUR) {
-                    return Err(format!("{tenant} swings between pageservers (H75)"));
+                    return Err(format!("{tenant} swings between pageservers"));
                 }
             }
         }

@@ -6,7 +6,7 @@
 //! - No pageserver is told to let go of a tenant that a compute reads from it (H92).
 //! - No pageserver is taken for lost that has been serving all the time (H96).
 //! - A killed pageserver's computes have pages again within six seconds, if nothing else is wrong.
-//! - No tenant leaves a full pageserver twice in an hour (H75).
+//! - No tenant leaves a full pageserver twice in an hour.
 //! - Once all is mended, every compute reads from the folder that the newest claim names (H94), nothing rests or is
 //!   open twice, drained pageservers are empty, and nothing moves any more.
 //!

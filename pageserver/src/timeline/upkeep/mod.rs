@@ -23,7 +23,7 @@ mod wal_trim;
 
 pub use checkpoint::CheckpointError;
 pub(in crate::timeline) use checkpoint::CheckpointRequest;
-pub use compaction::{CompactionLimits, CompactionReport};
+pub use compaction::{CompactionLimits, CompactionReport, MergeDemand};
 pub use flush::FlushHelper;
 pub(in crate::timeline) use flush::MAX_FROZEN;
 pub use gc::{GcReport, Retention};

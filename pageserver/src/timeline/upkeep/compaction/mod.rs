@@ -2,9 +2,12 @@
 //!
 //! - [`plan`]: what to merge next. Pure.
 //! - [`run`]: does it.
+//! - `demand`: ingest that waits for it.
 
+mod demand;
 pub mod plan;
 mod run;
 
+pub use demand::MergeDemand;
 pub use plan::CompactionLimits;
 pub use run::CompactionReport;

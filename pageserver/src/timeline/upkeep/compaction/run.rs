@@ -150,7 +150,9 @@ impl Timeline {
 
     /// Whether a merge that has begun, or would, should wait: much WAL comes in, and no stack is half-way to its bound.
     pub fn merges_rest(&self) -> bool {
-        rest(self.pin_layers().partitions.depth(), &self.environment.compaction, self.pace())
+        // Another timeline's merge comes only after this one.
+        !self.environment.merge_demand.has_pause()
+            && rest(self.pin_layers().partitions.depth(), &self.environment.compaction, self.pace())
     }
 
     /// How long ingest is to pause after a flush, as a part of the longest pause.
