@@ -60,7 +60,8 @@ def is_shell(name: str) -> bool:
 
 def missing_places(names: list[str]) -> list[str]:
     """Files of ours that a document names and that are not there."""
-    folders = "|".join(path.name for path in ROOT.iterdir() if path.is_dir() and path.name != "target")
+    # Not what git ignores, such as the cluster that `make up` leaves.
+    folders = "|".join({re.escape(name.partition("/")[0]) for name in files() if "/" in name})
     place = re.compile(rf"`((?:{folders})/[\w./-]+)`")
     found = ((name, path) for name in names for path in place.findall((ROOT / name).read_text()))
     return [f"{name}: there is no {path}" for name, path in found if not (ROOT / path).exists()]
