@@ -98,8 +98,9 @@ postgres-newer: ## Ask the distribution whether a newer minor release of Postgre
 
 # What only checks is built by those who run it: `make sim`, `make model`, `make walcheck`, `make pagecheck`. With its tests a crate's dependencies have other features: what
 # tests use is built together, or half of it would be built twice. Cargo shall not share the few jobs of a `make -j2`.
+# The compiler's allocator takes huge pages and keeps what is freed, which saves a twentieth of its time.
 build-rust:
-	@env -u MAKEFLAGS -u MFLAGS $(CARGO) build --profile $(OGEL_PROFILE) $(OPTIMISED) --workspace $(if $(filter checked,$(OGEL_PROFILE)),--lib --bins --tests,--exclude quorum-sim --exclude quorum-model --exclude walcheck --bins)
+	@env -u MAKEFLAGS -u MFLAGS MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1 $(CARGO) build --profile $(OGEL_PROFILE) $(OPTIMISED) --workspace $(if $(filter checked,$(OGEL_PROFILE)),--lib --bins --tests,--exclude quorum-sim --exclude quorum-model --exclude walcheck --bins)
 
 # pg-install.json and ext/ogel.so are for programs that know of one version only.
 ext: postgres
