@@ -36,9 +36,9 @@ def stranger(cluster: Cluster) -> Iterator[psycopg.Connection]:
         yield connection
 
 
-def private_kb(smaps: str) -> int:
-    """Memory of a process that it shares with nobody."""
-    return next(int(line.split()[1]) for line in smaps.splitlines() if line.startswith("Private_Dirty:"))
+def own_kb(smaps: str) -> int:
+    """Not `Private_Dirty`, which grows by shared buffers when another process that has used them ends."""
+    return next(int(line.split()[1]) for line in smaps.splitlines() if line.startswith("Anonymous:"))
 
 
 def test_an_idle_session_gives_memory_back(cluster: Cluster):
@@ -52,9 +52,7 @@ def test_an_idle_session_gives_memory_back(cluster: Cluster):
         # The session looks at itself: on a busy machine the memory may be gone before anybody else does.
         count, used = row(connection, "SELECT (SELECT count(*) FROM t), pg_read_file('/proc/self/smaps_rollup')")
         assert count == 40000
-        wait_until(
-            lambda: private_kb(smaps.read_text()) < private_kb(used) - 300, "the answers' memory is given back", 30
-        )
+        wait_until(lambda: own_kb(smaps.read_text()) < own_kb(used) - 300, "the answers' memory is given back", 30)
         assert connection.execute("SELECT count(*), sum(i) FROM t").fetchone() == (40000, 800020000)
 
 
