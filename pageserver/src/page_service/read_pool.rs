@@ -7,8 +7,8 @@ use tokio::{sync::Semaphore, time::timeout};
 /// Reads of one line that wait for a disk at the same time, per processor, and at least and at most.
 const PER_PROCESSOR: usize = 4;
 const BOUNDS: (usize, usize) = (8, 128);
-/// After the loss of a pageserver small reads wait for the object store, which takes no processor. Half of the store's
-/// 64 requests are left for claims and uploads.
+/// After the loss of a pageserver small reads wait for the object store, which takes no processor. Not as many as the
+/// store's 64 requests, which claims and uploads need too.
 const LEAST_SMALL_THREADS: usize = 32;
 /// A read of more pages is taken for a scan.
 const SMALL_PAGES: usize = 4;
