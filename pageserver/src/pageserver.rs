@@ -112,7 +112,7 @@ pub struct Pageserver {
     closed_sizes: ClosedSizes,
     retention: Retention,
     /// How long archived WAL stays that nobody needs; `None`: for ever.
-    pub(crate) wal_margin: Option<Duration>,
+    pub wal_margin: Option<Duration>,
     /// No log grows here, so replicas begin at its end.
     pub(crate) follows_copies: bool,
     /// Merges step back for reads and ingest.
@@ -189,6 +189,7 @@ impl Pageserver {
                 open_timelines: AtomicUsize::new(0),
                 flush_helper: FlushHelper::default(),
                 merge_demand: MergeDemand::default(),
+                spare_room: Default::default(),
                 seen_time: SeenTime::begin(),
                 inflow: Inflow::new(Instant::now()),
                 metrics,
@@ -269,7 +270,7 @@ impl Pageserver {
 
     /// Applies a tenant's stored settings. What cannot be applied is said and left out: a cache is no reason not to
     /// serve.
-    pub(crate) fn apply_tenant_config(&self, tenant: TenantId) {
+    pub fn apply_tenant_config(&self, tenant: TenantId) {
         let applied = TenantConfig::load(&self.tenant_folder(tenant)).and_then(|config| {
             let budget_bytes = config.page_cache_mb.map(|mb| u64::from(mb) << 20);
             if budget_bytes.is_some() { Ok(self.page_cache().set_budget(tenant, budget_bytes)?) } else { Ok(()) }

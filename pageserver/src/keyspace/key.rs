@@ -1,6 +1,10 @@
 //! Keys: what a stored value belongs to.
 
-use std::{cmp::Ordering, fmt};
+use std::{
+    cmp::Ordering,
+    fmt,
+    hash::{Hash, Hasher},
+};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use wal_decoder::key::{Fork, Rel, RelFork, SlruKind};
@@ -37,8 +41,18 @@ pub enum KeyKind {
 }
 
 /// One key: kind u8, three u32, u8, u32, all big-endian.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Key([u8; KEY_SIZE]);
+
+/// As two numbers, which takes a hasher half the steps of a slice with its length.
+impl Hash for Key {
+    #[inline]
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let [high @ .., a, b] = self.0;
+        hasher.write_u128(u128::from_ne_bytes(high));
+        hasher.write_u16(u16::from_ne_bytes([a, b]));
+    }
+}
 
 /// The order of the bytes, as layer files have it. Compared as numbers they need no call of `memcmp`, which was half of what it costs to put a
 /// version into the open layer.

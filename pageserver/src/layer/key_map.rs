@@ -21,15 +21,19 @@ impl<V: Default> KeyMap<V> {
         self.hashed.get(key).map(|place| &self.values[*place as usize])
     }
 
-    pub fn get_or_add(&mut self, key: &Key) -> &mut V {
+    /// Where the value of the key is, for [`KeyMap::at`]. A new key gets an empty one.
+    pub fn place(&mut self, key: &Key) -> u32 {
         // Not `entry`, which takes a copy of the key: nearly all keys are there already.
-        let place = self.hashed.get(key).copied().unwrap_or_else(|| {
+        self.hashed.get(key).copied().unwrap_or_else(|| {
             let place = u32::try_from(self.values.len()).expect("a layer is frozen long before 4 billion keys");
             self.values.push(V::default());
             self.hashed.insert(*key, place);
             self.ordered.insert(*key, place);
             place
-        });
+        })
+    }
+
+    pub fn at(&mut self, place: u32) -> &mut V {
         &mut self.values[place as usize]
     }
 

@@ -15,7 +15,7 @@
 //! A tombstone at LSN T hides versions below T. Within the record that ends at T, order counts: what it put before the tombstone is
 //! taken out when the tombstone is put (see [`memory::WriteBatch`]), what it puts afterwards stays.
 
-mod arena;
+pub mod arena;
 pub mod desc;
 pub mod file;
 mod key_map;
@@ -76,17 +76,17 @@ pub fn bring_near<'v>(values: impl Iterator<Item = &'v [u8]>) {
     std::hint::black_box(seen);
 }
 
-/// Has the processor begin to fetch this byte, and does not wait for it.
+/// Has the processor begin to fetch what is there, and does not wait for it.
 #[inline]
-pub fn prefetch(byte: &u8) {
+pub fn prefetch<T>(place: *const T) {
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: every x86-64 processor has the instruction, and it changes no memory.
+    // SAFETY: every x86-64 processor has the instruction, and it changes no memory and takes any address.
     unsafe {
         use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
-        _mm_prefetch(std::ptr::from_ref(byte).cast(), _MM_HINT_T1);
+        _mm_prefetch(place.cast(), _MM_HINT_T1);
     }
     #[cfg(not(target_arch = "x86_64"))]
-    let _fetched_when_needed = byte;
+    let _fetched_when_needed = place;
 }
 
 /// Whether a read may wait for the disk.

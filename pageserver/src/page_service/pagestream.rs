@@ -23,7 +23,7 @@ use crate::{
     layer::Io,
     metrics::{CacheLevel, CacheMetrics},
     pageserver::Pageserver,
-    timeline::{InUse, KeptPage, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
+    timeline::{Hit, InUse, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
 };
 
 /// Answers are sent when this much has been collected, even if more requests wait: the client works on them meanwhile,
@@ -280,18 +280,17 @@ impl PageStream<'_> {
     }
 
     /// The system takes the pages from where the page cache has them.
-    async fn send_kept(&mut self, asked: &Asked, lsn: Lsn, pages: &[KeptPage]) -> Result<(), WireError> {
+    async fn send_kept(&mut self, asked: &Asked, lsn: Lsn, pages: &[Hit]) -> Result<(), WireError> {
         const UNPACKED: [u8; 2] = (PAGE_SIZE as u16).to_be_bytes();
         let mut head = BytesMut::with_capacity(ANSWER_HEAD_BYTES);
         Answer::Pages(pages.len() as u16).put(asked.header.id, lsn, &mut head);
         let mut checksum = crc32c::crc32c(&head);
-        let mut pieces: Vec<&[u8]> = Vec::with_capacity(2 * pages.len() + 1);
+        let mut pieces: Vec<&[u8]> = Vec::with_capacity(pages.len() + 1);
         for page in pages {
             if self.dialect.packed {
-                pieces.push(&UNPACKED);
                 checksum = crc32c::crc32c_append(checksum, &UNPACKED);
             }
-            pieces.push(page.bytes());
+            pieces.push(if self.dialect.packed { page.with_length() } else { page.bytes() });
             checksum = page.checksum_behind(checksum);
         }
         let seal = checksum.to_be_bytes();

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ogel_ids::Lsn;
-use wal_decoder::key::{Fork, PAGE_SIZE, Rel, RelFork, SlruKind};
+use wal_decoder::key::{Fork, Rel, RelFork, SlruKind};
 
 /// Blocks of one request at most.
 pub const MAX_BLOCKS: u16 = 128;
@@ -167,10 +167,7 @@ impl Answer {
         match *self {
             Answer::Exists(exists) => out.put_u8(u8::from(exists)),
             Answer::BlockCount(blocks) => out.put_u32(blocks),
-            Answer::Pages(count) => {
-                out.put_u16(count);
-                out.reserve(usize::from(count) * PAGE_SIZE);
-            }
+            Answer::Pages(count) => out.put_u16(count),
             Answer::DatabaseSize(bytes) => out.put_u64(bytes),
             Answer::SlruSegment(pages) => out.put_u32(pages),
         }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use futures::{StreamExt, stream};
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError};
 
@@ -22,6 +23,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 /// Timelines that are attached at once because of news.
 const PARALLEL_ATTACHES: usize = 8;
+/// Each closing waits for the disk. For one tenant at a time, timelines would be opened faster than they are closed.
+const PARALLEL_CLOSINGS: usize = 16;
 /// One that cannot be attached is not tried again for this long.
 const REFUSED_FOR: Duration = Duration::from_secs(30);
 /// How often timelines are looked at for rest.
@@ -133,7 +136,7 @@ impl Pageserver {
             tokio::time::sleep(REST_INTERVAL.min(self.idle_timeout)).await;
             let open = self.timeline_ids(); // in order
             resting.retain(|id, _| open.binary_search(id).is_ok());
-            let mut closed = false;
+            let mut due: BTreeMap<TenantId, Vec<TimelineId>> = BTreeMap::new();
             for id in open {
                 let Ok(timeline) = self.timeline(id.0, id.1) else { continue };
                 let at = timeline.last_record_lsn();
@@ -147,16 +150,28 @@ impl Pageserver {
                 } else if rest.since.elapsed() >= self.idle_timeout {
                     // What is in memory goes to the store first, while the safekeeper still hears of it.
                     match timeline.is_at_rest() {
-                        true => closed |= self.close_one(timeline).await,
+                        true => due.entry(id.0).or_default().push(id.1),
                         false => timeline.ask_for_checkpoint(),
                     }
                 }
             }
-            if closed {
+            let closings =
+                stream::iter(due).map(|(tenant, ids)| self.close_each(tenant, ids)).buffer_unordered(PARALLEL_CLOSINGS);
+            if closings.collect::<Vec<_>>().await.contains(&true) {
                 while self.ingests.lock().await.try_join_next().is_some() {}
                 self.forget_closed_files().await;
             }
         }
+    }
+
+    /// One at a time, because they share the tenant's lock. Whether any was closed.
+    async fn close_each(self: &Arc<Self>, tenant: TenantId, ids: Vec<TimelineId>) -> bool {
+        let mut closed = false;
+        for id in ids {
+            let Ok(timeline) = self.timeline(tenant, id) else { continue };
+            closed |= self.close_one(timeline).await;
+        }
+        closed
     }
 
     /// Closes a timeline that has everything in the object store, unless somebody turns out to use it. Whether it did.

@@ -11,6 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::future::BoxFuture;
 use ogel_ids::{TenantId, TimelineId};
 
 use super::Pageserver;
@@ -25,7 +26,11 @@ const REST_PIECE: Duration = Duration::from_millis(20);
 
 impl Pageserver {
     /// Merges layers and gives up history until shutdown begins.
-    pub async fn run_compaction(self: Arc<Self>) {
+    pub fn run_compaction(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(self.compact_until_shutdown())
+    }
+
+    async fn compact_until_shutdown(self: Arc<Self>) {
         let mut next_gc: HashMap<(TenantId, TimelineId), Instant> = HashMap::new();
         let mut forget: Option<Instant> = None;
         let mut trims = tokio::task::JoinSet::new();

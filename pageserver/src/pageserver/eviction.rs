@@ -110,6 +110,7 @@ impl Pageserver {
             }
             let (this, archive) = (self.clone(), archived.elapsed() >= ARCHIVE_INTERVAL);
             let work = move || {
+                this.environment.page_cache.trim();
                 this.evict_now();
                 if archive {
                     this.archive_now();

@@ -54,7 +54,7 @@ pub use in_use::InUse;
 pub use ingest::{EffectWriter, FreezeLimits, IngestStatus, run as run_ingest};
 use layer_map::LayerMap;
 pub use read::{
-    BudgetError, DamagedPages, ImageRequests, KeptPage, PageBatch, PageCache, PageId, PageMaker, ReadError, WaitError,
+    BudgetError, DamagedPages, Hit, ImageRequests, PageBatch, PageCache, PageId, PageMaker, ReadError, WaitError,
 };
 use read::{Lineage, TimelinePages, Waiters};
 pub(crate) use upkeep::remove_leftovers;
@@ -68,6 +68,7 @@ use crate::{
     keyspace::{Key, RunningState},
     layer::{
         Io,
+        arena::SpareRoom,
         file::{BlockCache, RemoteReader},
         memory::MemoryLayer,
     },
@@ -105,6 +106,7 @@ pub struct Environment {
     /// Helps whoever writes a large layer file.
     pub flush_helper: FlushHelper,
     pub merge_demand: MergeDemand,
+    pub spare_room: SpareRoom,
     /// Since the process started.
     pub seen_time: SeenTime,
     /// WAL that comes in, of all timelines.

@@ -235,7 +235,7 @@ impl World {
     ) -> Arc<Environment> {
         let _guard = runtime.enter();
         let mut flush_helper = FlushHelper::default();
-        flush_helper.from_bytes = 1; // layers are tiny here
+        flush_helper.part_bytes = flush_helper.part_bytes.min(compaction.target_bytes / 8); // layers can be tiny here
         Arc::new(Environment {
             remote_reader: RemoteReader::new(store),
             upload_queue_bytes: u64::MAX,
@@ -248,6 +248,7 @@ impl World {
             open_timelines: AtomicUsize::new(0),
             flush_helper,
             merge_demand: MergeDemand::default(),
+            spare_room: Default::default(),
             seen_time: SeenTime::begin(),
             inflow: ogel_service::Inflow::new(std::time::Instant::now()),
             metrics: Metrics::default(),

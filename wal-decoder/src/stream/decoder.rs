@@ -311,6 +311,8 @@ impl StreamDecoder {
                 }
                 return self.finish(start, bytes);
             }
+            // The length is not to be trusted beyond what has come.
+            self.assembled.reserve_exact(chunk.len().min(length as usize));
         }
         self.state = State::InRecord { start };
         Ok(Step::Again)

@@ -15,13 +15,15 @@ use wal_decoder::{
 
 use super::effects::{EffectWriter, SizeCache, Taken};
 use crate::{
-    keyspace::{Key, RunningState, Timestamp},
+    keyspace::Key,
     layer::memory::WriteBatch,
     timeline::{Head, ReadError, Timeline},
 };
 
 /// Values collected before the batch is put into the open layer and `last_record_lsn` advances.
 const MAX_BATCH_BYTES: usize = 512 << 10;
+/// WAL between two ticks, from which on memory is kept for what follows.
+const BURST_BYTES: u64 = 8 << 20;
 
 /// Why WAL cannot be ingested.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +81,10 @@ pub struct Decoder {
     batch: WriteBatch,
     sizes: SizeCache,
     fed_until: Lsn,
-    newest_commit: Option<Timestamp>,
+    /// Behind the last whole record.
+    head: Head,
+    /// `fed_until` at the last tick.
+    fed_at_tick: Lsn,
     /// A record that waits for something to be read, and how far it was taken.
     waiting: Option<(Record, Taken)>,
     last_record_at: Instant,
@@ -92,13 +97,14 @@ impl Decoder {
         let stream = StreamDecoder::new(version, start, timeline.wal_segment_size, Some(timeline.system_identifier))?
             .with_prev(state.prev_record_lsn);
         Ok(Self {
+            batch: WriteBatch::within(&timeline.environment.spare_room),
             timeline,
             stream,
-            interpreter: Interpreter::new(version, state.checkpoint),
-            batch: WriteBatch::default(),
+            interpreter: Interpreter::new(version, state.checkpoint.clone()),
             sizes: SizeCache::default(),
             fed_until: start,
-            newest_commit: state.newest_commit,
+            head: Head { lsn: start, state },
+            fed_at_tick: start,
             waiting: None,
             last_record_at: Instant::now(),
         })
@@ -119,6 +125,15 @@ impl Decoder {
         self.last_record_at.elapsed()
     }
 
+    /// To be called about each second. Gives back the memory of a burst that is over.
+    pub fn tick(&mut self) {
+        let fed_bytes = self.fed_until.bytes_since(std::mem::replace(&mut self.fed_at_tick, self.fed_until));
+        // The batch knows what a record that waits has put already.
+        if fed_bytes < BURST_BYTES && self.waiting.is_none() {
+            self.batch = WriteBatch::within(&self.timeline.environment.spare_room);
+        }
+    }
+
     /// Ingests all whole records.
     pub fn decode(&mut self) -> Result<(), IngestError> {
         while self.decode_batch()? {}
@@ -128,69 +143,88 @@ impl Decoder {
     /// Ingests some whole records and lets readers see them; `false` when there are no more. After an error, what came before the
     /// record in question is ingested.
     fn decode_batch(&mut self) -> Result<bool, IngestError> {
-        let mut head: Option<Head> = None;
+        let before = self.head.lsn;
         let mut writer = EffectWriter::new(&self.timeline, &mut self.batch, &mut self.sizes);
-        let mut outcome = Ok(false);
-        while outcome.is_ok() {
-            let next = match self.waiting.take() {
-                Some(waiting) => Ok(Some(waiting)),
-                None => self.stream.next_record().map(|record| record.map(|record| (record, Taken::default()))),
-            };
-            let (record, taken) = match next {
-                Ok(Some(next)) => next,
-                Ok(None) => break,
-                Err(error) => {
-                    outcome = Err(error.into());
-                    break;
-                }
+        let outcome = loop {
+            let (record, taken) = match self.waiting.take() {
+                Some(waiting) => waiting,
+                None => match self.stream.next_record() {
+                    Ok(Some(record)) => (record, Taken::default()),
+                    Ok(None) => break Ok(false),
+                    Err(error) => break Err(error.into()),
+                },
             };
             writer.resume_record(record.end, taken);
-            match ingest_record(&mut self.interpreter, &mut self.newest_commit, &mut writer, &record) {
-                Ok(state) => head = Some(Head { lsn: record.end, state }),
-                Err(error) => {
-                    if error.is_passing() {
-                        let before = head.as_ref().map(|head| head.state.checkpoint.clone());
-                        self.interpreter.state = before.unwrap_or_else(|| self.timeline.head().state.checkpoint);
-                        self.waiting = Some((record, writer.taken()));
-                    }
-                    outcome = Err(error);
+            if let Err(error) = ingest_record(&mut self.interpreter, &mut self.head, &mut writer, &record) {
+                if error.is_passing() {
+                    self.interpreter.state = self.head.state.checkpoint.clone();
+                    self.waiting = Some((record, writer.taken()));
                 }
+                break Err(error);
             }
             if writer.pending_bytes() >= MAX_BATCH_BYTES {
-                outcome = outcome.map(|_| true);
-                break;
+                break Ok(true);
             }
-        }
+        };
         // The versions of a record that failed half-way lie above `last_record_lsn`, where nobody reads: it is completed, or ingest ends here.
         writer.finish();
-        if let Some(head) = head {
+        if self.head.lsn != before {
             self.last_record_at = Instant::now();
-            self.timeline.advance(head);
+            self.timeline.advance(self.head.clone());
         }
         outcome
     }
 }
 
+/// Moves `head` behind the record. An error leaves it as it was.
 fn ingest_record(
     interpreter: &mut Interpreter,
-    newest_commit: &mut Option<Timestamp>,
+    head: &mut Head,
     writer: &mut EffectWriter<'_>,
     record: &Record,
-) -> Result<RunningState, IngestError> {
+) -> Result<(), IngestError> {
     interpreter.interpret(record, writer).map_err(|error| IngestError::Record { lsn: record.start, error })?;
     let news = writer.end_record().map_err(|error| IngestError::Read { lsn: record.start, error })?;
-    *newest_commit = news.committed_at.max(*newest_commit);
     let is = |kind| record.rmid() == rmgr::XLOG && record.info() & 0xf0 == kind;
-    let clean_shutdown = is(rmgr::xlog::CHECKPOINT_SHUTDOWN);
-    let state = RunningState {
-        prev_record_lsn: record.start,
-        clean_shutdown,
-        newest_commit: *newest_commit,
-        logical_size_bytes: Some(writer.logical_size_bytes()),
-        checkpoint: interpreter.state.clone(),
-    };
-    if clean_shutdown || news.acknowledged || is(rmgr::xlog::CHECKPOINT_ONLINE) {
+    head.lsn = record.end;
+    let state = &mut head.state;
+    state.prev_record_lsn = record.start;
+    state.clean_shutdown = is(rmgr::xlog::CHECKPOINT_SHUTDOWN);
+    state.newest_commit = news.committed_at.max(state.newest_commit);
+    state.logical_size_bytes = Some(writer.logical_size_bytes());
+    state.checkpoint = interpreter.state.clone();
+    if state.clean_shutdown || news.acknowledged || is(rmgr::xlog::CHECKPOINT_ONLINE) {
         writer.put_image(Key::checkpoint(), &state.encode());
     }
-    Ok(state)
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        layer::{VersionKind, memory::MemoryLayer},
+        timeline::{CompactionLimits, FreezeLimits, store_model::World},
+    };
+
+    #[test]
+    fn the_memory_of_a_written_layer_stays_for_as_long_as_the_burst() {
+        let freeze =
+            FreezeLimits { size_bytes: 1 << 26, wal_bytes: 1 << 28, age: Duration::MAX, all_open_bytes: 1 << 29 };
+        let world = World::in_memory(freeze, CompactionLimits::default(), 16 << 20);
+        let timeline = world.timelines[0].clone();
+        let start = Lsn(timeline.wal_segment_size.into());
+        let mut decoder = Decoder::new(timeline, start).unwrap();
+        let layer = MemoryLayer::new(start);
+        for _ in 0..64 {
+            decoder.batch.put(Key::checkpoint(), start, VersionKind::Image, &vec![0; MAX_BATCH_BYTES]);
+            layer.apply(&mut decoder.batch);
+        }
+        drop(layer);
+        decoder.feed(start, vec![0; BURST_BYTES as usize].into()).unwrap();
+        decoder.tick();
+        assert!(decoder.batch.has_spare_slabs());
+        decoder.tick();
+        assert!(!decoder.batch.has_spare_slabs());
+    }
 }

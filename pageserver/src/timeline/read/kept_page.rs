@@ -2,9 +2,9 @@
 
 use std::sync::{LazyLock, OnceLock};
 
-use bytes::Bytes;
 use wal_decoder::key::PAGE_SIZE;
 
+use super::frames::{Frame, LENGTH_BYTES};
 use crate::layer::prefetch;
 
 /// What each byte of a CRC-32C becomes when a page follows. `crc32c_combine` works that out anew at each call, which
@@ -16,27 +16,35 @@ static PAST_A_PAGE: LazyLock<[[u32; 256]; 4]> = LazyLock::new(|| {
 });
 
 pub struct KeptPage {
-    bytes: Bytes,
-    checksum: u32,
+    frame: Frame,
+    /// Made when it is first asked for: many pages leave the cache without.
+    checksum: OnceLock<u32>,
 }
 
 impl KeptPage {
-    /// The first hit fills `checksum`: many pages leave the cache without one.
-    pub fn new(bytes: &Bytes, checksum: &OnceLock<u32>) -> Self {
-        // The page is about to be copied, and is in none of the processor's caches. Other hits are looked up meanwhile.
-        bytes.iter().step_by(PAGE_SIZE / 4).for_each(prefetch);
-        Self { bytes: bytes.clone(), checksum: *checksum.get_or_init(|| crc32c::crc32c(bytes)) }
+    pub fn new(frame: Frame) -> Self {
+        Self { frame, checksum: OnceLock::new() }
     }
 
-    pub fn bytes(&self) -> &Bytes {
-        &self.bytes
+    /// For a page that is about to be copied, and is in none of the processor's caches. More lines gain nothing.
+    pub fn prefetch(&self) {
+        self.bytes().iter().step_by(PAGE_SIZE / 4).for_each(|byte| prefetch(byte));
+    }
+
+    pub fn bytes(&self) -> &[u8] {
+        &self.frame.content()[LENGTH_BYTES..]
+    }
+
+    pub fn with_length(&self) -> &[u8] {
+        self.frame.content()
     }
 
     /// The CRC-32C of what has the checksum `before`, followed by this page.
     pub fn checksum_behind(&self, before: u32) -> u32 {
-        debug_assert_eq!(self.bytes.len(), PAGE_SIZE);
+        debug_assert_eq!(self.bytes().len(), PAGE_SIZE);
         let parts = before.to_le_bytes().into_iter().zip(&*PAST_A_PAGE);
-        parts.fold(self.checksum, |sum, (byte, table)| sum ^ table[usize::from(byte)])
+        let own = *self.checksum.get_or_init(|| crc32c::crc32c(self.bytes()));
+        parts.fold(own, |sum, (byte, table)| sum ^ table[usize::from(byte)])
     }
 }
 
@@ -44,12 +52,12 @@ impl KeptPage {
 mod tests {
     use proptest::{collection::vec, prelude::*};
 
-    use super::*;
+    use super::{super::frames::Frames, *};
 
     proptest! {
         #[test]
         fn the_checksum_is_that_of_reading_the_page(before: u32, page in vec(any::<u8>(), PAGE_SIZE)) {
-            let kept = KeptPage::new(&page.clone().into(), &OnceLock::new());
+            let kept = KeptPage::new(Frames::default().copy(&page).unwrap());
             prop_assert_eq!(kept.checksum_behind(before), crc32c::crc32c_append(before, &page));
         }
     }

@@ -3,7 +3,7 @@
 //! | file | step |
 //! |---|---|
 //! | `wait.rs`, `waiters.rs` | until the LSN is ingested |
-//! | `page_cache.rs`, `kept_page.rs` | pages already made |
+//! | `page_cache.rs`, `kept_page.rs`, `frames.rs` | pages already made |
 //! | `lineage.rs` | the layers of a timeline and of those it branched from |
 //! | `pages.rs` | pages: located, fetched, made |
 //! | `bulk.rs` | pages of an export, past the page cache |
@@ -13,6 +13,7 @@
 
 mod bulk;
 mod damaged;
+mod frames;
 mod image_requests;
 mod kept_page;
 mod lineage;
@@ -24,10 +25,10 @@ mod waiters;
 
 pub use damaged::DamagedPages;
 pub use image_requests::ImageRequests;
-pub use kept_page::KeptPage;
+use kept_page::KeptPage;
 pub(in crate::timeline) use lineage::Lineage;
 pub(in crate::timeline) use page_cache::TimelinePages;
-pub use page_cache::{BudgetError, PageCache};
+pub use page_cache::{BudgetError, Hit, PageCache};
 pub use pages::{PageBatch, PageId, PageMaker};
 pub use values::ReadError;
 pub use wait::WaitError;

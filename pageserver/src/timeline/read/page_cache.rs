@@ -33,7 +33,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, OnceLock,
+        Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     },
 };
@@ -43,7 +43,7 @@ use ogel_ids::{Lsn, TenantId};
 use parking_lot::{Mutex, RwLock};
 use quick_cache::{Weighter, sync::Cache};
 
-use super::KeptPage;
+use super::{KeptPage, frames::Frames};
 use crate::{
     doorkeeper::Doorkeeper,
     keyspace::{Key, KeyKind},
@@ -52,7 +52,7 @@ use crate::{
 };
 
 /// What an entry costs beside its page, by estimate.
-const ENTRY_COST_BYTES: usize = 192;
+const ENTRY_COST_BYTES: usize = 256;
 const FRESH: u64 = 0;
 const OPEN: u64 = u64::MAX;
 
@@ -62,8 +62,7 @@ struct Entry {
     read_at: Lsn,
     /// [`FRESH`], [`OPEN`], or the LSN at which it was closed.
     state: AtomicU64,
-    page: Bytes,
-    checksum: OnceLock<u32>,
+    page: KeptPage,
     holder: Arc<TenantPages>,
 }
 
@@ -88,7 +87,7 @@ impl Entry {
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        self.holder.hold(-((self.page.len() + ENTRY_COST_BYTES) as i64));
+        self.holder.hold(-((self.page.bytes().len() + ENTRY_COST_BYTES) as i64));
     }
 }
 
@@ -100,7 +99,7 @@ struct ByLength;
 
 impl Weighter<EntryKey, Arc<Entry>> for ByLength {
     fn weight(&self, _: &EntryKey, entry: &Arc<Entry>) -> u64 {
-        (entry.page.len() + ENTRY_COST_BYTES) as u64
+        (entry.page.bytes().len() + ENTRY_COST_BYTES) as u64
     }
 }
 
@@ -117,6 +116,7 @@ pub struct PageCache {
     shares: Mutex<Shares>,
     next_space: Arc<AtomicU64>,
     doorkeeper: Arc<Doorkeeper>,
+    frames: Frames,
     metrics: Metrics,
 }
 
@@ -184,7 +184,13 @@ impl PageCache {
     /// Holds at most this much.
     pub fn new(total_bytes: u64, metrics: Metrics) -> Self {
         let shares = Shares { total_bytes, shared: entries(total_bytes), tenants: HashMap::new() };
-        Self { shares: Mutex::new(shares), next_space: Arc::default(), doorkeeper: Arc::default(), metrics }
+        Self {
+            shares: Mutex::new(shares),
+            next_space: Arc::default(),
+            doorkeeper: Arc::default(),
+            frames: Frames::default(),
+            metrics,
+        }
     }
 
     /// For a timeline that is opened.
@@ -193,7 +199,8 @@ impl PageCache {
             tenant: self.tenant(&mut self.shares.lock(), tenant),
             next_space: self.next_space.clone(),
             doorkeeper: self.doorkeeper.clone(),
-            place: RwLock::new(Place { epoch: u64::MAX, space: 0, entries: None }),
+            frames: self.frames.clone(),
+            place: RwLock::new(Place { epoch: u64::MAX, space: 0 }),
             erased: AtomicU64::new(0),
             used: AtomicBool::new(false),
         }
@@ -207,6 +214,14 @@ impl PageCache {
             Arc::new(TenantPages { share: RwLock::new(share), held_bytes: AtomicI64::new(0), metrics })
         };
         shares.tenants.entry(tenant).or_insert_with(new).clone()
+    }
+
+    /// Gives back the memory of pages that have left, and of tenants without open timeline or budget. Blocks.
+    pub fn trim(&self) {
+        let is_needed =
+            |pages: &Arc<TenantPages>| Arc::strong_count(pages) > 1 || pages.share.read().budget_bytes.is_some();
+        self.shares.lock().tenants.retain(|_, pages| is_needed(pages));
+        self.frames.trim();
     }
 
     /// Memory for all tenants together.
@@ -268,10 +283,27 @@ impl PageCache {
     }
 }
 
+/// A page of the cache, which stays for as long as this does.
+pub struct Hit(Arc<Entry>);
+
+impl std::ops::Deref for Hit {
+    type Target = KeptPage;
+
+    fn deref(&self) -> &KeptPage {
+        &self.0.page
+    }
+}
+
+impl AsRef<[u8]> for Hit {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
 /// What the cache says about a page.
 pub(in crate::timeline) enum Cached {
     /// It is this.
-    Valid(KeptPage),
+    Valid(Hit),
     /// Its version at this LSN is this; whether that is the newest is not known.
     Version(Lsn, Bytes),
     /// Nothing.
@@ -283,6 +315,7 @@ pub(in crate::timeline) struct TimelinePages {
     tenant: Arc<TenantPages>,
     next_space: Arc<AtomicU64>,
     doorkeeper: Arc<Doorkeeper>,
+    frames: Frames,
     place: RwLock<Place>,
     /// LSN of the newest tombstone.
     erased: AtomicU64,
@@ -295,7 +328,6 @@ pub(in crate::timeline) struct TimelinePages {
 struct Place {
     epoch: u64,
     space: u64,
-    entries: Option<Arc<Entries>>,
 }
 
 /// Nothing finds its pages again: when the timeline is opened once more, it has another space.
@@ -312,36 +344,41 @@ impl TimelinePages {
     fn with<T>(&self, with: impl FnOnce(&Entries, u64) -> T) -> T {
         let share = self.tenant.share.read();
         let place = self.place.read();
-        if place.epoch == share.epoch
-            && let Some(entries) = &place.entries
-        {
-            return with(entries, place.space);
+        if place.epoch == share.epoch {
+            return with(&share.entries, place.space);
         }
         drop(place);
         let mut place = self.place.write();
-        if place.epoch != share.epoch || place.entries.is_none() {
+        if place.epoch != share.epoch {
             let space = self.next_space.fetch_add(1, Ordering::Relaxed);
-            *place = Place { epoch: share.epoch, space, entries: Some(share.entries.clone()) };
+            *place = Place { epoch: share.epoch, space };
         }
         with(&share.entries, place.space)
     }
 
-    /// The page as of `at`, which the reader took from `last_record_lsn` or below.
-    pub fn get(&self, key: &Key, at: Lsn) -> Cached {
-        let metrics = &self.tenant.metrics;
-        let found = self.with(|entries, space| entries.get(&(space, *key)));
-        let Some(entry) = found.filter(|entry| entry.version <= at) else {
-            metrics.misses.inc();
-            return Cached::Nothing;
+    /// The pages as of `at`, which the reader took from `last_record_lsn` or below.
+    pub fn get(&self, keys: &[Key], at: Lsn) -> Vec<Cached> {
+        // Each lookup waits for memory. The pages that were found before are fetched meanwhile.
+        let found: Vec<_> = self.with(|entries, space| {
+            keys.iter().map(|key| entries.get(&(space, *key)).inspect(|entry| entry.page.prefetch())).collect()
+        });
+        let erased = Lsn(self.erased.load(Ordering::Acquire));
+        let (mut hits, mut hit_bytes) = (0, 0);
+        let judge = |found: Option<Arc<Entry>>| match found.filter(|entry| entry.version <= at) {
+            Some(entry) if at <= entry.read_at || erased <= entry.read_at && at <= entry.valid_through() => {
+                hits += 1;
+                hit_bytes += entry.page.bytes().len() as u64;
+                Cached::Valid(Hit(entry))
+            }
+            Some(entry) => Cached::Version(entry.version, Bytes::from_owner(Hit(entry))),
+            None => Cached::Nothing,
         };
-        let whole = Lsn(self.erased.load(Ordering::Acquire)) <= entry.read_at;
-        if at <= entry.read_at || whole && at <= entry.valid_through() {
-            metrics.hits.inc();
-            metrics.read_bytes.inc_by(entry.page.len() as u64);
-            return Cached::Valid(KeptPage::new(&entry.page, &entry.checksum));
-        }
-        metrics.misses.inc();
-        Cached::Version(entry.version, entry.page.clone())
+        let cached = found.into_iter().map(judge).collect();
+        let metrics = &self.tenant.metrics;
+        metrics.hits.inc_by(hits);
+        metrics.read_bytes.inc_by(hit_bytes);
+        metrics.misses.inc_by(keys.len() as u64 - hits);
+        cached
     }
 
     /// Notes that the page was read, and says whether it had been not long ago: then it is worth keeping.
@@ -354,12 +391,12 @@ impl TimelinePages {
         if read_at.0 == OPEN {
             return; // a read of everything that is there, published or not
         }
+        let Some(frame) = self.frames.copy(page) else { return };
         self.used.store(true, Ordering::Release);
         let tenant = &self.tenant;
         tenant.hold((page.len() + ENTRY_COST_BYTES) as i64);
-        let (page, holder) = (Bytes::copy_from_slice(page), tenant.clone());
-        let entry =
-            Arc::new(Entry { version, read_at, state: AtomicU64::new(FRESH), page, checksum: OnceLock::new(), holder });
+        let (page, holder) = (KeptPage::new(frame), tenant.clone());
+        let entry = Arc::new(Entry { version, read_at, state: AtomicU64::new(FRESH), page, holder });
         let inserted = self.with(|entries, space| {
             let place = (space, *key);
             // A look into the past does not push out what is newer.

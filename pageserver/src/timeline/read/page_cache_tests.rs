@@ -55,9 +55,9 @@ impl Race {
         let at = self.last_record_lsn.load(Ordering::Acquire).saturating_sub(back);
         let key = Key::rel_page(FORK, block);
         let mut read = Reconstruction::new(key, Lsn(at));
-        let found = match self.pages.get(&key, Lsn(at)) {
+        let found = match self.pages.get(&[key], Lsn(at)).remove(0) {
             Cached::Valid(page) => {
-                let page = page.bytes().clone();
+                let page = Bytes::from_owner(page);
                 self.hits.fetch_add(1, Ordering::Relaxed);
                 Some(page)
             }
@@ -127,7 +127,7 @@ fn an_entry_serves_from_its_version_to_the_next_one() {
     let cache = PageCache::new(1 << 20, Metrics::default());
     let pages = cache.timeline(TENANT);
     let key = Key::rel_page(FORK, 3);
-    let served = |at| matches!(pages.get(&key, Lsn(at)), Cached::Valid(_));
+    let served = |at| matches!(pages.get(&[key], Lsn(at)).remove(0), Cached::Valid(_));
     pages.insert(&key, Lsn(100), Lsn(150), b"page", || true);
     assert_eq!([99, 100, 150, 1000].map(served), [false, true, true, true]);
     let mut batch = WriteBatch::default();
@@ -166,7 +166,11 @@ fn budgets_bound_a_tenant_and_must_fit_the_total() {
     cache.set_total(6 << 20).unwrap();
     assert!(held(other) <= 2 << 20, "{}", held(other));
     cache.set_budget(TENANT, None).unwrap();
-    assert!(matches!(small.get(&Key::rel_page(FORK, 1999), Lsn(8)), Cached::Nothing), "its share is another now");
+    assert_eq!(cache.tenant_bytes(TENANT), (None, 0), "a quiet timeline keeps nothing of the old share");
+    assert!(
+        matches!(small.get(&[Key::rel_page(FORK, 1999)], Lsn(8)).remove(0), Cached::Nothing),
+        "its share is another now"
+    );
     drop((small, large));
 }
 
@@ -180,7 +184,7 @@ fn a_closed_timeline_leaves_no_pages() {
     let both_bytes = cache.used_bytes();
     drop(closed);
     assert_eq!(cache.used_bytes(), both_bytes / 2);
-    assert!(matches!(open.get(&key, Lsn(1)), Cached::Valid(_)));
+    assert!(matches!(open.get(&[key], Lsn(1)).remove(0), Cached::Valid(_)));
 }
 
 /// Pages that were read often stay before new ones, whoever reads those: without this a sleeping database's keep a reader out.
@@ -190,7 +194,7 @@ fn pages_of_a_timeline_at_rest_give_way_by_halves_where_others_need_room() {
     let awake = TenantId::from_bytes([8; 16]);
     let read = |pages: &TimelinePages| {
         for key in (0..3600).map(|block| Key::rel_page(FORK, block)) {
-            if !matches!(pages.get(&key, Lsn(8)), Cached::Valid(_)) {
+            if !matches!(pages.get(&[key], Lsn(8)).remove(0), Cached::Valid(_)) {
                 pages.insert(&key, Lsn(8), Lsn(8), &[0; 8192], || true);
             }
         }
@@ -212,5 +216,19 @@ fn pages_of_a_timeline_at_rest_give_way_by_halves_where_others_need_room() {
     let key = Key::rel_page(FORK, 0);
     lonely.insert(&key, Lsn(8), Lsn(8), b"page", || true);
     (0..32).for_each(|minute| lonely.give_way(minute));
-    assert!(matches!(lonely.get(&key, Lsn(8)), Cached::Valid(_)), "nobody needs its room");
+    assert!(matches!(lonely.get(&[key], Lsn(8)).remove(0), Cached::Valid(_)), "nobody needs its room");
+}
+
+#[test]
+fn a_closed_tenant_is_forgotten_but_not_its_budget() {
+    let cache = PageCache::new(8 << 20, Metrics::default());
+    let [open, closed, with_budget] = [1, 2, 3].map(|byte| TenantId::from_bytes([byte; 16]));
+    cache.set_budget(with_budget, Some(1 << 20)).unwrap();
+    let pages = cache.timeline(open);
+    drop(cache.timeline(closed));
+    cache.trim();
+    pages.insert(&Key::rel_page(FORK, 0), Lsn(8), Lsn(8), &[0; 8192], || true);
+    assert!(cache.tenant_bytes(open).1 > 8192);
+    assert_eq!(cache.tenant_bytes(with_budget).0, Some(1 << 20));
+    assert!(!cache.shares.lock().tenants.contains_key(&closed));
 }
