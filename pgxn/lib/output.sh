@@ -42,11 +42,12 @@ is_drawn() { [ -t 2 ] && [ "${OGEL_PG_PROGRESS:-}" != lines ]; }
 # The share of the log's usual length that is written; never 100 before the end.
 progress_show() {
 	local phase=$1 percent
+	is_drawn || [ $((SECONDS - PROGRESS_SAID)) -ge 30 ] || return 0
 	percent=$(($(wc -l <"$PROGRESS_LOG") * 100 / PROGRESS_LINES))
 	[ "$percent" -le 99 ] || percent=99
 	if is_drawn; then
 		printf '\r\033[Kpgxn: %s %2d%% %s %s' "$PROGRESS_TITLE" "$percent" "$(elapsed)" "$phase" >&2
-	elif [ $((SECONDS - PROGRESS_SAID)) -ge 30 ]; then
+	else
 		PROGRESS_SAID=$SECONDS
 		say "$PROGRESS_TITLE $percent% $(elapsed) $phase"
 	fi
