@@ -11,9 +11,7 @@
 //! 6. [`propose`] again: take Postgres' WAL from its walsender to the quorum, and report what the quorum has as
 //!    flushed. That report is what a commit waits for.
 //!
-//! [`host`] runs many of these supervisors, for branches that it is told. [`export`] writes a folder for stock
-//! PostgreSQL instead. A replica has lives without a reign: [`follow`]. [`upgrade`] makes a timeline of the next major
-//! version.
+//! A replica has lives without a reign: [`follow`]. The command line, HTTP and the host are in `compute/program`.
 //!
 //! [`life::supervisor`] repeats this when Postgres dies, and ends for good when it is stopped or fenced.
 //!
@@ -23,14 +21,10 @@
 pub mod basebackup;
 pub mod config;
 pub mod exit_code;
-pub mod export;
 pub mod follow;
-pub mod host;
-pub mod http;
 pub mod life;
 pub mod limits;
 pub mod pageserver;
 pub mod postgres;
 pub mod propose;
-pub mod upgrade;
-mod volatile_file;
+pub mod volatile_file;

@@ -9,9 +9,11 @@ use ogel_object_store::RemoteArgs;
 use ogel_pgwire::{Address, Endpoint};
 use ogel_service::{auth::AuthArgs, config::ServiceArgs};
 
+const TOOLS_HELP: &str = "Tools: pageserver layer dump FILE, pageserver layer check FILE, pageserver check --remote URL, pageserver store copy (each with --help)";
+
 /// Serves every page of its timelines at every LSN, from the WAL that safekeepers hold.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "pageserver", version, after_help = crate::tools::HELP)]
+#[command(name = "pageserver", version, after_help = TOOLS_HELP)]
 pub struct Config {
     /// Settings that every service has.
     #[command(flatten)]

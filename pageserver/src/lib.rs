@@ -6,15 +6,14 @@
 //! from the layers, newest first, and `wal-decoder`'s redo makes the page.
 //!
 //! Timelines come from a [`template`], as a [`branch`] of another's history, or by an [`upgrade`] to a newer
-//! PostgreSQL. [`basebackup`] makes what a compute needs beside pages. [`pageserver`] holds all timelines of a process,
-//! and [`http`] shows and creates them.
+//! PostgreSQL. [`basebackup`] makes what a compute needs beside pages. [`pageserver`] holds all timelines of a process.
+//! HTTP and the tools are in `pageserver/program`.
 
 pub mod basebackup;
 pub mod branch;
 pub mod config;
 mod doorkeeper;
 pub mod failpoints;
-pub mod http;
 pub mod keyspace;
 pub mod layer;
 pub mod manifest;
@@ -24,11 +23,10 @@ pub mod page_service;
 pub mod pageserver;
 pub mod remote;
 pub mod shared_folder;
-mod stored_version;
+pub mod stored_version;
 pub mod template;
 pub mod tenant_config;
 pub mod timeline;
-pub mod tools;
 pub mod upgrade;
 
 /// Here, so that benchmarks measure with it too.

@@ -1,4 +1,4 @@
-//! Tests of a pageserver that runs in the test, or as a process of its own: one program, since each one more takes as long to build as these together.
+//! Tests of a pageserver that runs in the test: one program, since each one more takes as long to build as these together.
 //! Files of their own change or measure what all of a process shares.
 #![allow(clippy::unwrap_used)] // a test that panics has failed
 
@@ -6,13 +6,9 @@ mod activity;
 mod bad_days;
 mod branches;
 mod handover;
-mod http_api;
 mod ingest;
-mod killed;
 mod layer_file;
 mod layer_model;
 mod object_store;
 mod stock_cluster;
 mod support;
-mod tools;
-mod upgrades;

@@ -6,7 +6,8 @@ import pytest
 
 from harness.cluster import ROOT
 
-CRATES = [path.parent for path in sorted(ROOT.glob("*/Cargo.toml")) if "autotests = false" in path.read_text()]
+MANIFESTS = sorted([*ROOT.glob("*/Cargo.toml"), *ROOT.glob("*/program/Cargo.toml")])
+CRATES = [path.parent for path in MANIFESTS if "autotests = false" in path.read_text()]
 
 
 @pytest.mark.parametrize("crate", CRATES, ids=lambda crate: crate.name)

@@ -257,7 +257,7 @@ impl Starter<'_> {
                 tracing::warn!("no quorum takes the first WAL: clients can read, commits wait; see the safekeepers");
             }
         }
-        crate::http::publishing::prepare(&socket, &self.config.pg_settings).await;
+        crate::postgres::publishers::prepare(&socket, &self.config.pg_settings).await;
         if let Some((_, gate)) = self.clients {
             gate.open(postmaster)?;
         }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::bail;
+use futures::future::LocalBoxFuture;
 use ogel_ids::Term;
 
 use crate::{
@@ -94,7 +95,13 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// Until a stop or a fence, or until it makes no sense to go on. Must run on the main thread, see [`Postmaster::spawn`].
-    pub async fn run(mut self) -> anyhow::Result<Outcome> {
+    ///
+    /// Boxed, so that it is compiled and optimised with this crate: an `async fn` is compiled with its caller.
+    pub fn run(self) -> LocalBoxFuture<'static, anyhow::Result<Outcome>> {
+        Box::pin(self.supervise())
+    }
+
+    async fn supervise(mut self) -> anyhow::Result<Outcome> {
         let replica = self.position.clone().map(|position| anyhow::Ok((position, Lease::new()?))).transpose()?;
         let outcome = self.lives(replica.as_ref()).await;
         if let Some((_, lease)) = replica {

@@ -12,6 +12,7 @@ pub mod listen;
 pub mod not_started;
 pub mod postmaster;
 pub mod processes;
+pub mod publishers;
 pub mod run_user;
 pub mod session;
 pub mod settings;

@@ -16,6 +16,7 @@
 //! generation, nobody reads those that came after the takeover, and it learns of it before it acknowledges anything.
 
 pub mod at_rest;
+pub mod check;
 pub mod claim;
 pub mod layout;
 pub mod manifest_log;

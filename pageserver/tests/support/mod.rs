@@ -2,7 +2,6 @@
 #![allow(dead_code)] // each test file uses its own part
 
 pub mod data_directory;
-pub mod process;
 pub mod stock_postgres;
 pub mod wal_writer;
 

@@ -179,8 +179,9 @@ fn a_check_goes_by_the_stores_clock() {
     world.runtime.block_on(async {
         world.remote.put_new(&layout::layer(TENANT, timeline_id(0), name), "on its way").await.unwrap();
         let ahead_s = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 + 2 * 86_400;
-        let mut report = crate::tools::check(&world.remote, None, false, ahead_s, false).await.unwrap();
-        let has_orphan = |report: &crate::tools::Report| report.problems.iter().any(|problem| problem.kind == "orphan");
+        let mut report = crate::remote::check::check(&world.remote, None, false, ahead_s, false).await.unwrap();
+        let has_orphan =
+            |report: &crate::remote::check::Report| report.problems.iter().any(|problem| problem.kind == "orphan");
         assert!(has_orphan(&report));
         report.spare_fresh(&world.remote).await;
         assert!(!has_orphan(&report), "somebody is told to delete a layer that is about to be named");

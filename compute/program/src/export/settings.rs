@@ -1,0 +1,119 @@
+//! The configuration files of an export. Each setting that the copy needs to be safe stands there with its reason.
+
+use std::collections::BTreeMap;
+
+use compute::postgres::versioned_settings;
+use ogel_api::postgres::PgMajor;
+use wal_decoder::{checkpoint_state::ServerSettings, control_file::ControlFile};
+
+use super::Config;
+
+/// Has the token of a follower, as libpq reads passwords.
+pub const PASSWORD_FILE: &str = "ogel.pgpass";
+
+const HEAD: &str = "\
+# Written by `ogel export`. What is not named here has PostgreSQL's default; of two lines for one setting the later counts.
+
+# Only the owner of this folder can connect, by the unix socket. Others need listen_addresses, and a password (pg_hba.conf).
+listen_addresses = ''
+unix_socket_permissions = 0700
+
+# As on every branch.
+datestyle = 'iso, mdy'
+timezone = 'UTC'
+log_timezone = 'UTC'
+default_text_search_config = 'pg_catalog.english'
+";
+
+/// H49.
+const NO_SUBSCRIPTIONS: &str = "
+# Subscriptions of this copy would take the changes that are meant for the original: both use the same slots of their publishers.
+# Remove this line when the original subscribes no more.
+max_logical_replication_workers = 0
+";
+
+const FOLLOWER: &str = "
+# The branch's WAL has no full-page images, so nothing mends a page that a power cut left half written. Export again after a power
+# cut or a crash of this machine, unless its file system writes 8 KB whole. A promoted server is safe from its first CHECKPOINT on.
+# After SELECT pg_promote(), remove these lines.
+wal_receiver_timeout = '15s'
+wal_retrieve_retry_interval = '1s'
+";
+
+const HBA: &str = "\
+# The unix socket is open to the owner of this folder only (unix_socket_permissions).
+local all         all     trust
+local replication all     trust
+host  all         all all scram-sha-256
+";
+
+/// Names and contents. `settings` are those of the branch that its version knows.
+pub fn files(
+    config: &Config,
+    (version, mut settings): (PgMajor, BTreeMap<String, String>),
+    control: &ControlFile,
+) -> Vec<(&'static str, String)> {
+    let limits = versioned_settings::split_limits(version, &config.pg_settings);
+    settings.extend(limits.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut conf = [HEAD, &of_the_branch(&settings), &of_the_wal(&control.settings), NO_SUBSCRIPTIONS].concat();
+    let mut files = vec![("pg_hba.conf", HBA.to_owned()), ("pg_ident.conf", String::new())];
+    files.push(("postgresql.auto.conf", String::new()));
+    if config.follow {
+        conf += FOLLOWER;
+        conf += &line("primary_conninfo", &primary_conninfo(config));
+        files.push(("standby.signal", String::new()));
+        files.extend(config.follower_token.iter().map(|token| (PASSWORD_FILE, format!("*:*:*:*:{token}\n"))));
+    }
+    files.push(("postgresql.conf", conf));
+    files
+}
+
+/// What names code or files is left to the owner. Stock may lack a library, and one that runs jobs would run them a second time (H49). Whoever
+/// chose a project's settings must not get a command run on the machine of whoever exports it.
+fn of_the_branch(settings: &BTreeMap<String, String>) -> String {
+    let lines = settings.iter().filter(|(name, _)| !name.starts_with("ogel.")).map(|(name, value)| {
+        let names_code =
+            ["_libraries", "_library", "_command", "_provider", "_control_path"].iter().any(|end| name.ends_with(end));
+        let reason =
+            "# Use this when you trust it, when it is installed, and when its jobs run on the original no more.\n#";
+        format!("{}{}", if names_code || name.starts_with("include") { reason } else { "" }, line(name, value))
+    });
+    let lines: String = lines.collect();
+    if lines.is_empty() { lines } else { format!("\n# The branch's own settings.\n{lines}") }
+}
+
+fn of_the_wal(settings: &ServerSettings) -> String {
+    let ServerSettings { max_connections, max_worker_processes, max_wal_senders, .. } = settings;
+    let ServerSettings { max_prepared_xacts, max_locks_per_xact, track_commit_timestamp, .. } = settings;
+    let wal_level = if settings.wal_level >= 2 { "logical" } else { "replica" };
+    format!(
+        "
+# As the branch ran. Prepared transactions and commit times need them, and a standby needs these numbers or higher ones.
+wal_level = {wal_level}
+max_connections = {max_connections}
+max_worker_processes = {max_worker_processes}
+max_wal_senders = {max_wal_senders}
+max_prepared_transactions = {max_prepared_xacts}
+max_locks_per_transaction = {max_locks_per_xact}
+track_commit_timestamp = {track_commit_timestamp}
+"
+    )
+}
+
+/// Any safekeeper will do. In random order, so that one that takes connections and then fails is not asked for ever.
+fn primary_conninfo(config: &Config) -> String {
+    let addresses = config.safekeepers.iter().filter_map(|address| address.rsplit_once(':'));
+    let (hosts, ports): (Vec<_>, Vec<_>) = addresses.map(|(host, port)| (host.trim_matches(['[', ']']), port)).unzip();
+    let password = config.follower_token.as_ref().map_or(String::new(), |_| format!(" passfile={PASSWORD_FILE}"));
+    format!(
+        "host={} port={} load_balance_hosts=random user=follower{password} options='-c ogel.tenant={} -c ogel.timeline={}'",
+        hosts.join(","),
+        ports.join(","),
+        config.tenant,
+        config.timeline
+    )
+}
+
+fn line(name: &str, value: &str) -> String {
+    format!("{name} = '{}'\n", value.replace('\\', r"\\").replace('\'', "''"))
+}

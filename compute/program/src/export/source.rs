@@ -1,0 +1,101 @@
+//! The pageserver's commands for an export, and the lease that keeps its moment (H50).
+
+use std::{
+    convert::Infallible,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use anyhow::{Context, anyhow};
+use compute::{
+    basebackup::{self, Manifest},
+    postgres::run_user::RunUser,
+};
+use ogel_ids::{Lsn, TenantId, TimelineId};
+use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint, WireError, sqlstate};
+
+use super::{config::Moment, say};
+
+const LEASE: Duration = Duration::from_secs(15 * 60);
+/// Several renewals in a row may fail before the lease ends.
+const RENEW_EVERY: Duration = Duration::from_secs(2 * 60);
+/// For a word about the lease. One that is not given back ends by itself.
+const LEASE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// A timeline on its pageserver.
+pub struct Source {
+    options: ConnectOptions,
+    tenant: TenantId,
+    timeline: TimelineId,
+    lease: String,
+    may_be_leased: AtomicBool,
+}
+
+impl Source {
+    /// Nothing is asked yet.
+    pub fn new(pageserver: Endpoint, tenant: TenantId, timeline: TimelineId) -> anyhow::Result<Self> {
+        let random = getrandom::u64().map_err(|error| anyhow!("the system gives no random bytes: {error}"))?;
+        Ok(Self {
+            options: ConnectOptions::new(pageserver),
+            tenant,
+            timeline,
+            lease: format!("{random:016x}"),
+            may_be_leased: AtomicBool::new(false),
+        })
+    }
+
+    /// Leases the moment, and unpacks its basebackup into `folder`.
+    pub async fn begin(&self, at: Option<Moment>, folder: &Path) -> anyhow::Result<Manifest> {
+        let client = Client::connect(&self.options).await;
+        let client = client.with_context(|| format!("the pageserver {} cannot be used", self.options.endpoint))?;
+        let moment = at.map_or("head".to_owned(), |at| at.to_string());
+        self.may_be_leased.store(true, Ordering::Relaxed);
+        let copy = match client.copy_out(&self.command("export", &format!("{} {moment}", self.lease))).await {
+            Err(WireError::Server(error))
+                if error.sqlstate == sqlstate::SYNTAX_ERROR && error.message.contains("pagestream") =>
+            {
+                anyhow::bail!("the pageserver {} is too old to know exports: update it", self.options.endpoint)
+            }
+            copy => copy?,
+        };
+        let manifest = basebackup::receive(copy, folder, RunUser::Same).await?;
+        manifest.check((self.tenant, self.timeline, manifest.lsn))?;
+        Ok(manifest)
+    }
+
+    /// Asks for the pages of these runs, as the protocol writes them.
+    pub async fn pages(&self, lsn: Lsn, runs: &str) -> Result<CopyOut, WireError> {
+        Client::connect(&self.options).await?.copy_out(&self.command("export_pages", &format!("{lsn} {runs}"))).await
+    }
+
+    /// Keeps the moment until it is dropped. Where a lease ends all the same, the pageserver refuses pages: it never sends wrong ones.
+    pub async fn renew_lease(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            if let Err(error) = self.lease_for(LEASE).await {
+                say(&format!("the moment's lease was not renewed: {error}"));
+            }
+        }
+    }
+
+    /// Has the lease end after so long.
+    pub async fn leave(&self, after: Duration) {
+        if self.may_be_leased.load(Ordering::Relaxed)
+            && let Err(error) = self.lease_for(after).await
+            && !after.is_zero()
+        {
+            say(&format!("the moment's lease was not renewed ({error}): start the follower soon"));
+        }
+    }
+
+    async fn lease_for(&self, length: Duration) -> Result<(), WireError> {
+        let command = self.command("export_lease", &format!("{} {}", self.lease, length.as_secs()));
+        let told = async { Client::connect(&self.options).await?.simple_query(&command).await.map(drop) };
+        tokio::time::timeout(LEASE_PATIENCE, told).await.unwrap_or(Err(WireError::TimedOut("renewing a lease")))
+    }
+
+    fn command(&self, name: &str, rest: &str) -> String {
+        format!("{name} 1 {} {} {rest}", self.tenant, self.timeline)
+    }
+}

@@ -1,0 +1,82 @@
+//! Data folders of computes that have ended: moved out of the way at once, so that the next compute can have the place, and deleted behind that.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use compute::life::{data_dir, leftovers::Leftovers};
+use ogel_service::privacy::{self, Others};
+
+/// Where they wait.
+pub struct EndedFolders {
+    folder: PathBuf,
+    next: AtomicU64,
+    leftovers: Leftovers,
+}
+
+impl EndedFolders {
+    /// Below the host's folder. What an earlier host has left there, and in `computes`, is deleted, too: what it holds is with the storage.
+    pub fn new(folder: PathBuf, computes: &Path) -> io::Result<Self> {
+        privacy::create_folder(&folder, Others::StayOut)?;
+        let names = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().collect::<Vec<_>>();
+        let (left, leftovers) = (names(&folder), Leftovers::start()?);
+        let numbers = left.iter().filter_map(|entry| entry.file_name().to_str()?.parse::<u64>().ok());
+        let next = AtomicU64::new(numbers.max().map_or(0, |last| last + 1));
+        let ended = Self { folder, next, leftovers };
+        left.iter().for_each(|entry| ended.delete(entry.path()));
+        for folder in names(computes).iter().map(fs::DirEntry::path) {
+            if folder.join(data_dir::MARKER).exists() {
+                ended.take(&folder)?;
+            }
+        }
+        Ok(ended)
+    }
+
+    /// Takes a compute's folder, if it is there. Nothing works in it any more.
+    pub fn take(&self, compute: &Path) -> io::Result<()> {
+        let place = self.folder.join(self.next.fetch_add(1, Ordering::Relaxed).to_string());
+        match fs::rename(compute, &place) {
+            Ok(()) => self.delete(place),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Waits until nothing of them is left.
+    pub async fn deleted(&self) {
+        self.leftovers.deleted().await;
+    }
+
+    fn delete(&self, folder: PathBuf) {
+        let large = data_dir::large_files(&folder);
+        self.leftovers.delete(folder, &large);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_place_is_free_at_once() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (computes, ended) = (folder.path().join("computes"), folder.path().join("ended"));
+        let make = |path: &Path| {
+            fs::create_dir_all(path.join("lives/1/pgdata")).expect("folders");
+            fs::write(path.join(data_dir::MARKER), "1\n").expect("a file");
+        };
+        make(&computes.join("left"));
+        make(&ended.join("7"));
+        let folders = EndedFolders::new(ended.clone(), &computes).expect("writable");
+        assert!(!computes.join("left").exists(), "the next one with this name needs the place");
+        make(&computes.join("ep-1"));
+        folders.take(&computes.join("ep-1")).expect("moved");
+        assert!(!computes.join("ep-1").exists());
+        folders.take(&computes.join("ep-1")).expect("it is gone already");
+        folders.deleted().await;
+        assert_eq!(fs::read_dir(&ended).expect("there").count(), 0);
+    }
+}

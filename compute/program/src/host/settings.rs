@@ -1,0 +1,89 @@
+//! Whether PostgreSQL takes settings: whoever saves them is told, instead of everybody whom the next start keeps waiting.
+
+use std::{collections::BTreeMap, path::Path, process::Stdio, time::Duration};
+
+use anyhow::{bail, ensure};
+use compute::postgres::{not_started, settings, versioned_settings};
+use ogel_api::postgres::{DESCRIBE, PgMajor, meant_settings};
+use tokio::{process::Command, time::timeout};
+
+/// For a program that reads its arguments and prints a line.
+const LONGEST: Duration = Duration::from_secs(10);
+const PRELOADED: &str = "shared_preload_libraries";
+const SHARED_BUFFERS: &str = "shared_buffers";
+const PAGE_BYTES: u64 = 8192;
+
+/// The PostgreSQL that is asked.
+pub struct Postgres<'a> {
+    /// Its major version.
+    pub major: PgMajor,
+    /// Where it is installed.
+    pub prefix: &'a Path,
+    /// The folders that have its libraries.
+    pub libraries: Vec<&'a Path>,
+    /// The system user that it runs as, if not as this program's.
+    pub user: Option<u32>,
+    /// What a compute may have, its shared buffers included.
+    pub memory_bytes: u64,
+}
+
+/// Fails when a compute would not start with these.
+pub async fn check(postgres: &Postgres<'_>, settings: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    for (name, value) in settings {
+        check_text(name, value)?;
+        if let Some(since) = versioned_settings::introduced_after(postgres.major, name) {
+            bail!("{name} is a setting of PostgreSQL {since}, and this branch has {}", postgres.major);
+        }
+    }
+    let texts: Vec<String> = settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let settings = settings::parse_user_settings(&texts)?;
+    let preloaded = settings.get(PRELOADED).map(String::as_str).unwrap_or_default();
+    for library in preloaded.split(',').map(|name| name.trim().trim_matches('"')).filter(|name| !name.is_empty()) {
+        let name = library.trim_start_matches("$libdir/");
+        let is_there = |folder: &&Path| [name, &format!("{name}.so")].iter().any(|file| folder.join(file).is_file());
+        ensure!(
+            postgres.libraries.iter().any(is_there),
+            "{PRELOADED} names {library}, which this PostgreSQL does not have"
+        );
+    }
+    ask(postgres, &settings).await
+}
+
+/// Fails on what cannot be handed on to a compute.
+pub fn check_text(name: &str, value: &str) -> anyhow::Result<()> {
+    ensure!(!value.contains(';'), "the setting {name} has a semicolon in its value, which a compute cannot be told");
+    Ok(())
+}
+
+/// It prints one of its settings after it has read all others, and starts nothing. That one is a number of pages.
+async fn ask(postgres: &Postgres<'_>, settings: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    let mut command = Command::new(postgres.prefix.join("bin").join("postgres"));
+    if let Some(user) = postgres.user {
+        command.uid(user).gid(user);
+    }
+    command.args(["-C", SHARED_BUFFERS, "-D", "/", "-c", "config_file=/dev/null", "-c", "log_line_prefix="]);
+    for (name, value) in settings {
+        command.arg("-c").arg(format!("{name}={value}"));
+    }
+    let asked = command.env_clear().stdin(Stdio::null()).kill_on_drop(true).output();
+    // If it cannot be asked, the start will tell.
+    let Ok(Ok(said)) = timeout(LONGEST, asked).await else { return Ok(()) };
+    let errors = String::from_utf8_lossy(&said.stderr);
+    let part = |kind| errors.lines().find_map(|line| Some(line.split_once(kind)?.1.trim()));
+    let Some(cause) = part("FATAL:") else {
+        let pages = String::from_utf8_lossy(&said.stdout).trim().parse::<u64>().unwrap_or(0);
+        let value = settings.get(SHARED_BUFFERS).map(String::as_str);
+        ensure!(
+            pages.saturating_mul(PAGE_BYTES) < postgres.memory_bytes,
+            "{}: a compute may have {} MB of memory here",
+            not_started::too_large(SHARED_BUFFERS, value),
+            postgres.memory_bytes >> 20
+        );
+        return Ok(());
+    };
+    let described = Command::new(postgres.prefix.join("bin").join("postgres")).arg(DESCRIBE).output().await;
+    let described = described.map(|all| String::from_utf8_lossy(&all.stdout).into_owned()).unwrap_or_default();
+    let meant = meant_settings(cause, &described);
+    let more: Vec<&str> = ["DETAIL:", "HINT:"].into_iter().filter_map(part).chain(meant.as_deref()).collect();
+    if more.is_empty() { bail!("{cause}") } else { bail!("{cause}: {}", more.join(" ")) }
+}

@@ -1,0 +1,28 @@
+//! A replica replays all WAL since the writer's last checkpoint before it opens: so the writer makes one when that is much.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use compute::postgres::session;
+
+use super::socket::Socket;
+
+/// Replaying less takes no longer than a checkpoint.
+const WORTH_A_CHECKPOINT_BYTES: u64 = 4 << 20;
+/// The checkpoint goes on after that, and the replica starts from the one before.
+const WITHIN: Duration = Duration::from_secs(5);
+
+/// Has the writer behind `socket` make a checkpoint if much WAL lies behind its last one, or `always`. Tells whether it has.
+pub async fn make(socket: &Socket, always: bool) -> anyhow::Result<bool> {
+    let made = async {
+        let mut client = session::connect(&socket.path()).await?.context("no database takes connections")?;
+        let query = "SELECT pg_current_wal_insert_lsn() - redo_lsn AS bytes FROM pg_control_checkpoint()";
+        let behind: u64 = client.simple_query(query).await?.value(0, "bytes").context("no answer")?.parse()?;
+        let is_worth_it = always || behind > WORTH_A_CHECKPOINT_BYTES;
+        if is_worth_it {
+            client.simple_query("CHECKPOINT").await?;
+        }
+        Ok(is_worth_it)
+    };
+    tokio::time::timeout(WITHIN, made).await.context("the checkpoint takes long")?
+}

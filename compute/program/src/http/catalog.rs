@@ -1,0 +1,201 @@
+//! Roles and databases, seen and changed by the supervisor (`GET` and `POST /v1/catalog`): whoever runs this compute
+//! needs no password for that, and the roles that it makes are no superusers.
+
+use std::path::Path;
+
+use compute::postgres::session;
+use ogel_api::catalog::{Catalog, Change, Database, Role};
+use ogel_pgwire::{Client, WireError};
+use ogel_service::http::ApiError;
+
+use super::sql::{connect, identifier, literal, refused};
+
+/// What the owner of a database expects to do beyond it: to see and change all data, to see what the server does, to
+/// end sessions, to subscribe.
+const OWNERS_ROLES: &str = "pg_read_all_data, pg_write_all_data, pg_monitor, pg_signal_backend, pg_checkpoint, pg_maintain, pg_create_subscription";
+/// Statements with verifiers must not reach Postgres' log.
+const QUIET: &str =
+    "SET log_statement = 'none'; SET log_min_duration_statement = -1; SET log_min_error_statement = 'panic'";
+/// Names of PostgreSQL's own objects have so many bytes at most; what is longer would be cut.
+const MAX_NAME_BYTES: usize = 63;
+
+/// When the role and the database `postgres`, which every new cluster has, are among those that there are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum First {
+    /// When somebody has given the role a password: before, nobody can use them.
+    WithPassword,
+    /// Clients need none.
+    Always,
+}
+
+/// What there is.
+pub async fn read(socket: Option<&Path>, first: First) -> Result<Catalog, ApiError> {
+    let mut client = connect(socket).await?;
+    read_with(&mut client, first).await.map_err(refused)
+}
+
+/// Makes the changes in order, up to the first that fails. Returns what there is then.
+pub async fn change(socket: Option<&Path>, changes: &[Change], first: First) -> Result<Catalog, ApiError> {
+    for name in changes.iter().flat_map(names) {
+        check_name(name)?;
+    }
+    let mut client = connect(socket).await?;
+    client.simple_query(QUIET).await.map_err(refused)?;
+    for change in changes {
+        if let (Change::DropRole { name }, Some(socket)) = (change, socket) {
+            hand_over(&mut client, socket, name).await.map_err(refused)?;
+        }
+        let mut statements = statements(change);
+        if let Change::CreateRole { name, .. } = change {
+            statements.extend(let_owners_grant(&mut client, name).await.map_err(refused)?);
+            // All of it, or nothing.
+            statements = vec![statements.join("; ")];
+        }
+        for statement in statements {
+            client.simple_query(&statement).await.map_err(refused)?;
+        }
+        if matches!(change, Change::CreateRole { .. }) {
+            compute::postgres::publishers::let_owners_replicate(&mut client).await.map_err(refused)?;
+        }
+    }
+    read_with(&mut client, first).await.map_err(refused)
+}
+
+/// PostgreSQL lets the role that makes another one grant it, to itself too: without that, nobody could give the new one
+/// a table. The supervisor makes it for those who own the databases.
+async fn let_owners_grant(client: &mut Client, role: &str) -> Result<Vec<String>, WireError> {
+    let query = format!(
+        "SELECT format('GRANT %I TO %I WITH ADMIN TRUE, INHERIT FALSE, SET FALSE', {}, rolname) FROM pg_roles
+         WHERE NOT rolsuper AND oid IN (SELECT datdba FROM pg_database)",
+        literal(role),
+    );
+    Ok(client.simple_query(&query).await?.rows.into_iter().filter_map(|mut row| row.pop()?).collect())
+}
+
+/// What a role has goes to the owners of the databases, for nobody else in them may give it away. Only if all of it can
+/// go; otherwise the role stays, and PostgreSQL says why.
+async fn hand_over(client: &mut Client, socket: &Path, role: &str) -> Result<(), WireError> {
+    // Views and functions act with the rights of their owners. Those of a role that may do less must not get more by
+    // this, nor anything a superuser's.
+    let query = format!(
+        "WITH leaver AS (SELECT oid FROM pg_roles WHERE rolname = {role})
+         SELECT datname, owner.rolname, datallowconn AND NOT owner.rolsuper AND datdba <> leaver.oid
+             AND pg_has_role(leaver.oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(leaver.oid, 'pg_write_all_data', 'USAGE')
+         FROM leaver, pg_database AS database JOIN pg_roles AS owner ON owner.oid = datdba
+         WHERE datdba = leaver.oid OR database.oid IN
+             (SELECT CASE dbid WHEN 0 THEN objid ELSE dbid END FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = leaver.oid)",
+        role = literal(role),
+    );
+    let mut databases = Vec::new();
+    for row in client.simple_query(&query).await?.rows {
+        let [Some(database), Some(owner), Some(can_go)] = row.as_slice() else { return Ok(()) };
+        if can_go != "t" {
+            return Ok(());
+        }
+        databases.push((database.clone(), owner.clone()));
+    }
+    let role = identifier(role);
+    for (database, owner) in databases {
+        let Some(mut client) = session::connect_to(socket, &database).await? else { return Ok(()) };
+        let owner = identifier(&owner);
+        client.simple_query(&format!("REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}")).await?;
+    }
+    Ok(())
+}
+
+async fn read_with(client: &mut Client, first: First) -> Result<Catalog, WireError> {
+    let always = first == First::Always;
+    let roles = client
+        .simple_query(&format!(
+            "SELECT rolname, rolpassword FROM pg_authid
+             WHERE oid >= 16384 OR rolpassword IS NOT NULL OR {always} AND rolname = 'postgres' ORDER BY oid",
+        ))
+        .await?
+        .rows
+        .into_iter()
+        .filter_map(|mut row| Some(Role { verifier: row.pop()?, name: row.pop()?? }))
+        .collect();
+    let databases = client
+        .simple_query(&format!(
+            "SELECT datname, pg_get_userbyid(datdba) FROM pg_database WHERE NOT datistemplate
+             AND ({always} OR oid >= 16384 OR datdba IN (SELECT oid FROM pg_authid WHERE rolpassword IS NOT NULL)) ORDER BY oid",
+        ))
+        .await?
+        .rows
+        .into_iter()
+        .filter_map(|mut row| Some(Database { owner: row.pop()??, name: row.pop()?? }))
+        .collect();
+    Ok(Catalog { roles, databases })
+}
+
+/// What a change consists of. Each text is a transaction of its own.
+fn statements(change: &Change) -> Vec<String> {
+    match change {
+        Change::CreateRole { name, verifier } => {
+            let login = verifier.as_ref().map_or("NOLOGIN".into(), |text| format!("LOGIN PASSWORD {}", literal(text)));
+            let name = identifier(name);
+            vec![format!(
+                "CREATE ROLE {name} CREATEDB CREATEROLE BYPASSRLS {login}; GRANT {OWNERS_ROLES} TO {name} WITH ADMIN OPTION"
+            )]
+        }
+        Change::SetPassword { name, verifier } => {
+            vec![format!("ALTER ROLE {} LOGIN PASSWORD {}", identifier(name), literal(verifier))]
+        }
+        Change::DropRole { name } => vec![format!("DROP ROLE {}", identifier(name))],
+        Change::CreateDatabase { name, owner } => {
+            vec![format!("CREATE DATABASE {} OWNER {}", identifier(name), identifier(owner))]
+        }
+        Change::AlterDatabase { name, new_name, owner } => {
+            let name = identifier(name);
+            let owner = owner.as_ref().map(|owner| format!("ALTER DATABASE {name} OWNER TO {}", identifier(owner)));
+            let renamed = new_name.as_ref().map(|new| format!("ALTER DATABASE {name} RENAME TO {}", identifier(new)));
+            owner.into_iter().chain(renamed).collect()
+        }
+        Change::DropDatabase { name } => vec![format!("DROP DATABASE {} WITH (FORCE)", identifier(name))],
+    }
+}
+
+fn names(change: &Change) -> Vec<&str> {
+    match change {
+        Change::CreateRole { name, .. }
+        | Change::SetPassword { name, .. }
+        | Change::DropRole { name }
+        | Change::DropDatabase { name } => vec![name],
+        Change::CreateDatabase { name, owner } => vec![name, owner],
+        Change::AlterDatabase { name, new_name, owner } => {
+            [Some(name), new_name.as_ref(), owner.as_ref()].into_iter().flatten().map(String::as_str).collect()
+        }
+    }
+}
+
+fn check_name(name: &str) -> Result<(), ApiError> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(char::is_control) {
+        let error = format!("{name:?} cannot be the name of a role or database");
+        return Err(ApiError::bad_request(
+            error,
+            format!("use 1 to {MAX_NAME_BYTES} bytes, without control characters"),
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_texts_cannot_end_their_quotes() {
+        let verifier = Some("x', SUPERUSER --".into());
+        let role = statements(&Change::CreateRole { name: "a\" SUPERUSER --".into(), verifier }).remove(0);
+        assert!(role.starts_with("CREATE ROLE \"a\"\" SUPERUSER --\" CREATEDB"), "{role}");
+        assert!(role.contains("LOGIN PASSWORD 'x'', SUPERUSER --';"), "{role}");
+    }
+
+    #[test]
+    fn names_that_would_be_cut_are_refused() {
+        for bad in ["", &"x".repeat(64), "a\0b", "a\nb"] {
+            assert!(check_name(bad).is_err(), "{bad:?}");
+        }
+        assert!(check_name("Größe \"1\"").is_ok());
+    }
+}

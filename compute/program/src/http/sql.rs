@@ -1,0 +1,60 @@
+//! SQL on behalf of a request: a session for it, and PostgreSQL's errors as answers over HTTP.
+
+use std::path::Path;
+
+use compute::postgres::session;
+use ogel_pgwire::{Client, WireError, sqlstate};
+use ogel_service::http::ApiError;
+
+/// Something with that name is there already.
+const TAKEN: [&str; 2] = ["42710", "42P04"];
+/// There is no such role, or database.
+const MISSING: [&str; 2] = [sqlstate::UNDEFINED_OBJECT, sqlstate::INVALID_CATALOG_NAME];
+/// A name that PostgreSQL keeps for itself, one that is too long, a value that it does not take.
+const UNUSABLE: [&str; 4] = ["42939", "42622", sqlstate::INVALID_PARAMETER_VALUE, "42602"];
+/// A role that still owns something, or may use it.
+const NEEDED: &str = "2BP01";
+
+/// A session of the supervisor, in any database.
+pub async fn connect(socket: Option<&Path>) -> Result<Client, ApiError> {
+    let socket = socket.ok_or_else(|| ApiError::unavailable("Postgres does not run yet", "ask again when it does"))?;
+    session::connect(socket).await.map_err(refused)?.ok_or_else(|| {
+        let closed = session::DATABASES.join(" nor ");
+        ApiError::conflict(format!("neither {closed} accepts connections"), "allow them to one of these databases")
+    })
+}
+
+/// A text as SQL writes it.
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// A name as SQL writes it.
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// What PostgreSQL has said, as an answer over HTTP.
+pub fn refused(error: WireError) -> ApiError {
+    let WireError::Server(message) = error else {
+        return ApiError::unavailable(format!("Postgres does not answer: {error}"), "try again");
+    };
+    let code = message.sqlstate.as_str();
+    let next = message.hint.clone().unwrap_or_else(|| "correct that and try again".into());
+    let what = match &message.detail {
+        Some(detail) => format!("{}: {}", message.message, detail.replace('\n', ", ")),
+        None => message.message.clone(),
+    };
+    if MISSING.contains(&code) {
+        ApiError::not_found(what, next)
+    } else if UNUSABLE.contains(&code) {
+        ApiError::bad_request(what, next)
+    } else if code == NEEDED {
+        let next = "run REASSIGN OWNED BY … TO … and DROP OWNED BY … in each database first";
+        ApiError::conflict(what, next)
+    } else if TAKEN.contains(&code) {
+        ApiError::conflict(what, "take another name")
+    } else {
+        ApiError::conflict(what, next)
+    }
+}

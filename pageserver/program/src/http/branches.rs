@@ -1,0 +1,259 @@
+//! Timelines made, branched, leased and deleted, and time, over HTTP.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, Query, State, rejection::QueryRejection},
+};
+use ogel_ids::{Lsn, TimelineId};
+use ogel_service::http::{
+    ApiError, Made, Raw, Sent, asked,
+    described::{delete, get, post},
+};
+use ogel_storage_api::pageserver::{BranchSource, MadeTimeline, Moment, MomentKind, NewTimeline, Source};
+use pageserver::{
+    branch::{
+        self, Timestamp,
+        create::BranchError,
+        delete::DeleteError,
+        lease::LeaseError,
+        point::{self, Point, PointError},
+    },
+    manifest::EditError,
+    pageserver::Pageserver,
+    timeline::{InUse, commit_index::Position},
+};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Routes, Server, ids, unavailable};
+
+pub(super) fn routes() -> Routes {
+    let timeline = |rest: &str| format!("/v1/tenant/{{tenant}}/timeline/{{timeline}}/{rest}");
+    Routes::default()
+        .at(&timeline("lsn_by_time"), get("The position that the timeline had at a time.", lsn_by_time))
+        .at(&timeline("lease"), post("Keeps a moment readable. The same id renews.", lease))
+        .at(&timeline("lease/{lease}"), delete("Gives a lease back.", return_lease))
+}
+
+async fn attached(pageserver: &Pageserver, tenant: &str, timeline: &str) -> Result<InUse, ApiError> {
+    let (tenant, id) = ids(tenant, timeline)?;
+    pageserver.attached(tenant, id).await.map_err(|error| unavailable(&error))
+}
+
+/// The moment that a request names: an LSN, a time, or neither for the head.
+fn moment(lsn: Option<Lsn>, time: Option<&str>) -> Result<Point, ApiError> {
+    match (lsn, time) {
+        (None, None) => Ok(Point::Head),
+        (Some(lsn), None) => Ok(Point::Lsn(lsn)),
+        (None, Some(time)) => {
+            let time = time.parse().map_err(|error| ApiError::bad_request(error, "correct the time"))?;
+            Ok(Point::Time(time))
+        }
+        (Some(_), Some(_)) => Err(ApiError::bad_request("both lsn and time are given", "give one of them, or neither")),
+    }
+}
+
+pub(super) async fn create(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+    body: Sent<NewTimeline>,
+) -> Result<Made<MadeTimeline>, ApiError> {
+    let (tenant, id) = ids(&tenant, &timeline)?;
+    let next = r#"send {"source": "template"} or {"source": {"branch": {"ancestor": ID}}}, with "lsn" or "time" beside the ancestor"#;
+    let NewTimeline { source, pg_version } = body.read(next)?;
+    if pg_version.is_some() && !matches!(source, Source::Template) {
+        return Err(ApiError::bad_request(
+            "only a timeline from a template can choose its version",
+            "leave pg_version out",
+        ));
+    }
+    let (timeline, is_new) = match source {
+        Source::Template => pageserver.create(tenant, id, pg_version).await.map_err(|error| {
+            ApiError::conflict(format!("{error:#}"), "mend what it names, then send the same request again")
+        })?,
+        Source::Branch(BranchSource { ancestor, lsn, time }) => {
+            let point = moment(lsn, time.as_deref())?;
+            pageserver.create_branch(tenant, id, ancestor, point).await.map_err(|error| no_branch(&error))?
+        }
+        Source::Upgrade => match pageserver.attached(tenant, id).await.map_err(|error| unavailable(&error))? {
+            timeline if timeline.is_upgrade() => (timeline, false),
+            _ => return Err(ApiError::conflict(format!("timeline {id} is no upgrade"), "use another id")),
+        },
+    };
+    Ok(Made { is_new, answer: timeline.made() })
+}
+
+fn no_branch(error: &BranchError) -> ApiError {
+    match error {
+        BranchError::Source(source) => unavailable(source),
+        BranchError::Taken(..) => ApiError::conflict(error, "use another id"),
+        BranchError::Broken(_) => ApiError::conflict(error, "use another id, or repair the timeline"),
+        BranchError::Point(point) => refused(point),
+        BranchError::Deleting(_) => ApiError::conflict(error, "branch from another timeline"),
+        BranchError::Storage(cause) if cause.is::<EditError>() => ApiError::conflict(error, "take a later moment"),
+        BranchError::Storage(_) => ApiError::internal(error, "mend what it names, then send the same request again"),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Deleted {
+    deleted: TimelineId,
+}
+
+pub(super) async fn remove(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+) -> Result<Json<Deleted>, ApiError> {
+    let (tenant, id) = ids(&tenant, &timeline)?;
+    match pageserver.delete(tenant, id).await {
+        Ok(()) => Ok(Json(Deleted { deleted: id })),
+        Err(DeleteError::Unavailable(error)) => Err(unavailable(&error)),
+        Err(error @ DeleteError::HasBranches { .. }) => Err(ApiError::conflict(error, "delete those first")),
+        Err(error @ DeleteError::Storage(_)) => {
+            Err(ApiError::internal(error, "mend what it names, then send the same request again"))
+        }
+    }
+}
+
+pub(super) async fn wal_prefix(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+) -> Result<Raw, ApiError> {
+    let timeline = attached(&pageserver, &tenant, &timeline).await?;
+    let bytes = branch::wal_prefix(&timeline, pageserver.safekeepers()).await.map_err(|error| {
+        ApiError::unavailable(format!("{error:#}"), "check the disk, or the safekeepers, then ask again")
+    })?;
+    Ok(Raw(bytes))
+}
+
+/// A moment that shall stay readable; the newest when neither position nor time is given.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct LeaseRequest {
+    /// Its name.
+    id: String,
+    /// 7 days at most.
+    ttl_s: u64,
+    lsn: Option<Lsn>,
+    /// RFC 3339.
+    time: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Leased {
+    id: String,
+    /// The timeline whose WAL holds the moment: this one or an ancestor.
+    timeline: TimelineId,
+    lsn: Lsn,
+    /// Seconds since 1970.
+    expires_s: u64,
+    newest_commit: Option<String>,
+}
+
+async fn lease(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+    body: Sent<LeaseRequest>,
+) -> Result<Json<Leased>, ApiError> {
+    let next = r#"send {"id": NAME, "ttl_s": SECONDS, "lsn": LSN}, or "time" in place of "lsn", or neither"#;
+    let request = body.read(next)?;
+    let point = moment(request.lsn, request.time.as_deref())?;
+    let timeline = attached(&pageserver, &tenant, &timeline).await?;
+    let length = Duration::from_secs(request.ttl_s);
+    let (origin, lease) =
+        pageserver.lease(timeline, &request.id, point, length).await.map_err(|error| match error {
+            LeaseError::Point(error) => refused(&error),
+            LeaseError::Record(_) => ApiError::conflict(error, "take another id or a later moment"),
+        })?;
+    Ok(Json(Leased {
+        id: request.id,
+        timeline: origin.timeline.id,
+        lsn: lease.lsn,
+        expires_s: lease.expires_s,
+        newest_commit: text(origin.state.newest_commit),
+    }))
+}
+
+fn text(time: Option<Timestamp>) -> Option<String> {
+    time.map(|time| time.to_string())
+}
+
+#[derive(Serialize, ToSchema)]
+struct Returned {
+    returned: String,
+}
+
+async fn return_lease(
+    State(pageserver): Server,
+    Path((tenant, timeline, lease)): Path<(String, String, String)>,
+) -> Result<Json<Returned>, ApiError> {
+    let timeline = attached(&pageserver, &tenant, &timeline).await?;
+    match timeline.return_lease(&lease).await {
+        Ok(true) => Ok(Json(Returned { returned: lease })),
+        Ok(false) => Err(ApiError::not_found(format!("there is no lease {lease:?}"), "GET the timeline to see them")),
+        Err(error) => Err(ApiError::internal(format!("{error:#}"), "check the disk, then ask again")),
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TimeQuery {
+    /// RFC 3339.
+    at: String,
+}
+
+/// Where a moment is, without making anything there.
+async fn lsn_by_time(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+    query: Result<Query<TimeQuery>, QueryRejection>,
+) -> Result<Json<Moment>, ApiError> {
+    let next = "ask for ?at=2026-11-21T10:59:00Z (a + of an offset is written %2B)";
+    let at: Timestamp = asked(query, next)?.at.parse().map_err(|error| ApiError::bad_request(error, next))?;
+    let timeline = attached(&pageserver, &tenant, &timeline).await?;
+    let in_future = at > Timestamp::now();
+    let resolved = match in_future {
+        true => point::resolve(&pageserver, timeline.clone(), Point::Head).await,
+        false => point::resolve(&pageserver, timeline.clone(), Point::Time(at)).await,
+    };
+    match resolved {
+        Ok(origin) => Ok(Json(Moment {
+            kind: if in_future { MomentKind::Future } else { MomentKind::Exact },
+            timeline: Some(origin.timeline.id),
+            lsn: Some(origin.lsn),
+            newest_commit: text(origin.state.newest_commit),
+        })),
+        Err(PointError::BeforeHistory { .. }) => {
+            let first = match point::position(&timeline, at) {
+                Ok(Position::BeforeHistory(first)) => first,
+                _ => None,
+            };
+            Ok(Json(Moment {
+                kind: MomentKind::BeforeHistory,
+                timeline: None,
+                lsn: first.map(|entry| entry.lsn),
+                newest_commit: text(first.and_then(|entry| entry.newest_commit)),
+            }))
+        }
+        Err(error) => Err(refused(&error)),
+    }
+}
+
+/// A moment that cannot be had.
+pub(super) fn refused(error: &PointError) -> ApiError {
+    match error {
+        PointError::FutureLsn { .. } | PointError::FutureTime { .. } => {
+            ApiError::conflict(error, "leave the position out to take the newest")
+        }
+        PointError::BeforeHistory { .. } => ApiError::conflict(error, "take a later moment"),
+        PointError::NoMajority(missing) if missing.is_lasting() => {
+            ApiError::conflict(error, "make the timeline on the safekeepers, or replace those that have lost it")
+        }
+        PointError::NoMajority(_) | PointError::Wait(_) => {
+            ApiError::unavailable(error, "check the safekeepers, then try again")
+        }
+        PointError::Storage(_) => ApiError::internal(error, "see the pageserver's log and its disk"),
+    }
+}

@@ -1,0 +1,164 @@
+//! What was whole at one time: the content of a file in `copies/`, with which a restore begins (H54).
+//!
+//! ```text
+//! copy-of.json            {"version": 1, "id": identity of the first store}
+//! copies/TIME.json.zst    an Inventory; TIME is its `began_at` with `-` for `:`
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, ensure};
+use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
+use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item};
+use pageserver::{keyspace::Timestamp, stored_version};
+use serde::{Deserialize, Serialize};
+
+const VERSION: u32 = 1;
+/// Folder of the inventories.
+pub const COPIES: &str = "copies";
+/// The object that makes a store a second one, and says of which.
+const COPY_OF: &str = "copy-of.json";
+const ENDING: &str = ".json.zst";
+const MAX_BYTES: u64 = 1 << 30;
+const LEVEL: i32 = 3;
+
+/// Sizes by key.
+pub type Objects = BTreeMap<String, u64>;
+
+/// All objects of one copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    version: u32,
+    /// What was committed before is in it, unless `problems` say otherwise. RFC 3339.
+    pub began_at: String,
+    /// What it lacks, or has in an older state, in words.
+    pub problems: Vec<String>,
+    /// No log of the cluster will ever go on. The copy's number says so in the store.
+    #[serde(skip)]
+    pub has_last_ends: bool,
+    /// The catalogs.
+    pub control: Objects,
+    pub tenants: BTreeMap<TenantId, Tenant>,
+}
+
+/// A tenant's part of an [`Inventory`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tenant {
+    pub claims: Objects,
+    pub timelines: BTreeMap<TimelineId, Entry>,
+}
+
+/// A timeline's part of an [`Inventory`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// The end of its log as safekeepers told it, if the objects reach there. While they tell the same, the entry holds
+    /// for the next copy.
+    pub stored_lsn: Option<Lsn>,
+    pub ancestor: Option<TimelineId>,
+    /// Those for which its manifest keeps history.
+    pub branches: BTreeSet<TimelineId>,
+    pub objects: Objects,
+}
+
+impl Inventory {
+    pub fn empty(began_at: Timestamp) -> Self {
+        let began_at = began_at.to_string();
+        let (problems, control, tenants) = Default::default();
+        Self { version: VERSION, began_at, problems, has_last_ends: false, control, tenants }
+    }
+
+    /// Every object with its size.
+    pub fn objects(&self) -> impl Iterator<Item = (&String, &u64)> {
+        let of_tenants = self
+            .tenants
+            .values()
+            .flat_map(|tenant| tenant.claims.iter().chain(tenant.timelines.values().flat_map(|entry| &entry.objects)));
+        self.control.iter().chain(of_tenants)
+    }
+
+    pub fn key(&self) -> String {
+        key(&self.began_at)
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        let text = serde_json::to_vec(self).expect("numbers and texts are always JSON");
+        let mut packer = zstd::Encoder::new(Vec::new(), LEVEL).expect("the level is one of zstd's");
+        packer.include_checksum(true).expect("zstd has checksums");
+        std::io::Write::write_all(&mut packer, &text).and_then(|()| packer.finish()).expect("memory is written to")
+    }
+
+    pub fn from_json(text: &[u8]) -> anyhow::Result<Self> {
+        stored_version::of_json(text, VERSION..=VERSION)?;
+        Ok(serde_json::from_slice(text)?)
+    }
+
+    pub async fn read(second: &ObjectStore, key: &str) -> anyhow::Result<Self> {
+        let packed = second.get(key, MAX_BYTES).await?;
+        let text = zstd::decode_all(&packed[..]).map_err(anyhow::Error::from);
+        text.and_then(|text| Self::from_json(&text))
+            .with_context(|| format!("{key} of {} cannot be read", second.url()))
+    }
+}
+
+/// That of the copy that was begun then.
+pub fn key(began_at: &str) -> String {
+    format!("{COPIES}/{}{ENDING}", began_at.replace(':', "-"))
+}
+
+/// When the copy with this key was begun; none for other keys.
+pub fn time_of(key: &str) -> Option<Timestamp> {
+    let (day, time) = key.strip_prefix(COPIES)?.strip_prefix('/')?.strip_suffix(ENDING)?.split_once('T')?;
+    format!("{day}T{}", time.replace('-', ":")).parse().ok()
+}
+
+/// The finished copies, the oldest first.
+pub async fn copies(second: &ObjectStore) -> Result<Vec<(Timestamp, ObjectInfo)>, StoreError> {
+    let listed = second.list_all(COPIES).await?;
+    let mut copies: Vec<_> = listed.into_iter().filter_map(|object| Some((time_of(&object.key)?, object))).collect();
+    copies.sort_by_key(|(time, _)| *time);
+    Ok(copies)
+}
+
+#[derive(Serialize, Deserialize)]
+struct CopyOf {
+    version: u32,
+    id: ObjectStoreId,
+}
+
+/// Whose copies a store holds; none if it is no second store.
+pub async fn original_of(second: &ObjectStore) -> anyhow::Result<Option<ObjectStoreId>> {
+    let text = match second.get(COPY_OF, 4096).await {
+        Err(StoreError::NotFound { .. }) => return Ok(None),
+        text => text?,
+    };
+    let found: CopyOf = serde_json::from_slice(&text).with_context(|| format!("{COPY_OF} is damaged"))?;
+    Ok(Some(found.id))
+}
+
+/// Refuses a store that is somebody else's, and tells whether it is `first`'s second one already. Nothing is written. A
+/// restored cluster has the names of its original for other objects, so two must never share one (H56).
+pub async fn is_bound(second: &ObjectStore, first: ObjectStoreId) -> anyhow::Result<bool> {
+    let (url, original) = (second.url(), original_of(second).await?);
+    ensure!(
+        original.is_none_or(|original| original == first),
+        "{url} holds the copies of another cluster, perhaps of the one that this was restored from; nothing is copied: name an empty bucket or \
+         prefix in OGEL_SECOND_REMOTE"
+    );
+    ensure!(
+        original.is_some() || second.identity().await?.is_none(),
+        "{url} is the first store of a cluster; nothing is copied: name an empty bucket or prefix in OGEL_SECOND_REMOTE"
+    );
+    // The stores of early releases have no identity.
+    ensure!(
+        original.is_some() || second.folders(item::TENANTS).await?.is_empty(),
+        "{url} is not empty, and `ogel store prune` would remove what is there; nothing is copied: name an empty bucket or prefix in \
+         OGEL_SECOND_REMOTE"
+    );
+    Ok(original.is_some())
+}
+
+/// Makes a store `first`'s second one.
+pub async fn bind(second: &ObjectStore, first: ObjectStoreId) -> anyhow::Result<()> {
+    let text = serde_json::to_vec(&CopyOf { version: VERSION, id: first })?;
+    Ok(second.put_new(COPY_OF, text).await?)
+}

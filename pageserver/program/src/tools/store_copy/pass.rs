@@ -1,0 +1,236 @@
+//! One pass over a store that is in use: afterwards the other store has all that an [`Inventory`] names.
+//!
+//! The catalog is read first. So whatever it names was there before the rest was looked at, and is in the copy unless somebody has deleted it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use futures::{StreamExt, TryStreamExt, stream};
+use ogel_ids::{TenantId, TimelineId};
+use ogel_object_store::StoreError;
+use pageserver::keyspace::Timestamp;
+
+use super::{
+    carrier::Carrier,
+    inventory::{Entry, Inventory, Objects, Tenant, time_of},
+    safekeepers::{Ends, Safekeepers},
+    survey::{self, Depth, Subject, SurveyError},
+};
+
+/// Looks at something that changes meanwhile. What was copied stays, so each look has less to do.
+const LOOKS: u32 = 8;
+const PARALLEL_TENANTS: usize = 4;
+
+pub struct Pass<'a, S> {
+    pub carrier: &'a Carrier,
+    pub safekeepers: &'a S,
+    pub before: Option<&'a Inventory>,
+    pub depth: Depth,
+}
+
+/// What has come of a tenant.
+#[derive(Default)]
+struct Outcome {
+    tenant: Tenant,
+    problems: Vec<String>,
+    /// Those that the store does not have.
+    vanished: Vec<TimelineId>,
+}
+
+impl<S: Safekeepers> Pass<'_, S> {
+    pub async fn run(&self) -> anyhow::Result<Inventory> {
+        let mut inventory = Inventory::empty(Timestamp::now());
+        let catalogs = async || {
+            let (objects, problems) = survey::catalogs(&self.carrier.from).await?;
+            self.carrier.carry(&objects).await?;
+            Ok((objects, problems))
+        };
+        (inventory.control, inventory.problems) = again_while_it_changes(catalogs).await?;
+        // Listed before safekeepers are asked: then the WAL at which these branches begin is stored.
+        let mut known = match self.depth {
+            Depth::Everything => survey::timelines(&self.carrier.from).await?,
+            Depth::Changes => Vec::new(),
+        };
+        let ends = self.safekeepers.store_tails().await;
+        if self.depth == Depth::Changes && ends.stored.is_empty() {
+            known = survey::timelines(&self.carrier.from).await?;
+        }
+        let mut wanted = BTreeMap::<TenantId, BTreeSet<TimelineId>>::new();
+        for (tenant, timeline) in known.into_iter().chain(ends.stored.keys().copied()) {
+            wanted.entry(tenant).or_default().insert(timeline);
+        }
+        for (id, tenant) in self.before.iter().flat_map(|before| &before.tenants) {
+            wanted.entry(*id).or_default().extend(tenant.timelines.keys());
+        }
+        let told = &ends;
+        let tenants = stream::iter(wanted)
+            .map(|(id, all)| async move { self.tenant(id, all, told).await.map(|done| (id, done)) });
+        let outcomes: BTreeMap<_, _> = tenants.buffer_unordered(PARALLEL_TENANTS).try_collect().await?;
+        inventory.problems.extend(ends.problems);
+        inventory.has_last_ends = ends.are_final;
+        self.enter(outcomes, &ends.alive, &mut inventory).await;
+        ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
+        self.keep_lost_catalogs(&mut inventory);
+        if let Some(ahead) = self.before.filter(|before| time_of(&before.key()) > time_of(&inventory.key())) {
+            inventory.problems.push(format!(
+                "the time is earlier than that of {}, which a restore without --at takes: set the clock, or delete that file",
+                ahead.key()
+            ));
+        }
+        Ok(inventory)
+    }
+
+    /// No catalog is ever removed but with its cluster. Without it a restore brings back no project (H53).
+    fn keep_lost_catalogs(&self, inventory: &mut Inventory) {
+        let folder_of = |key: &String| key.rsplit_once('/').map(|(folder, _)| folder.to_owned()).unwrap_or_default();
+        let mut lost = BTreeMap::<String, Objects>::new();
+        for (key, size) in self.before.iter().flat_map(|before| &before.control) {
+            lost.entry(folder_of(key)).or_default().insert(key.clone(), *size);
+        }
+        for key in inventory.control.keys() {
+            lost.remove(&folder_of(key));
+        }
+        for (folder, objects) in lost {
+            // Those of a local cluster end with its tenant.
+            let owner = folder.rsplit(['/', '-']).next().and_then(|name| name.parse::<TenantId>().ok());
+            if owner.is_some_and(|tenant| !inventory.tenants.contains_key(&tenant)) {
+                continue;
+            }
+            let is_kept = self.carrier.has(&objects);
+            let what = if is_kept { "it is as in the copy before" } else { "it is left out" };
+            inventory.problems.push(format!("the first store has lost {folder}: {what}"));
+            inventory.control.extend(objects.into_iter().filter(|_| is_kept));
+        }
+    }
+
+    /// A timeline that safekeepers still have was not deleted: the first store has lost it, and the second keeps what it has.
+    async fn enter(
+        &self,
+        outcomes: BTreeMap<TenantId, Outcome>,
+        alive: &BTreeSet<(TenantId, TimelineId)>,
+        inventory: &mut Inventory,
+    ) {
+        let has_vanished = outcomes
+            .iter()
+            .any(|(id, outcome)| outcome.vanished.iter().any(|timeline| alive.contains(&(*id, *timeline))));
+        // Asked again: it may have been deleted since.
+        let alive = if has_vanished { self.safekeepers.store_tails().await.alive } else { BTreeSet::new() };
+        for (id, Outcome { mut tenant, problems, vanished }) in outcomes {
+            inventory.problems.extend(problems);
+            for timeline in vanished.into_iter().filter(|timeline| alive.contains(&(id, *timeline))) {
+                let what = self.fall_back(id, timeline, &mut tenant);
+                inventory.problems.push(format!("the first store has lost timeline {id}/{timeline}: {what}"));
+            }
+            let is_rootless = |all: &BTreeMap<TimelineId, Entry>, entry: &Entry| {
+                entry.ancestor.is_some_and(|ancestor| !all.contains_key(&ancestor))
+            };
+            while let Some((&timeline, _)) =
+                tenant.timelines.iter().find(|(_, entry)| is_rootless(&tenant.timelines, entry))
+            {
+                tenant.timelines.remove(&timeline);
+                inventory.problems.push(format!("timeline {id}/{timeline} is left out: its ancestor is not there"));
+            }
+            if !tenant.timelines.is_empty() {
+                inventory.tenants.insert(id, tenant);
+            }
+        }
+    }
+
+    /// As the copy before has it, if the second store still has all that.
+    fn as_before(&self, tenant: TenantId, timeline: TimelineId) -> Option<&Entry> {
+        let entry = self.before?.tenants.get(&tenant)?.timelines.get(&timeline)?;
+        self.carrier.has(&entry.objects).then_some(entry)
+    }
+
+    /// Enters a timeline that cannot be copied as it was before, and tells so.
+    fn fall_back(&self, id: TenantId, timeline: TimelineId, tenant: &mut Tenant) -> &'static str {
+        let Some(entry) = self.as_before(id, timeline) else { return "it is left out" };
+        tenant.timelines.insert(timeline, Entry { stored_lsn: None, ..entry.clone() });
+        "it is as in the copy before"
+    }
+
+    async fn tenant(&self, id: TenantId, all: BTreeSet<TimelineId>, ends: &Ends) -> Result<Outcome, StoreError> {
+        let mut outcome = Outcome::default();
+        let before = self.before.and_then(|before| before.tenants.get(&id));
+        outcome.tenant.claims = before.map(|before| before.claims.clone()).unwrap_or_default();
+        let mut due = Vec::new();
+        for timeline in all {
+            let told = ends.stored.get(&(id, timeline)).copied().flatten();
+            let same = self.as_before(id, timeline).filter(|entry| told.is_some() && entry.stored_lsn == told);
+            match same.filter(|_| self.depth == Depth::Changes) {
+                Some(entry) => drop(outcome.tenant.timelines.insert(timeline, entry.clone())),
+                None => due.push(timeline),
+            }
+        }
+        let mut asked_for = BTreeSet::new();
+        while let Some(timeline) = due.pop() {
+            let stored_lsn = ends.stored.get(&(id, timeline)).copied().flatten();
+            let subject = Subject { store: &self.carrier.from, tenant: id, timeline, stored_lsn };
+            self.timeline(&subject, &mut outcome).await?;
+            // Without its record of a branch, an ancestor would give up the history that the branch reads.
+            let timelines = &outcome.tenant.timelines;
+            if let Some(ancestor) = timelines.get(&timeline).and_then(|entry| entry.ancestor)
+                && timelines.get(&ancestor).is_none_or(|entry| !entry.branches.contains(&timeline))
+                && !due.contains(&ancestor)
+                && asked_for.insert(timeline)
+            {
+                due.insert(0, ancestor);
+            }
+        }
+        // The ancestor forgets a branch when that is deleted.
+        let timelines = &mut outcome.tenant.timelines;
+        while let Some((&deleted, _)) = timelines.iter().find(|(timeline, entry)| {
+            let ancestor = entry.ancestor.and_then(|ancestor| timelines.get(&ancestor));
+            ancestor.is_some_and(|ancestor| !ancestor.branches.contains(timeline))
+        }) {
+            timelines.remove(&deleted);
+        }
+        self.carrier.carry(&outcome.tenant.claims).await?;
+        Ok(outcome)
+    }
+
+    /// One that is damaged keeps nobody from the others.
+    async fn timeline(&self, subject: &Subject<'_>, outcome: &mut Outcome) -> Result<(), StoreError> {
+        let Subject { tenant: id, timeline, .. } = *subject;
+        let before = self.as_before(id, timeline);
+        let claims = &mut outcome.tenant.claims;
+        let copied = again_while_it_changes(async || {
+            let entry = subject.entry(claims, before, self.depth).await?;
+            if let Some(entry) = &entry {
+                self.carrier.carry(claims).await?;
+                self.carrier.carry(&entry.objects).await?;
+            }
+            Ok(entry)
+        });
+        match copied.await {
+            Ok(Some(entry)) => {
+                if let (Some(told), None) = (subject.stored_lsn, entry.stored_lsn) {
+                    let lack = format!("the first store lacks WAL of timeline {id}/{timeline} before {told}");
+                    outcome.problems.push(lack);
+                }
+                outcome.tenant.timelines.insert(timeline, entry);
+            }
+            Ok(None) => {
+                outcome.tenant.timelines.remove(&timeline);
+                outcome.vanished.push(timeline);
+            }
+            Err(SurveyError::Store(error)) => return Err(error),
+            Err(error) => {
+                let what = self.fall_back(id, timeline, &mut outcome.tenant);
+                outcome.problems.push(format!("timeline {id}/{timeline} cannot be copied ({error}): {what}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Merges, new owners and deletions take objects away: then what names them is read again (H54).
+async fn again_while_it_changes<T>(mut look: impl AsyncFnMut() -> Result<T, SurveyError>) -> Result<T, SurveyError> {
+    for _ in 1..LOOKS {
+        match look().await {
+            Err(SurveyError::Gone(_)) => {}
+            done => return done,
+        }
+    }
+    look().await
+}

@@ -1,0 +1,275 @@
+//! The pageserver's part of `ogel restore`: a new first store gets the objects of a copy, or of a store whose cluster
+//! is gone.
+//!
+//! Every timeline gets a manifest of a new generation, as after a restart. What safekeepers need to give it a log is
+//! returned as a [`Plan`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
+use ogel_object_store::{ObjectStore, StoreError, item::Item};
+use ogel_storage_api::{
+    pageserver::TermStart,
+    restore::{Landmark, Orphan, Plan, PlannedTimeline},
+};
+use pageserver::{
+    keyspace::{Key, RunningState, Timestamp},
+    layer::file::examine,
+    manifest::Manifest,
+    remote::{
+        claim::Claim,
+        layout::{self, LogPlace},
+        manifest_log,
+    },
+};
+
+use super::{
+    carrier::Carrier,
+    inventory::{self, Entry, Inventory, Objects, Tenant},
+    mirror, numbers,
+    pass::Pass,
+    readers,
+    safekeepers::Gone,
+    survey,
+    survey::Depth,
+    wal_names, with_progress,
+};
+
+/// What to restore.
+pub struct Wanted<'a> {
+    /// Only read (H56).
+    pub from: &'a ObjectStore,
+    /// Empty, or with what an earlier attempt has left.
+    pub into: &'a ObjectStore,
+    /// The newest copy up to then.
+    pub at: Option<Timestamp>,
+    /// The pageserver that gets the tenants.
+    pub owner: NodeId,
+    pub shows_progress: bool,
+    /// A follower's folder with objects of this second store, which need not be fetched again.
+    pub mirror: Option<&'a Path>,
+    /// Layers and whole segments of a copy stay there, and the new store reads them from it.
+    pub borrows: bool,
+}
+
+pub async fn restore(wanted: &Wanted<'_>) -> anyhow::Result<Plan> {
+    let (from, into) = (wanted.from, wanted.into);
+    let copy = choose_copy(from, wanted.at).await?;
+    ensure!(
+        copy.is_some() || !from.is_borrowing().await?,
+        "{} has not all its objects yet, since its cluster was still bringing them over after a takeover: restore from \
+         that cluster's second store, or from the one that it has taken over from",
+        from.url()
+    );
+    forget_attempt(from, into).await?;
+    let objects: Objects = copy.iter().flat_map(Inventory::objects).map(|(key, size)| (key.clone(), *size)).collect();
+    if let Some(folder) = wanted.mirror {
+        if !wanted.borrows {
+            mirror::fill(folder, from, &objects, wanted.shows_progress).await?;
+        }
+        mirror::link(folder, into, &objects)?;
+    }
+    let carrier = Carrier::new(from, into).await?;
+    let copied_at = copy.as_ref().map(|copy| copy.began_at.clone());
+    let is_large = |key: &str| wanted.borrows && matches!(Item::of(key), Some(Item::Layer | Item::Segment));
+    let (borrowed, objects): (Objects, Objects) = objects.into_iter().partition(|(key, _)| is_large(key));
+    let carried = async {
+        let Some(copy) = copy else {
+            return Pass { carrier: &carrier, safekeepers: &Gone, before: None, depth: Depth::Everything }.run().await;
+        };
+        match carrier.carry(&objects).await {
+            Err(error) if error.is_not_found() => {
+                bail!("the copy of {} is not whole any more ({error}): take an older one with --at", copy.began_at)
+            }
+            carried => Ok(carried.map(|()| copy)?),
+        }
+    };
+    let inventory = with_progress(carried, &carrier, wanted.shows_progress).await?;
+    let named: BTreeSet<&String> = inventory.objects().map(|(key, _)| key).collect();
+    let mut others = into.list_all("").await?;
+    others.retain(|object| {
+        !named.contains(&object.key) && Item::of(&object.key).is_some_and(|item| item != Item::Identity)
+    });
+    into.delete_all(others.into_iter().map(|object| object.key)).await?;
+    let into = &if carrier.has(&borrowed) {
+        into.clone()
+    } else {
+        into.borrow(&borrowed, readers::unix_s(Timestamp::now())).await?;
+        into.with_behind(from.clone())
+    };
+    let mut plan = Plan {
+        copied_at,
+        objects: named.len() as u64,
+        bytes: inventory.objects().map(|(_, size)| size).sum(),
+        problems: inventory.problems.clone(),
+        timelines: Vec::new(),
+        orphans: Vec::new(),
+    };
+    for (id, tenant) in &inventory.tenants {
+        take_over(into, (*id, tenant), wanted.owner, &mut plan).await.with_context(|| format!("tenant {id}"))?;
+    }
+    Ok(plan)
+}
+
+/// None: it is a cluster's own store. Of a second store only a finished copy counts (H54).
+async fn choose_copy(from: &ObjectStore, at: Option<Timestamp>) -> anyhow::Result<Option<Inventory>> {
+    let url = from.url();
+    if inventory::original_of(from).await?.is_none() {
+        ensure!(
+            at.is_none(),
+            "{url} is a cluster's own store and has no copies to choose from: leave --at out, and take branches back afterwards with \
+             `ogel branch reset`"
+        );
+        return Ok(None);
+    }
+    // A listing may lack the newest ones (H100), so they are asked for by name.
+    if let Some(at) = at {
+        match Inventory::read(from, &inventory::key(&at.to_string())).await {
+            Err(error) if error.downcast_ref().is_some_and(StoreError::is_not_found) => {}
+            exact => return exact.context("take an older copy with --at").map(Some),
+        }
+    }
+    let mut copies: Vec<_> = inventory::copies(from).await?.into_iter().map(|(time, file)| (time, file.key)).collect();
+    // A damaged number keeps nobody from a restore.
+    let newest = numbers::newest(from, 0).await.ok().flatten();
+    copies.extend(newest.and_then(|newest| Some((inventory::time_of(&newest.key)?, newest.key))));
+    copies.sort();
+    let (oldest, _) =
+        copies.first().with_context(|| format!("no copy in {url} was finished: there is nothing to restore"))?;
+    let chosen = copies.iter().rfind(|(time, _)| at.is_none_or(|at| *time <= at));
+    let (_, key) = chosen.with_context(|| format!("the oldest copy in {url} is of {oldest}: take a later moment"))?;
+    Inventory::read(from, key).await.context("take an older copy with --at").map(Some)
+}
+
+/// An earlier attempt has written manifests and the ends of logs of its own, under names that `from` may have for
+/// others. Layers stay, and segments that are as they were.
+async fn forget_attempt(from: &ObjectStore, into: &ObjectStore) -> anyhow::Result<()> {
+    into.stop_borrowing().await?;
+    let mut stale = Vec::new();
+    for object in into.list_all("").await? {
+        let stays = match Item::of(&object.key) {
+            None | Some(Item::Identity | Item::Layer) => true,
+            Some(Item::Segment) => from.head(&object.key).await.is_ok_and(|own| own.size_bytes == object.size_bytes),
+            Some(_) => false,
+        };
+        stale.extend((!stays).then_some(object.key));
+    }
+    Ok(into.delete_all(stale).await?)
+}
+
+async fn take_over(
+    store: &ObjectStore,
+    (id, tenant): (TenantId, &Tenant),
+    owner: NodeId,
+    plan: &mut Plan,
+) -> anyhow::Result<()> {
+    let last = survey::newest_generation(&tenant.claims);
+    let generation = Generation(last.0 + 1);
+    store.put_new(&layout::claim(id, generation), Claim::new(owner, "restore".into(), 0).encode()).await?;
+    // How far each timeline can be read; orphans have no entry.
+    let mut reach = BTreeMap::<TimelineId, Lsn>::new();
+    let mut manifests = Vec::new();
+    for timeline in ancestors_first(tenant) {
+        let entry = &tenant.timelines[&timeline];
+        let loaded = manifest_log::load(store, id, timeline, last).await?;
+        let manifest = loaded.with_context(|| format!("timeline {timeline} has no manifest"))?.manifest;
+        let size = u64::from(manifest.wal_segment_size);
+        // The ancestor goes on with other WAL at that position, and the branch would read the pages of that.
+        if let Some(ancestor) = manifest.ancestor
+            && reach.get(&ancestor.timeline).is_none_or(|reach| *reach < ancestor.lsn.record_end(size))
+        {
+            plan.orphans.push(Orphan { tenant: id, timeline, ancestor: ancestor.timeline });
+            store.delete_all(entry.objects.keys().cloned()).await?;
+            continue;
+        }
+        let planned = planned(store, &manifest, entry).await.with_context(|| format!("timeline {timeline}"))?;
+        reach.insert(timeline, planned.pages_lsn.max(planned.archive_end.unwrap_or(Lsn::INVALID)));
+        mark_branch_point(&mut plan.timelines, &manifest);
+        plan.timelines.push(planned);
+        manifests.push((manifest, entry));
+    }
+    for (mut manifest, entry) in manifests {
+        manifest.branches.retain(|branch, _| reach.contains_key(branch));
+        let end = reach[&manifest.timeline];
+        manifest.leases.retain(|_, lease| lease.lsn <= end);
+        let key = layout::manifest(id, manifest.timeline, LogPlace { generation, sequence: 0 });
+        store.put_new(&key, manifest.encode()).await?;
+        store.delete_all(entry.objects.keys().filter(|key| Item::of(key) == Some(Item::Manifest)).cloned()).await?;
+    }
+    Ok(())
+}
+
+/// A branch of the head may begin behind a record that has no running state in the layers. Where the ancestor's WAL is
+/// filled in, a record must end there all the same: the branch's first segment is a copy of it.
+fn mark_branch_point(planned: &mut [PlannedTimeline], branch: &Manifest) {
+    let (Some(from), Some(state)) = (branch.ancestor.filter(|_| !branch.is_upgrade()), &branch.start_state) else {
+        return;
+    };
+    let is_ancestor = |one: &&mut PlannedTimeline| (one.tenant, one.timeline) == (branch.tenant, from.timeline);
+    let Some(ancestor) = planned.iter_mut().find(is_ancestor) else { return };
+    let is_filled_in = ancestor.archive_end.unwrap_or(ancestor.start_lsn) < from.lsn && from.lsn <= ancestor.pages_lsn;
+    if is_filled_in && let Err(place) = ancestor.landmarks.binary_search_by_key(&from.lsn, |landmark| landmark.end) {
+        let shutdown = state.clean_shutdown.then(|| state.checkpoint.encode());
+        ancestor.landmarks.insert(place, Landmark { start: state.prev_record_lsn, end: from.lsn, shutdown });
+    }
+}
+
+fn ancestors_first(tenant: &Tenant) -> Vec<TimelineId> {
+    let ancestor = |timeline: &TimelineId| tenant.timelines.get(timeline)?.ancestor;
+    let mut all: Vec<TimelineId> = tenant.timelines.keys().copied().collect();
+    all.sort_by_cached_key(|timeline| {
+        std::iter::successors(Some(*timeline), ancestor).take(tenant.timelines.len()).count()
+    });
+    all
+}
+
+async fn planned(store: &ObjectStore, manifest: &Manifest, entry: &Entry) -> anyhow::Result<PlannedTimeline> {
+    let (size, pages_lsn) = (u64::from(manifest.wal_segment_size), manifest.disk_consistent_lsn);
+    let archive_end = wal_names::archive_end(entry.objects.keys(), pages_lsn, size);
+    let wal_end = archive_end.unwrap_or(manifest.start_lsn);
+    let terms = manifest.term_history.iter().map(|start| TermStart { term: start.term, lsn: start.lsn });
+    Ok(PlannedTimeline {
+        tenant: manifest.tenant,
+        timeline: manifest.timeline,
+        ancestor: manifest.ancestor.map(|ancestor| ancestor.timeline),
+        is_upgrade: manifest.is_upgrade(),
+        system_identifier: manifest.system_identifier,
+        pg_version_num: manifest.pg_version_num,
+        wal_segment_size: manifest.wal_segment_size,
+        start_lsn: manifest.start_lsn,
+        prev_record_lsn: manifest.prev_record_lsn,
+        pages_lsn,
+        archive_end,
+        term_history: terms.collect(),
+        landmarks: if wal_end < pages_lsn { landmarks(store, manifest, wal_end).await? } else { Vec::new() },
+    })
+}
+
+/// The records that end behind `after` and have a running state.
+async fn landmarks(store: &ObjectStore, manifest: &Manifest, after: Lsn) -> anyhow::Result<Vec<Landmark>> {
+    let (wanted, mut found) = (Key::checkpoint(), BTreeMap::new());
+    let has_some = |keys: &pageserver::keyspace::KeyRange| (keys.start..keys.end).contains(&wanted);
+    for desc in manifest.layers.values().filter(|desc| desc.lsns.end > after && has_some(&desc.keys)) {
+        let key = layout::layer(manifest.tenant, manifest.timeline, desc.name);
+        let examined = examine(&store.get(&key, desc.size_bytes).await?, |version| {
+            if version.key == wanted
+                && version.lsn > after
+                && let Some(Ok(state)) = version.value.map(RunningState::decode)
+            {
+                let shutdown = state.clean_shutdown.then(|| state.checkpoint.encode());
+                found.insert(version.lsn, Landmark { start: state.prev_record_lsn, end: version.lsn, shutdown });
+            }
+        });
+        examined.map_err(|what| anyhow!("{key} is damaged: {what}"))?;
+    }
+    let end = manifest.disk_consistent_lsn;
+    ensure!(
+        found.contains_key(&end),
+        "its layers lack the running state at {end}: `pageserver check --deep` tells more"
+    );
+    Ok(found.into_values().collect())
+}

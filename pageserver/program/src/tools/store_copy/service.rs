@@ -1,0 +1,271 @@
+//! The copier as a service: a copy every so often, and a port that tells how old the newest one is.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::Context;
+use axum::Json;
+use ogel_service::{
+    Shutdown,
+    http::{
+        Readiness, base_routes,
+        described::{Routes, get},
+        serve,
+    },
+    listen,
+    metrics::{metrics::gauge::Gauge, registry::Registry},
+};
+use ogel_storage_api::restore::NO_WRITES;
+use pageserver::keyspace::Timestamp;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout, timeout_at},
+};
+use utoipa::ToSchema;
+
+use super::{
+    CopyArgs,
+    copier::Copier,
+    safekeepers::OverHttp,
+    writers::{self, Writers},
+};
+
+/// The first pause after a copy that has failed.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// Between two looks for the marker of a takeover, unless copies are made more often.
+const MARKER_INTERVAL: Duration = Duration::from_secs(5);
+/// The copier is ready after its first look for the marker, or after this time.
+const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(5);
+/// Stopped safekeepers hear their proposers out, so the last copy comes a moment later, and may have to be repeated.
+const LAST_COPY_PAUSES_S: [u64; 3] = [2, 3, 10];
+/// A copy is stale when it is so many intervals old.
+const STALE_INTERVALS: u64 = 3;
+/// Problems of a copy that are told one by one.
+const PROBLEMS_TOLD: usize = 3;
+
+/// `GET /v1/status`
+#[derive(Debug, Clone, Default, Serialize, ToSchema)]
+pub struct Status {
+    /// Address of the second store.
+    pub store: String,
+    /// Seconds from one copy to the next.
+    pub every_s: u64,
+    /// When the newest finished copy was begun (RFC 3339).
+    pub newest_copy_at: Option<String>,
+    /// Seconds since then.
+    pub age_s: Option<u64>,
+    /// Whether the store has refused a deletion; null while that is not known.
+    pub is_locked: Option<bool>,
+    /// Why the last copy, or the trial of the lock, has failed.
+    pub failure: Option<String>,
+    /// What the newest copy lacks.
+    pub lacks: Vec<String>,
+    /// `OGEL_STOP_WITHOUT_COPY_S`, if it is set.
+    pub stop_without_copy_s: Option<u64>,
+    /// Who has taken over, if somebody has, and what to do.
+    pub taken_over: Option<String>,
+    /// Whether a majority of the safekeepers has been stopped because of that.
+    pub has_stopped_writers: bool,
+    /// Whether the newest copy has every commit of the stopped cluster.
+    pub is_final: bool,
+    /// What somebody must see to, a sentence each; none when all is well.
+    pub troubles: Vec<String>,
+}
+
+impl Status {
+    /// With age and troubles as of `now`.
+    pub fn judged(mut self, now: Timestamp) -> Status {
+        let newest = self.newest_copy_at.as_ref().and_then(|text| text.parse::<Timestamp>().ok());
+        self.age_s = newest.map(|newest| u64::try_from((now.0 - newest.0) / 1_000_000).unwrap_or(0));
+        self.troubles.extend(self.of_writers());
+        let store = &self.store;
+        let why =
+            self.failure.as_ref().map_or("one is under way".into(), |failure| format!("the last try said: {failure}"));
+        match self.age_s {
+            None => self.troubles.push(format!("no whole copy is known in the second store {store}; {why}")),
+            Some(age_s) if age_s > STALE_INTERVALS * self.every_s => self.troubles.push(format!(
+                "the newest whole copy in the second store {store} is {age_s} s old, and one is due every {} s; {why}",
+                self.every_s
+            )),
+            Some(_) => {}
+        }
+        match self.is_locked {
+            Some(false) => self.troubles.push(super::unlocked(store)),
+            None if self.troubles.is_empty() => {
+                self.troubles.push(format!("whether the second store {store} is locked is not known; {why}"));
+            }
+            _ => {}
+        }
+        let lacks = self.lacks.iter().take(PROBLEMS_TOLD);
+        self.troubles.extend(lacks.map(|lack| format!("in the newest copy in the second store, {lack}")));
+        self
+    }
+
+    fn of_writers(&self) -> Option<String> {
+        match (&self.taken_over, self.stop_without_copy_s) {
+            (Some(reason), _) if self.has_stopped_writers => Some(format!("{NO_WRITES}: {reason}")),
+            (Some(reason), _) => Some(format!(
+                "stop this cluster now, since no majority of its safekeepers takes the order to refuse writes: {reason}"
+            )),
+            (None, Some(limit_s)) if limit_s <= self.every_s => Some(format!(
+                "commits wait before each copy, since OGEL_STOP_WITHOUT_COPY_S ({limit_s}) is not above \
+                 OGEL_SECOND_EVERY_S ({}): make it three times as much",
+                self.every_s
+            )),
+            (None, _) => None,
+        }
+    }
+
+    fn note(&mut self, copier: &Copier<OverHttp>) {
+        self.newest_copy_at = copier.newest.as_ref().map(|copy| copy.began_at.clone());
+        self.lacks = copier.newest.as_ref().map(|copy| copy.problems.clone()).unwrap_or_default();
+        let is_locked = copier.lock.clone().and_then(Result::ok);
+        if is_locked == Some(false) && self.is_locked != is_locked {
+            tracing::error!("{}", super::unlocked(&self.store));
+        }
+        self.is_locked = is_locked;
+    }
+}
+
+/// Runs until it is told to stop. Settings that are wrong end nothing: the status says so, where somebody looks.
+pub async fn run(args: &CopyArgs, (listen_http, every_s): (&str, u64)) -> anyhow::Result<()> {
+    let shutdown = Shutdown::on_signals().context("signals cannot be handled")?;
+    let listener = listen::bind(listen_http).await?;
+    let store = args.second.second_remote.clone().unwrap_or_default();
+    let stop_without_copy_s = Some(args.stop_without_copy_s.into()).filter(|seconds| *seconds > 0);
+    let status = Arc::new(Mutex::new(Status { store, every_s, stop_without_copy_s, ..Status::default() }));
+    let (mut registry, age, troubles) = (Registry::default(), Gauge::<i64>::default(), Gauge::<i64>::default());
+    registry.register("copier_newest_copy_age_seconds", "Age of the newest whole copy; -1 without one", age.clone());
+    registry.register("copier_troubles", "What somebody must see to: stale, not locked, not whole", troubles.clone());
+    let (readiness, told) = (Readiness::starting(), status.clone());
+    let (has_looked, ready) = (Notify::new(), readiness.clone());
+    let tell = move || {
+        let status = told.lock().clone().judged(Timestamp::now());
+        async move { Json(status) }
+    };
+    let own = Routes::default().at("/v1/status", get("How old the newest copy is, and what is wrong.", tell));
+    let router = base_routes(readiness, Arc::new(registry)).merge(own).into_router("OgelBase copier");
+    let measure = async {
+        // `ogel up` waits for this before it starts a compute (H98).
+        let _or_the_store_is_away = timeout(FIRST_LOOK_PATIENCE, has_looked.notified()).await;
+        ready.set_ready();
+        loop {
+            let now = status.lock().clone().judged(Timestamp::now());
+            age.set(now.age_s.map_or(-1, u64::cast_signed));
+            troubles.set(now.troubles.len() as i64);
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        served = serve(listener, router, shutdown.clone()) => served?,
+        () = work(args, Duration::from_secs(every_s), &status, &has_looked) => {}
+        () = measure => {}
+    }
+    shutdown.result()
+}
+
+async fn work(args: &CopyArgs, every: Duration, status: &Mutex<Status>, has_looked: &Notify) {
+    let (copier, writers) = loop {
+        match args.open() {
+            Ok(opened) => break opened,
+            Err(error) => {
+                tracing::error!("nothing is copied: {error:#}");
+                status.lock().failure = Some(format!("{error:#}"));
+                has_looked.notify_one();
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    };
+    let copy_now = Notify::new();
+    tokio::join!(
+        copy_for_ever(copier, &writers, every, (status, &copy_now)),
+        watch_for_marker(&writers, every.min(MARKER_INTERVAL), (status, &copy_now), has_looked),
+    );
+}
+
+/// It runs beside the copies, of which one may take hours or hang. Safekeepers are told again and again: one may have
+/// been away, or have got a new disk.
+async fn watch_for_marker(
+    writers: &Writers,
+    interval: Duration,
+    (status, copy_now): (&Mutex<Status>, &Notify),
+    has_looked: &Notify,
+) {
+    let mut last_copy_pauses_s = LAST_COPY_PAUSES_S.into_iter();
+    loop {
+        match writers.marker().await {
+            Ok(Some(marker)) => {
+                let (has_stopped, reason) =
+                    (writers.stop(&marker).await, writers::reason(&marker, writers.second.url()));
+                let mut status = status.lock();
+                if status.taken_over.is_none() {
+                    tracing::error!("{NO_WRITES}: {reason}");
+                    // That of an earlier stop does not count: the cluster may have written since.
+                    status.is_final = false;
+                }
+                (status.taken_over, status.has_stopped_writers) = (Some(reason), has_stopped);
+            }
+            Ok(None) => {
+                let mut status = status.lock();
+                (status.taken_over, status.has_stopped_writers) = (None, false);
+                last_copy_pauses_s = LAST_COPY_PAUSES_S.into_iter();
+            }
+            // The copies fail for the same reason, and say it.
+            Err(error) => tracing::debug!("whether another cluster has taken over is not known: {error:#}"),
+        }
+        has_looked.notify_one();
+        let Status { has_stopped_writers, is_final, .. } = *status.lock();
+        match (has_stopped_writers && !is_final).then(|| last_copy_pauses_s.next()).flatten() {
+            Some(pause_s) => {
+                sleep(Duration::from_secs(pause_s)).await;
+                if !status.lock().is_final {
+                    copy_now.notify_one();
+                }
+            }
+            None => sleep(interval).await,
+        }
+    }
+}
+
+async fn copy_for_ever(
+    mut copier: Copier<OverHttp>,
+    writers: &Writers,
+    every: Duration,
+    (status, copy_now): (&Mutex<Status>, &Notify),
+) {
+    let mut pause = RETRY_PAUSE;
+    loop {
+        let began = Instant::now();
+        let made = async {
+            match writers.stops_after_s {
+                Some(_) => copier.stops_after_s = writers.bound().await,
+                None => writers.unbind().await,
+            }
+            copier.prepare().await?;
+            status.lock().note(&copier);
+            let made = copier.finish(false).await?;
+            if made.problems.is_empty() {
+                writers.extend(&made.began_at).await?;
+            }
+            anyhow::Ok(made)
+        };
+        let made = made.await;
+        match &made {
+            Ok(made) => {
+                made.problems.iter().for_each(|problem| tracing::warn!(problem, "the copy lacks something"));
+                tracing::info!(made.timelines, made.new.objects, made.new.bytes, "a copy is finished");
+            }
+            Err(error) => tracing::error!("a copy has failed: {error:#}"),
+        }
+        // What is wrong may pass in a moment. If it does not, listings must not become a bill.
+        let is_whole = made.as_ref().is_ok_and(|made| made.problems.is_empty());
+        let next = began + if is_whole { every } else { every.min(pause) };
+        pause = if is_whole { RETRY_PAUSE } else { every.min(2 * pause) };
+        status.lock().note(&copier);
+        status.lock().is_final = made.as_ref().is_ok_and(|made| made.is_final);
+        let unknown_lock = copier.lock.clone().and_then(Result::err);
+        status.lock().failure = made.err().map(|error| format!("{error:#}")).or(unknown_lock);
+        let _or_it_is_due = timeout_at(next, copy_now.notified()).await;
+    }
+}
