@@ -86,6 +86,7 @@ fn a_day_of_history() {
             load.maintain(start_us, false);
         }
     }
+    load.batch = Default::default(); // as ingest does when a burst is over
     writeln!(out, "hours,store_mib,layers,partitions,depth,resident_mib,deltas_per_read,layers_per_read,us_per_read")
         .unwrap();
     let logical_mib = f64::from(pages) / 128.0;
