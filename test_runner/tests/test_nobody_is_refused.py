@@ -147,6 +147,32 @@ def test_nobody_is_refused_for_long(cluster: Cluster):
     crowd(cluster, 10).run(SLEEPS, disturb=True)
 
 
+def test_a_server_that_dies_as_soon_as_it_is_ready_is_replaced(cluster: Cluster):
+    def server() -> int:
+        return cluster.http("compute-main", "/v1/status").get("pid") or 0
+
+    def kill_twice() -> None:
+        visit(cluster.url("main"))
+        pid = killed = server()
+        os.kill(killed, signal.SIGKILL)
+        # Without a pause: the supervisor connects within milliseconds.
+        deadline = time.monotonic() + PATIENCE_S
+        while pid in (0, killed):
+            assert time.monotonic() < deadline, "no new server"
+            pid = server()
+        state = ""
+        while "ready" not in state:
+            assert time.monotonic() < deadline, "the new server is not ready"
+            with suppress(FileNotFoundError):
+                state = Path(f"/proc/{pid}/cwd/postmaster.pid").read_text()
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: server() not in (0, pid), "another server", 30)
+
+    for _ in range(3):
+        kill_twice()
+    visit(cluster.url("main"))
+
+
 def test_whoever_would_wait_in_vain_is_told_why(cluster: Cluster):
     """As PostgreSQL tells it, so that drivers know that they may try again."""
 

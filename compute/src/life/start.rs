@@ -31,7 +31,7 @@ use crate::{
     postgres::{
         conf_file::ConfFile,
         not_started,
-        postmaster::{Postmaster, PostmasterSpec},
+        postmaster::{self, Postmaster, PostmasterSpec},
         run_user::RunUser,
         settings::{self, LifeSettings},
         slot_file,
@@ -152,7 +152,15 @@ impl Starter<'_> {
             .wait_ready(READY_WITHIN)
             .await
             .map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
-        self.let_clients_in(started.pid(), &plan, log_start).await
+        // The proposer would try for ever to connect to one that has died.
+        let pid = started.pid();
+        tokio::select! {
+            opened = self.let_clients_in(pid, &plan, log_start) => opened,
+            status = started.wait() => {
+                let error = anyhow!("Postgres {} while starting", postmaster::describe(status?));
+                Err(explain(self.data_dir, self.config, error, log_start))
+            }
+        }
     }
 
     /// Fetches the basebackup, completes all of the folder but WAL and slots, and has Postgres go on.
