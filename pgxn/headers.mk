@@ -5,7 +5,7 @@
 # modules, which would take their optimisation level from the headers.
 ifneq ($(filter src/backend/% contrib/%,$(subdir)),)
 OGEL_HEADERS = $(if $(filter $(subdir)/$<,$(OGEL_PATCHED)),,-I$(top_builddir)/precompiled)
-# A few files have names of their own that these headers use, too.
+# A file that has a name of its own which these headers use, too, is compiled without them.
 %.o: %.c
 	$(CC) $(OGEL_HEADERS) $(CFLAGS) $(CPPFLAGS) -c -o $@ $< 2>/dev/null || $(COMPILE.c) -o $@ $<
 endif
