@@ -30,6 +30,18 @@ def pytest_runtest_makereport(item: pytest.Item):
         ]
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> object | None:
+    """Ends all fixtures before an earlier test of the same file, which must not find what later ones have left.
+
+    A worker that is done takes over the last tests of another one, and then those before them.
+    """
+    place = item.session.items.index
+    if nextitem is not None and nextitem.path == item.path and place(nextitem) < place(item):
+        return item.ihook.pytest_runtest_protocol(item=item, nextitem=None)
+    return None
+
+
 @pytest.fixture
 def make_cluster() -> Iterator[Callable[..., Cluster]]:
     """Makes clusters that are not started yet."""
