@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+from itertools import dropwhile
 from pathlib import Path
 from typing import Iterator
 
@@ -13,13 +14,13 @@ import pytest
 
 from harness.cluster import Cluster, wait_until
 
-CALLS = "openat,fsync,fdatasync,fadvise64,pread64,pwrite64,pwritev,pwritev2,write,rename,renameat,renameat2"
+CALLS = "openat,fsync,fdatasync,fadvise64,pread64,pwrite64,pwritev,pwritev2,write,rename,renameat,renameat2,linkat"
 # With -f and -y: thread, call, and the rest, in which a descriptor is followed by its path.
 CALL = re.compile(r"^(\d+) +(\w+)\((.*)$")
 
 
 class Traced:
-    """A safekeeper of the cluster, started again under strace."""
+    """A node of the cluster, started again under strace."""
 
     def __init__(self, cluster: Cluster, node: str, log: Path):
         self.cluster, self.node, self.log = cluster, node, log
@@ -34,7 +35,7 @@ class Traced:
         return [match.groups() for match in map(CALL.match, self.log.read_text(errors="replace").splitlines()) if match]
 
     def stop(self) -> None:
-        os.killpg(self.process.pid, signal.SIGTERM)  # alone, strace would leave the safekeeper running
+        os.killpg(self.process.pid, signal.SIGTERM)  # alone, strace would leave the node running
         self.process.wait(30)
         self.cluster.chaos("resume", self.node)
 
@@ -83,3 +84,23 @@ def test_a_recycled_segment_keeps_its_new_name(cluster: Cluster, traced: Traced)
     after = [(name, rest) for thread, name, rest in calls[place + 1:] if thread == calls[place][0]]
     written = next(index for index, (name, rest) in enumerate(after) if "write" in name and "recycling" in rest)
     assert any("sync" in name and "recycling" not in rest for name, rest in after[:written]), after[: written + 1]
+
+
+def test_a_layer_is_durable_in_a_folder_before_its_name_and_its_manifest(cluster: Cluster, tmp_path: Path):
+    """Else safekeepers give up the WAL of a layer that a power cut takes away (H23)."""
+    traced = Traced(cluster, "pageserver", tmp_path / "calls")
+    layer = r"/remote/.*\.layer#"
+
+    def since_the_upload() -> list[tuple[str, str, str]]:
+        return list(dropwhile(lambda call: not re.search(layer, call[2]), traced.calls()))
+
+    try:
+        cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 100000) AS a")
+        assert cluster.sql("SELECT count(*) FROM t") == [(100000,)]
+        cluster.http("pageserver", f"{cluster.timeline_path()}/checkpoint", "POST")
+        wait_until(lambda: any(".edit#" in rest for _, _, rest in since_the_upload()), "the manifest follows")
+    finally:
+        traced.stop()
+    calls = since_the_upload()
+    named, name_is_durable = first(calls, "linkat", layer), first(calls, "fsync", "/remote/.*/layers>")
+    assert first(calls, "fsync", layer) < named < name_is_durable < first(calls, "openat", r"\.edit#")

@@ -6,6 +6,7 @@ use std::{
     ops::Range,
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -14,6 +15,8 @@ use ogel_service::durable_file;
 
 /// Unfinished files that nobody has written to for so long have no writer any more.
 const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
+/// A piece of a copy stays in the processor's cache between read and write.
+const COPY_BYTES: u64 = 256 << 10;
 
 /// The folder of a local store.
 #[derive(Debug, Clone)]
@@ -40,6 +43,26 @@ impl Folder {
             Some(bytes.into())
         };
         tokio::task::spawn_blocking(read).await.ok()?
+    }
+
+    /// Creates an object of a file, durably. The library needs all of the file in new memory first, which costs as much as
+    /// the copy. `false` leaves it to the library: the name is taken, or no file can be made there yet.
+    pub(crate) async fn copy_new(&self, key: &str, file: Arc<fs::File>, size_bytes: u64) -> io::Result<bool> {
+        let Ok(number) = getrandom::u64() else { return Ok(false) };
+        let (object, unfinished) = (self.0.join(key), self.0.join(format!("{key}#{number}")));
+        let create = move || {
+            let Some(Ok(out)) = (!object.exists()).then(|| fs::File::create_new(&unfinished)) else { return Ok(false) };
+            let copied = copy_durably(&file, size_bytes, &out);
+            drop(out); // some mounts take a file's content only now
+            // Unlike a rename, a link is refused where another writer was quicker.
+            let linked = copied.and_then(|()| fs::hard_link(&unfinished, &object));
+            let _else_it_is_abandoned = fs::remove_file(&unfinished);
+            match linked {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
+                linked => linked.and_then(|()| durable_file::sync_parent(&object)).map(|()| true),
+            }
+        };
+        tokio::task::spawn_blocking(create).await?
     }
 
     /// Makes the names that lead to an object durable. Its content is, before it gets its name. Blocks.
@@ -69,6 +92,16 @@ impl Folder {
     }
 }
 
+fn copy_durably(from: &fs::File, size_bytes: u64, to: &fs::File) -> io::Result<()> {
+    let mut buffer = vec![0; COPY_BYTES.min(size_bytes) as usize];
+    for start in (0..size_bytes).step_by(COPY_BYTES as usize) {
+        let piece = &mut buffer[..COPY_BYTES.min(size_bytes - start) as usize];
+        from.read_exact_at(piece, start)?;
+        to.write_all_at(piece, start)?;
+    }
+    to.sync_all()
+}
+
 fn is_unfinished(name: &str) -> bool {
     let number = name.rsplit_once('#').map(|(_, number)| number);
     number.is_some_and(|number| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
@@ -77,6 +110,19 @@ fn is_unfinished(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_copy_is_there_whole_or_leaves_nothing() {
+        let (temp, file) = (tempfile::tempdir().unwrap(), Arc::new(tempfile::tempfile().unwrap()));
+        file.write_all_at(b"content", 0).unwrap();
+        let folder = Folder::new(temp.path());
+        assert!(folder.copy_new("cut", file.clone(), 8).await.is_err());
+        let writers = futures::future::try_join_all([7; 8].map(|size| folder.copy_new("whole", file.clone(), size)));
+        assert_eq!(writers.await.unwrap().into_iter().filter(|has_won| *has_won).count(), 1);
+        assert!(!folder.copy_new("whole", file, 3).await.unwrap());
+        let all = fs::read_dir(temp.path()).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
+        assert_eq!(all.collect::<Vec<_>>(), [b"content"]);
+    }
 
     #[test]
     fn only_abandoned_files_are_removed() {

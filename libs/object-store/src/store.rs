@@ -144,22 +144,24 @@ impl ObjectStore {
         self.probe().await?;
         let (path, bytes) = (self.path(key)?, bytes.into());
         let size = bytes.len() as u64;
-        self.attempts("put", key, size, || async {
-            let payload = PutPayload::from_bytes(bytes.clone());
-            let put = self.inner.backend.store.put_opts(&path, payload, PutMode::Create.into()).await;
-            match put.map_err(Failure::of_creation) {
-                Ok(_) => Ok(()),
-                Err(Failure::Conflict) => match self.holds(&path, &bytes).await {
-                    Ok(true) => self.sync_names(&path).await,
-                    Ok(false) => Err(Failure::Conflict),
-                    // 409 while another creation was under way that failed in the end.
-                    Err(Failure::NotFound) => Err(Failure::transient("a creation of the same object was under way")),
-                    Err(other) => Err(other),
-                },
+        self.attempts("put", key, size, || self.create(&path, &bytes)).await
+    }
+
+    /// One attempt of [`ObjectStore::put_new`].
+    pub(crate) async fn create(&self, path: &Path, bytes: &Bytes) -> Result<(), Failure> {
+        let payload = PutPayload::from_bytes(bytes.clone());
+        let put = self.inner.backend.store.put_opts(path, payload, PutMode::Create.into()).await;
+        match put.map_err(Failure::of_creation) {
+            Ok(_) => Ok(()),
+            Err(Failure::Conflict) => match self.holds(path, bytes).await {
+                Ok(true) => self.sync_names(path).await,
+                Ok(false) => Err(Failure::Conflict),
+                // 409 while another creation was under way that failed in the end.
+                Err(Failure::NotFound) => Err(Failure::transient("a creation of the same object was under way")),
                 Err(other) => Err(other),
-            }
-        })
-        .await
+            },
+            Err(other) => Err(other),
+        }
     }
 
     /// Of an object that was there already: whoever made it may have been killed before its name was durable.

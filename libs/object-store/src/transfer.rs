@@ -41,11 +41,27 @@ impl ObjectStore {
     pub async fn upload(&self, key: &str, file: &FilePath) -> Result<(), StoreError> {
         let opened = open(file).await.map_err(|error| self.local_error(key, file, &error))?;
         let (file_handle, size) = opened;
-        if size <= SINGLE_PUT_BYTES {
+        if size > SINGLE_PUT_BYTES {
+            return self.upload_large(key, &Source::File(file_handle), size).await;
+        }
+        let Some(folder) = &self.inner.backend.folder else {
             let content = read(&file_handle, 0, size).await.map_err(|error| self.local_error(key, file, &error))?;
             return self.put_new(key, content).await;
-        }
-        self.upload_large(key, &Source::File(file_handle), size).await
+        };
+        self.probe().await?;
+        let path = self.path(key)?;
+        let outcome = self.attempts("put", key, size, || async {
+            let copied = folder.copy_new(path.as_ref(), file_handle.clone(), size).await;
+            let failed = |error| format!("copying {} there: {error}", file.display()).into();
+            if copied.map_err(|error| object_store::Error::Generic { store: "folder", source: failed(error) })? {
+                return Ok(Ok(()));
+            }
+            match read(&file_handle, 0, size).await {
+                Ok(content) => self.create(&path, &content).await.map(Ok),
+                Err(error) => Ok(Err(self.local_error(key, file, &error))),
+            }
+        });
+        outcome.await?
     }
 
     /// Creates an object with what another store has under that name, as [`ObjectStore::upload`] does. `NotFound`: the other has it no more.

@@ -116,7 +116,7 @@ async fn lists_and_deletes(store: &ObjectStore) {
 }
 
 async fn large_files_come_back(store: &ObjectStore, folder: &Path) {
-    for size in [0, 5000, 40 << 20] {
+    for size in [0, 5000, 600_001, 40 << 20] {
         let (from, to) = (folder.join("from"), folder.join("to"));
         let content: Vec<u8> = (0..size).map(|at: usize| (at.wrapping_mul(2_654_435_761) >> 7) as u8).collect();
         std::fs::write(&from, &content).unwrap();
@@ -147,6 +147,18 @@ async fn local_directory_keeps_what_it_has() {
     let folder = tempfile::tempdir().unwrap();
     local(folder.path()).put_new("a/b", "kept").await.unwrap();
     assert_eq!(local(folder.path()).get("a/b", 100).await.unwrap(), "kept");
+}
+
+#[tokio::test]
+async fn an_upload_to_a_local_directory_replaces_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let (store, file) = (local(folder.path()), folder.path().join("file"));
+    store.put_new("a/first", "makes the folder").await.unwrap();
+    std::fs::write(&file, "kept").unwrap();
+    store.upload("a/b", &file).await.unwrap();
+    std::fs::write(&file, "late").unwrap();
+    assert!(matches!(store.upload("a/b", &file).await, Err(StoreError::AlreadyExists { .. })));
+    assert_eq!(store.get("a/b", 100).await.unwrap(), "kept");
 }
 
 #[tokio::test(start_paused = true)]
