@@ -93,20 +93,36 @@ impl MessageWriter {
 
     /// Sends everything that is buffered, then a CopyData of `head` and `payload`, without copying the payload.
     pub async fn send_copy_data(&mut self, head: &[u8], payload: &[u8]) -> Result<(), WireError> {
-        self.send_copy_pieces(head, &[payload]).await
+        self.send_copy_pieces(head, &[payload], 1, |_| {}).await
     }
 
-    /// The same with a payload that lies in several places.
-    pub async fn send_copy_pieces(&mut self, head: &[u8], pieces: &[&[u8]]) -> Result<(), WireError> {
+    /// The same with a payload that lies in several places. `prepare` sees each group of `per_write` pieces just before
+    /// the system copies it.
+    pub async fn send_copy_pieces(
+        &mut self,
+        head: &[u8],
+        pieces: &[&[u8]],
+        per_write: usize,
+        prepare: fn(&[&[u8]]),
+    ) -> Result<(), WireError> {
         let length = 4 + head.len() + pieces.iter().map(|piece| piece.len()).sum::<usize>();
         let length = u32::try_from(length).map_err(|_| WireError::Malformed("copy piece over 4 GiB"))?;
         self.buffer.put_u8(b'd');
         self.buffer.put_u32(length);
         self.buffer.put_slice(head);
+        for group in pieces.chunks(per_write) {
+            prepare(group);
+            self.write_behind_buffer(group).await?;
+        }
+        self.flush().await
+    }
+
+    async fn write_behind_buffer(&mut self, pieces: &[&[u8]]) -> Result<(), WireError> {
         let mut slices = Vec::with_capacity(1 + pieces.len());
         slices.push(IoSlice::new(&self.buffer));
         slices.extend(pieces.iter().map(|piece| IoSlice::new(piece)));
         let mut left = &mut slices[..];
+        IoSlice::advance_slices(&mut left, 0); // a write of nothing but empty pieces would look like the end
         while !left.is_empty() {
             match self.stream.write_vectored(left).await? {
                 0 => return Err(WireError::Closed),
@@ -114,7 +130,7 @@ impl MessageWriter {
             }
         }
         self.buffer.clear();
-        self.flush().await
+        Ok(())
     }
 
     /// This side has no more data for the copy.

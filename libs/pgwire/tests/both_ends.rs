@@ -68,9 +68,9 @@ async fn a_payload_in_pieces_arrives_whole_and_in_order() {
         connection.welcome("17.11").await.unwrap();
         connection.read_message().await.unwrap();
         connection.writer().copy_both_response();
-        for _ in 0..MESSAGES {
+        for per_write in [1, 22, 2000, usize::MAX].into_iter().cycle().take(MESSAGES) {
             connection.writer().copy_data(|out| out.extend_from_slice(b"buffered"));
-            connection.writer().send_copy_pieces(b"head", &pieces).await.unwrap();
+            connection.writer().send_copy_pieces(b"head", &pieces, per_write, |_| {}).await.unwrap();
         }
     };
     let client = async {

@@ -27,6 +27,7 @@ pub mod stored;
 pub mod tombstone;
 
 use ogel_ids::Lsn;
+use wal_decoder::key::PAGE_SIZE;
 
 /// WAL positions from `start` up to but not including `end`; holds versions with LSNs in `(start, end]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -65,6 +66,8 @@ impl VersionKind {
 const CACHE_LINE_BYTES: usize = 64;
 /// Of a value that is longer, the processor fetches the rest by itself while it is read.
 const NEAR_BYTES: usize = 2048;
+/// From 8 to 16 do about equally well. With 32 the processor loses track of them.
+pub const PAGES_SIDE_BY_SIDE: usize = 11;
 
 /// Looks at values that lie anywhere in memory: so the processor fetches them side by side, rather than each when it is needed.
 pub fn bring_near<'v>(values: impl Iterator<Item = &'v [u8]>) {
@@ -72,6 +75,18 @@ pub fn bring_near<'v>(values: impl Iterator<Item = &'v [u8]>) {
     for value in values {
         value[..value.len().min(NEAR_BYTES)].chunks(CACHE_LINE_BYTES).for_each(|line| seen ^= line[0]);
         seen ^= value.last().copied().unwrap_or_default();
+    }
+    std::hint::black_box(seen);
+}
+
+/// As [`bring_near`], for whole pages. The processor reads ahead within a page, but too little to keep memory busy. In
+/// several pages at a time it does.
+pub fn bring_pages_near(pages: &[&[u8]]) {
+    let mut seen = 0;
+    for together in pages.chunks(PAGES_SIDE_BY_SIDE) {
+        for at in (0..=PAGE_SIZE).step_by(CACHE_LINE_BYTES) {
+            together.iter().for_each(|page| seen ^= page.get(at).copied().unwrap_or_default());
+        }
     }
     std::hint::black_box(seen);
 }

@@ -20,7 +20,7 @@ use super::{
     protocol::{Answer, ErrorCode, RequestBody, RequestError, RequestHeader, open_seal, put_error, put_seal},
 };
 use crate::{
-    layer::Io,
+    layer::{Io, PAGES_SIDE_BY_SIDE, bring_pages_near},
     metrics::{CacheLevel, CacheMetrics},
     pageserver::Pageserver,
     timeline::{Hit, InUse, PageBatch, PageId, PageMaker, ReadError, Timeline, WaitError},
@@ -33,6 +33,8 @@ const MAX_ANSWER_BYTES: usize = 256 << 10;
 const ANSWER_HEAD_BYTES: usize = 64;
 /// So many cached pages are worth a write of their own; fewer are copied, and go out with other answers.
 const MIN_UNCOPIED_PAGES: usize = 16;
+/// So many stay in the processor's cache until the system has copied them.
+const PAGES_PER_WRITE: usize = 2 * PAGES_SIDE_BY_SIDE;
 /// Requests taken up together.
 const MAX_REQUESTS: usize = 256;
 /// Pages read together; one request may ask for 128.
@@ -296,7 +298,7 @@ impl PageStream<'_> {
         let seal = checksum.to_be_bytes();
         pieces.extend(self.dialect.checksums.then_some(&seal[..]));
         self.source.pageserver.metrics().pages_served.inc_by(pages.len() as u64);
-        self.writer.send_copy_pieces(&head, &pieces).await
+        self.writer.send_copy_pieces(&head, &pieces, PAGES_PER_WRITE, bring_pages_near).await
     }
 
     fn put_answer(&mut self, asked: &Asked, lsn: Lsn, pages: &mut PageMaker<'_>) {

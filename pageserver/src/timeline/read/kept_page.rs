@@ -26,7 +26,7 @@ impl KeptPage {
         Self { frame, checksum: OnceLock::new() }
     }
 
-    /// For a page that is about to be copied, and is in none of the processor's caches. More lines gain nothing.
+    /// For a page that is about to be copied, and is in none of the processor's caches.
     pub fn prefetch(&self) {
         self.bytes().iter().step_by(PAGE_SIZE / 4).for_each(|byte| prefetch(byte));
     }
