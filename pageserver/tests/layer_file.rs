@@ -19,7 +19,10 @@ use pageserver::{
     },
 };
 use proptest::prelude::*;
-use wal_decoder::key::{Fork, PAGE_SIZE, Rel};
+use wal_decoder::{
+    Version,
+    key::{Fork, PAGE_SIZE, Rel},
+};
 
 const REL: Rel = Rel { spc: 1663, db: 5, rel: 16384 };
 const VERSIONS: u32 = 700; // more than one index block, many data blocks
@@ -40,7 +43,7 @@ fn sample() -> Sample {
         lsns: LsnRange { start: Lsn(0), end: Lsn(800) },
         keys: KeyRange::ALL,
     };
-    write_sample(&path, &header, Packing::Fast);
+    write_sample(&path, &header, Packing::Fastest);
     Sample { _folder: folder, path, header }
 }
 
@@ -256,9 +259,9 @@ fn foreign_and_future_files_are_named() {
     assert!(matches!(read_all(&sample), Err(LayerError::Foreign { .. })));
     sample.header = header;
     let mut future = whole;
-    future[9] = 2;
+    future[9] = 3;
     std::fs::write(&sample.path, &future).unwrap();
-    assert!(matches!(read_all(&sample), Err(LayerError::FutureVersion { found: 2, known: 1, .. })));
+    assert!(matches!(read_all(&sample), Err(LayerError::FutureVersion { found: 3, known: 2, .. })));
     std::fs::write(&sample.path, b"not a layer").unwrap();
     assert!(matches!(read_all(&sample), Err(LayerError::Damaged { .. })));
 }
@@ -350,14 +353,38 @@ fn uncompressed() -> (&'static Sample, &'static Vec<u8>) {
     SAMPLE.with(|sample| (&sample.0, &sample.1))
 }
 
-/// Files of every version stay readable. Written once by `OGEL_WRITE_FIXTURE=1 cargo test`, then never again.
+/// A release that knows only PostgreSQL 17 reads only version 1, and people may go back to it.
+#[test]
+fn only_flushes_of_postgres_18_have_version_2() {
+    let sample = sample();
+    let version_and_index_codec = |packing| {
+        write_sample(&sample.path, &sample.header, packing);
+        let file = std::fs::read(&sample.path).unwrap();
+        let index_offset = u64::from_be_bytes(file[file.len() - 56..][..8].try_into().unwrap());
+        (file[9], file[index_offset as usize])
+    };
+    let flushes = |compress| Version::ALL.map(|version| version_and_index_codec(Packing::of_flush(compress, version)));
+    assert_eq!([flushes(true), flushes(false)], [[(1, 1), (2, 2)], [(1, 0), (1, 0)]]);
+    assert_eq!(version_and_index_codec(Packing::Dense), (1, 1));
+}
+
 #[test]
 fn a_file_of_version_1_is_readable() {
-    let path = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/delta-v1.layer"));
+    check_fixture("delta-v1.layer", Packing::Dense);
+}
+
+#[test]
+fn a_file_of_version_2_is_readable() {
+    check_fixture("delta-v2.layer", Packing::Fastest);
+}
+
+/// Files of every version stay readable. Written once by `OGEL_WRITE_FIXTURE=1 cargo test`, then never again.
+fn check_fixture(name: &str, packing: Packing) {
+    let path = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures")).join(name);
     let header = LayerHeader { lsns: LsnRange { start: Lsn(0x100_0028), end: Lsn(0x100_2000) }, ..sample().header };
-    if std::env::var_os("OGEL_WRITE_FIXTURE").is_some() {
+    if std::env::var_os("OGEL_WRITE_FIXTURE").is_some() && !path.exists() {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-        write_file(&path, &header, Packing::Dense, |writer| {
+        write_file(&path, &header, packing, |writer| {
             writer.version(key(1), Lsn(0x100_0100), VersionKind::Image, &[7; 8192])?;
             writer.version(key(1), Lsn(0x100_0200), VersionKind::Delta, b"a delta")?;
             writer.version(key(2), Lsn(0x100_0300), VersionKind::InitDelta, b"an init delta")?;

@@ -280,3 +280,15 @@ def test_an_export_says_what_its_version_needs(both: Cluster, version: int) -> N
         owner.execute('CREATE TABLE words (word text COLLATE "de-x-icu")')
     done = both.run("export", "-p", f"p{version}", "main", str(both.dir / f"copy{version}"), *OWNER)
     assert f"PostgreSQL {version} on" in done.stdout and "ICU's locale de," in done.stdout, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(("version", "formats"), [(17, {1}), (18, {1, 2})])
+def test_layers_of_17_stay_readable_for_older_releases(
+    make_cluster: Callable[..., Cluster], version: int, formats: set[int]
+) -> None:
+    cluster = make_cluster().up("--pg-version", str(version))
+    cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS n")
+    cluster.ogel("down")
+    layers = list(cluster.dir.glob("remote/**/*.layer"))
+    assert len(layers) > 1, "the first layer and a flushed one"
+    assert {int.from_bytes(layer.read_bytes()[8:10]) for layer in layers} == formats

@@ -313,7 +313,7 @@ impl World {
             tenant: TENANT,
             timeline: id,
             system_identifier: 1,
-            pg_version_num: 170_011,
+            pg_version_num: 180_006,
             wal_segment_size: self.segment_bytes as u32,
             start_lsn,
             prev_record_lsn: Lsn(start_lsn.0 - 8),

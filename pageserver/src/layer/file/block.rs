@@ -5,7 +5,7 @@ use std::{cell::RefCell, io};
 use bytes::Bytes;
 
 use super::{
-    Packing,
+    Packing, differences,
     format::{number, take},
 };
 use crate::{
@@ -18,6 +18,7 @@ use zstd::bulk::{Compressor, Decompressor};
 
 const RAW: u8 = 0;
 const ZSTD: u8 = 1;
+const DIFFERENCES: u8 = 2;
 const HEAD: usize = 5;
 const CHECKSUM: usize = 4;
 /// Longest block that is unpacked: PostgreSQL's longest record, and then some. A damaged length must not cost memory.
@@ -63,7 +64,21 @@ pub(super) fn encode(raw: &[u8], packing: Packing) -> Vec<u8> {
         Some(stored) if stored.len() < raw.len() => (ZSTD, stored.as_slice()),
         _ => (RAW, raw),
     };
-    let raw_len = u32::try_from(raw.len()).expect("values are below 4 GiB and so are blocks");
+    seal(codec, raw.len(), stored)
+}
+
+pub(super) fn encode_index(entries: &[IndexEntry], packing: Packing) -> Vec<u8> {
+    let raw_len = entries.len() * IndexEntry::SIZE;
+    if packing == Packing::Fastest {
+        return seal(DIFFERENCES, raw_len, &differences::pack(entries));
+    }
+    let mut raw = Vec::with_capacity(raw_len);
+    entries.iter().for_each(|entry| entry.encode(&mut raw));
+    encode(&raw, packing)
+}
+
+fn seal(codec: u8, raw_len: usize, stored: &[u8]) -> Vec<u8> {
+    let raw_len = u32::try_from(raw_len).expect("values are below 4 GiB and so are blocks");
     let mut block = Vec::with_capacity(HEAD + stored.len() + CHECKSUM);
     block.push(codec);
     block.extend_from_slice(&raw_len.to_be_bytes());
@@ -78,6 +93,7 @@ pub(super) fn decode(block: &[u8]) -> Result<Vec<u8>, &'static str> {
     let raw = match codec {
         RAW => stored.to_vec(),
         ZSTD => decompress(stored, raw_len).map_err(|_| "a block cannot be decompressed")?,
+        DIFFERENCES => differences::unpack(stored, raw_len).ok_or("an index block cannot be unpacked")?,
         _ => return Err("a block has an unknown codec"),
     };
     if raw.len() != raw_len { Err("a block has the wrong length") } else { Ok(raw) }

@@ -2,13 +2,14 @@
 
 use ogel_ids::{Lsn, TenantId, TimelineId};
 
+use super::Packing;
 use crate::{
     keyspace::{KEY_SIZE, Key, KeyRange},
     layer::LsnRange,
 };
 
-/// Newest format version, which is the one written.
-pub const FORMAT_VERSION: u16 = 1;
+/// Newest format version that is read.
+pub const FORMAT_VERSION: u16 = 2;
 pub(super) const HEADER_SIZE: usize = 128;
 pub(super) const FOOTER_SIZE: usize = 64;
 const HEADER_MAGIC: &[u8; 8] = b"OGELLAYR";
@@ -49,10 +50,10 @@ pub(super) enum FormatError {
 }
 
 impl LayerHeader {
-    pub(super) fn encode(&self) -> [u8; HEADER_SIZE] {
+    pub(super) fn encode(&self, packing: Packing) -> [u8; HEADER_SIZE] {
         let mut bytes = [0; HEADER_SIZE];
         bytes[0..8].copy_from_slice(HEADER_MAGIC);
-        bytes[8..10].copy_from_slice(&FORMAT_VERSION.to_be_bytes());
+        bytes[8..10].copy_from_slice(&packing.format_version().to_be_bytes());
         bytes[10] = self.kind as u8;
         bytes[16..32].copy_from_slice(self.tenant.as_bytes());
         bytes[32..48].copy_from_slice(self.timeline.as_bytes());

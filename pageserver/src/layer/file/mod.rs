@@ -6,6 +6,7 @@
 mod block;
 mod cache;
 mod cursor;
+mod differences;
 mod error;
 mod examine;
 mod fetch;

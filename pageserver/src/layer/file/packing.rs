@@ -1,3 +1,5 @@
+use wal_decoder::Version;
+
 /// How blocks are packed. Readers do not care: each block says whether it is packed, and zstd's levels differ in nothing else.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Packing {
@@ -5,6 +7,8 @@ pub enum Packing {
     None,
     /// In about 60 % of the time, for files that a merge will soon replace. Rows pack as well as with `Dense`, indexes 25 % worse.
     Fast,
+    /// As `Fast`, with index blocks as differences. Only these files have version 2.
+    Fastest,
     /// For files that stay.
     Dense,
 }
@@ -13,6 +17,17 @@ impl Packing {
     /// `Fast`, where anything is packed.
     pub fn fast(compress: bool) -> Self {
         if compress { Self::Fast } else { Self::None }
+    }
+
+    /// For a flush. Timelines of 17 keep version 1, so that one can go back to a release that reads no other. Such a
+    /// release refuses later timelines anyway.
+    pub fn of_flush(compress: bool, version: Version) -> Self {
+        if compress && version > Version::V17 { Self::Fastest } else { Self::fast(compress) }
+    }
+
+    /// The oldest version of the file format that has these codecs.
+    pub(super) fn format_version(self) -> u16 {
+        if self == Self::Fastest { 2 } else { 1 }
     }
 
     /// `Dense`, where anything is packed.
@@ -29,7 +44,7 @@ impl Packing {
     pub(super) fn zstd_level(self) -> Option<i32> {
         match self {
             Self::None => None,
-            Self::Fast => Some(-1),
+            Self::Fast | Self::Fastest => Some(-1),
             Self::Dense => Some(1),
         }
     }

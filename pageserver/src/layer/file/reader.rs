@@ -62,6 +62,8 @@ struct ReadCounts {
 
 /// A remote index up to this length comes in one request.
 const WHOLE_INDEX_BYTES: u64 = 4 << 20;
+/// So many of its blocks are unpacked into the cache: 36 MB. How well they are packed must not raise that.
+const MAX_PREFILLED_BLOCKS: usize = 3000;
 
 impl Drop for LayerFile {
     fn drop(&mut self) {
@@ -175,7 +177,7 @@ impl LayerFile {
             tombstones.insert(tombstone);
         }
         if start < footer_start {
-            for entry in &root {
+            for entry in root.iter().take(MAX_PREFILLED_BLOCKS) {
                 self.cache.insert(self.number, entry.block.offset, block(entry.block)?.into());
             }
         }

@@ -41,11 +41,11 @@ impl Timeline {
     ) -> anyhow::Result<Arc<StoredLayer>> {
         let name = self.store.tenant().name_layer(new.lsns.end);
         let path = self.layer_path(name);
-        let written =
-            LayerFileWriter::create(&path, Packing::fast(self.environment.compress)).and_then(|mut writer| {
-                let history_bytes = fill(&mut writer.content)?;
-                Ok((writer, history_bytes))
-            });
+        let packing = Packing::of_flush(self.environment.compress, self.pg_version);
+        let written = LayerFileWriter::create(&path, packing).and_then(|mut writer| {
+            let history_bytes = fill(&mut writer.content)?;
+            Ok((writer, history_bytes))
+        });
         let layer = written.map_err(|source| LayerError::Io { path: path.clone(), source });
         let layer = layer.and_then(|(writer, history_bytes)| {
             self.finish_layer(name, writer, (new.kind, new.lsns, new.keys), |_| history_bytes)
