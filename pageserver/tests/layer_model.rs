@@ -158,9 +158,11 @@ impl<'a> Store<'a> {
             let path = self.folder.join(format!("{}", end.0));
             let written = write_file(&path, &header, Packing::Dense, |writer| {
                 let content = layer.content();
-                content
-                    .versions_of(KeyRange::ALL)
-                    .try_for_each(|(key, lsn, kind, value)| writer.version(key, lsn, kind, value))?;
+                for run in content.parts(KeyRange::ALL, Lsn::MAX, 200).flatten() {
+                    content
+                        .versions_of(&run)
+                        .try_for_each(|(lsn, kind, value)| writer.version(run.key, lsn, kind, value))?;
+                }
                 content.tombstones().for_each(|tombstone| writer.tombstone(*tombstone));
                 Ok(())
             })

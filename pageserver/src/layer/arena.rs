@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const SLAB_BYTES: usize = 8 << 20;
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Longer content would leave much of a slab unused.
 const MAX_PIECE_BYTES: usize = SLAB_BYTES / 8;
 /// Those of a layer of the default size.
@@ -28,7 +29,7 @@ impl Default for SpareRoom {
 
 #[derive(Debug, Default)]
 struct Spares {
-    slabs: Mutex<Vec<(MmapRaw, OwnedSemaphorePermit)>>,
+    slabs: Mutex<Vec<(Arc<MmapRaw>, OwnedSemaphorePermit)>>,
     room: SpareRoom,
 }
 
@@ -46,26 +47,43 @@ impl SpareSlabs {
         self.0.slabs.lock().is_empty()
     }
 
+    /// Adds a slab if none is spare. Another thread has the system clear it, for which ingest would wait otherwise.
+    pub fn prepare(&self) {
+        if self.is_empty()
+            && let Ok(room) = self.0.room.0.clone().try_acquire_owned()
+            && let Some(memory) = map()
+        {
+            self.0.slabs.lock().push((memory.clone(), room));
+            let _else_it_is_cleared_when_filled = std::thread::Builder::new().spawn(move || populate(&memory));
+        }
+    }
+
     fn take_or_map(&self) -> Option<Slab> {
         let spare = self.0.slabs.lock().pop().map(|(memory, _room)| memory);
-        let memory = spare.or_else(|| {
-            let memory = MmapMut::map_anon(SLAB_BYTES).ok()?;
-            let _small_pages_do_as_well = memory.advise(Advice::HugePage);
-            Some(memory.into())
-        })?;
-        Some(Slab { memory: Some(memory), spares: Arc::downgrade(&self.0) })
+        Some(Slab { memory: spare.or_else(map)?, spares: Arc::downgrade(&self.0) })
     }
 }
 
+fn map() -> Option<Arc<MmapRaw>> {
+    let memory = MmapMut::map_anon(SLAB_BYTES).ok()?;
+    let _small_pages_do_as_well = memory.advise(Advice::HugePage);
+    Some(Arc::new(memory.into()))
+}
+
+/// Changes no byte, so the slab may be filled meanwhile. In steps, because no thread can map memory during one.
+fn populate(memory: &MmapRaw) -> std::io::Result<()> {
+    let mut steps = (0..SLAB_BYTES).step_by(HUGE_PAGE_BYTES);
+    steps.try_for_each(|start| memory.advise_range(Advice::PopulateWrite, start, HUGE_PAGE_BYTES))
+}
+
 struct Slab {
-    /// `None` only while the slab is dropped.
-    memory: Option<MmapRaw>,
+    memory: Arc<MmapRaw>,
     spares: Weak<Spares>,
 }
 
 impl Slab {
     fn start(&self) -> *mut u8 {
-        self.memory.as_ref().expect("the slab is not being dropped").as_mut_ptr()
+        self.memory.as_mut_ptr()
     }
 }
 
@@ -74,7 +92,7 @@ impl Drop for Slab {
         if let Some(spares) = self.spares.upgrade()
             && let Ok(room) = spares.room.0.clone().try_acquire_owned()
         {
-            spares.slabs.lock().extend(self.memory.take().map(|memory| (memory, room)));
+            spares.slabs.lock().push((self.memory.clone(), room));
         }
     }
 }
@@ -150,6 +168,18 @@ mod tests {
         let (third, fourth) = (of_new_layer("third"), of_new_layer("fourth"));
         assert_eq!(third.as_ptr(), free);
         assert_eq!([still_read, third, fourth], ["irst", "third", "fourth"]);
+    }
+
+    #[test]
+    fn one_slab_is_prepared_where_there_is_room_and_keeps_what_is_written_meanwhile() {
+        let room = SpareRoom::default();
+        let timelines = [(); MAX_SPARE_SLABS + 1].map(|()| SpareSlabs::within(&room));
+        timelines.iter().flat_map(|spares| [spares; 2]).for_each(SpareSlabs::prepare);
+        assert_eq!(timelines.iter().position(SpareSlabs::is_empty), Some(MAX_SPARE_SLABS));
+        let mut arena = Arena::default();
+        let piece = arena.copy(b"early", &timelines[0]).expect("it fits");
+        let _unknown_to_old_systems = populate(&arena.slab.expect("it has one").memory);
+        assert!(piece == "early" && timelines[0].is_empty());
     }
 
     #[test]

@@ -136,6 +136,9 @@ impl Decoder {
 
     /// Ingests all whole records.
     pub fn decode(&mut self) -> Result<(), IngestError> {
+        if self.fed_until.bytes_since(self.fed_at_tick) >= BURST_BYTES {
+            self.timeline.pin_layers().open.prepare_slab(&self.batch);
+        }
         while self.decode_batch()? {}
         Ok(())
     }
