@@ -24,12 +24,14 @@ SETTINGS = {"fsync": "off", "max_wal_size": "30GB", "checkpoint_timeout": "1d", 
             "listen_addresses": "", "max_connections": "60"}
 # The best of so many counts, here as in pageserver/benches/speed.rs.
 ROUNDS = 3
+# A machine's speed changes from minute to minute, so the two take turns, and the median ratio counts.
+TURNS = 5
 # Name, full_page_writes, bound of the ratio.
 WORKLOADS = [("pgbench", "on", 1.2), ("pgbench without full-page images", "off", 1.0)]
 
 
-def stock_redo(full_page_writes: str, folder: Path, scale: int) -> tuple[float, Path]:
-    """Stock's redo in MB/s, and a folder with the WAL."""
+def speeds(full_page_writes: str, folder: Path, scale: int) -> list[tuple[float, float]]:
+    """MB/s of stock's redo and of ingest, for each turn."""
     server = Server("stock", folder, {})
     data = server.data
     data.mkdir(mode=0o700)
@@ -53,7 +55,11 @@ def stock_redo(full_page_writes: str, folder: Path, scale: int) -> tuple[float, 
             if len(segment.name) == 24:
                 shutil.copy(segment, wal)
         crashed = data.rename(folder / "crashed")
-        return max(redo_speed(server, crashed, folder / f"redo-{number}.log") for number in range(ROUNDS)), wal
+        pairs = []
+        for turn in range(TURNS):
+            stock = max(redo_speed(server, crashed, folder / f"redo-{turn}-{number}.log") for number in range(ROUNDS))
+            pairs.append((stock, ingest_speed(wal)))
+        return pairs
     finally:
         server.stop("immediate")
 
@@ -79,6 +85,16 @@ def bench(**env: str) -> str:
                           stdout=subprocess.PIPE, text=True).stdout
 
 
+def ingest_speed(wal: Path) -> float:
+    """MB/s from the wire to layer files."""
+    os.sync()  # or our flushes would wait for what stock has left unwritten
+    printed = bench(OGEL_BENCH_WAL=str(wal))
+    ours = re.search(r"ingest and flush\s+(\d+) MB/s", printed)
+    if ours is None:
+        raise WalcheckFailed(f"the bench printed no speed:\n{printed}")
+    return float(ours.group(1))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=["pages", "ingest"])
@@ -96,13 +112,10 @@ def main() -> int:
     for name, full_page_writes, bound in WORKLOADS if args.only != "pages" else []:
         folder = Path(tempfile.mkdtemp(prefix="ogel-ingest-"))
         try:
-            stock, wal = stock_redo(full_page_writes, folder, args.scale)
-            os.sync()  # or our flushes would wait for what stock has left unwritten
-            printed = bench(OGEL_BENCH_WAL=str(wal))
-            ours = re.search(r"ingest and flush\s+(\d+) MB/s", printed)
-            if ours is None:
-                raise WalcheckFailed(f"the bench printed no speed:\n{printed}")
-            print(f"{name}: stock's redo {stock:.0f} MB/s, ours {ours.group(1)} MB/s, {float(ours.group(1)) / stock:.2f} × (bound {bound})", flush=True)
+            pairs = speeds(full_page_writes, folder, args.scale)
+            stock, ours = sorted(pairs, key=lambda pair: pair[1] / pair[0])[TURNS // 2]
+            print(f"{name}: stock's redo {stock:.0f} MB/s, ours {ours:.0f} MB/s, {ours / stock:.2f} × (bound {bound})")
+            print("  each turn:", ", ".join(f"{ingest / redo:.2f}" for redo, ingest in pairs), flush=True)
         finally:
             shutil.rmtree(folder, ignore_errors=True)
     return 0
