@@ -43,7 +43,7 @@ fn sample() -> Sample {
         lsns: LsnRange { start: Lsn(0), end: Lsn(800) },
         keys: KeyRange::ALL,
     };
-    write_sample(&path, &header, Packing::Fastest);
+    write_sample(&path, &header, Packing::FastV2);
     Sample { _folder: folder, path, header }
 }
 
@@ -355,7 +355,7 @@ fn uncompressed() -> (&'static Sample, &'static Vec<u8>) {
 
 /// A release that knows only PostgreSQL 17 reads only version 1, and people may go back to it.
 #[test]
-fn only_flushes_of_postgres_18_have_version_2() {
+fn only_files_of_postgres_18_have_version_2() {
     let sample = sample();
     let version_and_index_codec = |packing| {
         write_sample(&sample.path, &sample.header, packing);
@@ -363,9 +363,10 @@ fn only_flushes_of_postgres_18_have_version_2() {
         let index_offset = u64::from_be_bytes(file[file.len() - 56..][..8].try_into().unwrap());
         (file[9], file[index_offset as usize])
     };
-    let flushes = |compress| Version::ALL.map(|version| version_and_index_codec(Packing::of_flush(compress, version)));
-    assert_eq!([flushes(true), flushes(false)], [[(1, 1), (2, 2)], [(1, 0), (1, 0)]]);
-    assert_eq!(version_and_index_codec(Packing::Dense), (1, 1));
+    let of_each =
+        |packing: Packing| Version::ALL.map(|version| version_and_index_codec(packing.for_timeline_of(version)));
+    assert_eq!([Packing::Fast, Packing::Dense].map(of_each), [[(1, 1), (2, 2)]; 2]);
+    assert_eq!(of_each(Packing::None), [(1, 0); 2]);
 }
 
 #[test]
@@ -375,7 +376,7 @@ fn a_file_of_version_1_is_readable() {
 
 #[test]
 fn a_file_of_version_2_is_readable() {
-    check_fixture("delta-v2.layer", Packing::Fastest);
+    check_fixture("delta-v2.layer", Packing::FastV2);
 }
 
 /// Files of every version stay readable. Written once by `OGEL_WRITE_FIXTURE=1 cargo test`, then never again.

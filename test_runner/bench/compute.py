@@ -179,7 +179,8 @@ def cold_scan(args: argparse.Namespace) -> dict:
             drop_os_cache()
             return seconds(stock.url(), "SELECT 1", "SELECT count(*) FROM wide")
 
-        took = interleaved(args.rounds, ours_cold, stock_cold, ours.rest)
+        # A scan takes less than a second, and differs by a fifth from the next.
+        took = interleaved(3 * args.rounds, ours_cold, stock_cold, ours.rest)
         note = f"{args.scan_mb} MB, shared_buffers and file cache {half} MB each" + ("" if cold else "; the operating system's cache was WARM")
         return report("cold scan", "s", *took, took[1] / took[0], note)
     finally:
@@ -195,7 +196,7 @@ def main() -> None:
     parser.add_argument("--file-cache-mb", type=int, default=0, help="file cache of all but the cold scan; 0 = the default; stock has the system's cache")
     parser.add_argument("--clients", type=int, default=4)
     parser.add_argument("--seconds", type=int, default=10, help="of each select-only run")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=3, help="the cold scan has three times as many")
     parser.add_argument("--json", type=Path, help="also write the results there")
     args = parser.parse_args()
     print(compiled(), flush=True)

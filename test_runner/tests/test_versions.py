@@ -282,13 +282,17 @@ def test_an_export_says_what_its_version_needs(both: Cluster, version: int) -> N
     assert f"PostgreSQL {version} on" in done.stdout and "ICU's locale de," in done.stdout, done.stdout + done.stderr
 
 
-@pytest.mark.parametrize(("version", "formats"), [(17, {1}), (18, {1, 2})])
+@pytest.mark.parametrize(("version", "written"), [(17, 1), (18, 2)])
 def test_layers_of_17_stay_readable_for_older_releases(
-    make_cluster: Callable[..., Cluster], version: int, formats: set[int]
+    make_cluster: Callable[..., Cluster], version: int, written: int
 ) -> None:
     cluster = make_cluster().up("--pg-version", str(version))
+    seen = set(cluster.dir.glob("pageserver/tenants/**/*.layer"))
     cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS n")
-    cluster.ogel("down")
-    layers = list(cluster.dir.glob("remote/**/*.layer"))
-    assert len(layers) > 1, "the first layer and a flushed one"
-    assert {int.from_bytes(layer.read_bytes()[8:10]) for layer in layers} == formats
+    cluster.ogel("compute", "stop", "main")
+    cluster.ogel("compute", "start", "main")  # for which the pageserver must have the WAL
+    for step in ("checkpoint", "compact?full=true"):
+        cluster.http("pageserver", f"{cluster.timeline_path()}/{step}", "POST")
+        new = set(cluster.dir.glob("pageserver/tenants/**/*.layer")) - seen
+        assert {int.from_bytes(layer.read_bytes()[8:10]) for layer in new} == {written}, step
+        seen |= new

@@ -69,7 +69,7 @@ pub(super) fn encode(raw: &[u8], packing: Packing) -> Vec<u8> {
 
 pub(super) fn encode_index(entries: &[IndexEntry], packing: Packing) -> Vec<u8> {
     let raw_len = entries.len() * IndexEntry::SIZE;
-    if packing == Packing::Fastest {
+    if packing.has_differences() {
         return seal(DIFFERENCES, raw_len, &differences::pack(entries));
     }
     let mut raw = Vec::with_capacity(raw_len);
@@ -165,14 +165,18 @@ pub(super) struct IndexEntry {
 impl IndexEntry {
     pub const SIZE: usize = KEY_SIZE + 8 + 1 + 12 + 8;
 
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(self.key.as_bytes());
-        out.extend_from_slice(&self.lsn.0.to_be_bytes());
-        out.push(self.kind as u8);
-        out.extend_from_slice(&self.block.offset.to_be_bytes());
-        out.extend_from_slice(&self.block.len.to_be_bytes());
-        out.extend_from_slice(&self.offset.to_be_bytes());
-        out.extend_from_slice(&self.len.to_be_bytes());
+        let start = out.len();
+        out.extend_from_slice(&[0; Self::SIZE]);
+        let bytes = &mut out[start..][..Self::SIZE];
+        bytes[..18].copy_from_slice(self.key.as_bytes());
+        bytes[18..26].copy_from_slice(&self.lsn.0.to_be_bytes());
+        bytes[26] = self.kind as u8;
+        bytes[27..35].copy_from_slice(&self.block.offset.to_be_bytes());
+        bytes[35..39].copy_from_slice(&self.block.len.to_be_bytes());
+        bytes[39..43].copy_from_slice(&self.offset.to_be_bytes());
+        bytes[43..].copy_from_slice(&self.len.to_be_bytes());
     }
 
     /// The entry at this place of an unpacked index block; the caller has checked the bounds.

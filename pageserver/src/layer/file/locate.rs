@@ -50,7 +50,11 @@ impl LayerFile {
         io: Io,
     ) -> Result<(), LayerError> {
         let wanted = position(read.key(), read.at());
-        let mut blocks = root.partition_point(|entry| entry.first <= wanted);
+        let begins_before = |entry: &RootEntry| entry.first <= wanted;
+        // A scan finds many pages in one block.
+        let has_it = |number: &usize| begins_before(&root[*number]) && !root.get(number + 1).is_some_and(begins_before);
+        let same = cursor.as_ref().map(|cursor| cursor.number).filter(has_it);
+        let mut blocks = same.map_or_else(|| root.partition_point(begins_before), |number| number + 1);
         while let Some(number) = blocks.checked_sub(1) {
             blocks = number;
             if cursor.as_ref().is_none_or(|cursor| cursor.number != number) {

@@ -7,10 +7,12 @@ pub enum Packing {
     None,
     /// In about 60 % of the time, for files that a merge will soon replace. Rows pack as well as with `Dense`, indexes 25 % worse.
     Fast,
-    /// As `Fast`, with index blocks as differences. Only these files have version 2.
-    Fastest,
     /// For files that stay.
     Dense,
+    /// As `Fast`, with index blocks as differences.
+    FastV2,
+    /// As `Dense`, with index blocks as differences.
+    DenseV2,
 }
 
 impl Packing {
@@ -19,15 +21,23 @@ impl Packing {
         if compress { Self::Fast } else { Self::None }
     }
 
-    /// For a flush. Timelines of 17 keep version 1, so that one can go back to a release that reads no other. Such a
-    /// release refuses later timelines anyway.
-    pub fn of_flush(compress: bool, version: Version) -> Self {
-        if compress && version > Version::V17 { Self::Fastest } else { Self::fast(compress) }
+    /// Timelines of 17 keep version 1, so that one can go back to a release that reads no other. Such a release refuses
+    /// later timelines anyway.
+    pub fn for_timeline_of(self, version: Version) -> Self {
+        match self {
+            Self::Fast if version > Version::V17 => Self::FastV2,
+            Self::Dense if version > Version::V17 => Self::DenseV2,
+            other => other,
+        }
+    }
+
+    pub(super) fn has_differences(self) -> bool {
+        matches!(self, Self::FastV2 | Self::DenseV2)
     }
 
     /// The oldest version of the file format that has these codecs.
     pub(super) fn format_version(self) -> u16 {
-        if self == Self::Fastest { 2 } else { 1 }
+        if self.has_differences() { 2 } else { 1 }
     }
 
     /// `Dense`, where anything is packed.
@@ -44,8 +54,8 @@ impl Packing {
     pub(super) fn zstd_level(self) -> Option<i32> {
         match self {
             Self::None => None,
-            Self::Fast | Self::Fastest => Some(-1),
-            Self::Dense => Some(1),
+            Self::Fast | Self::FastV2 => Some(-1),
+            Self::Dense | Self::DenseV2 => Some(1),
         }
     }
 }

@@ -41,7 +41,7 @@ impl Timeline {
     ) -> anyhow::Result<Arc<StoredLayer>> {
         let name = self.store.tenant().name_layer(new.lsns.end);
         let path = self.layer_path(name);
-        let packing = Packing::of_flush(self.environment.compress, self.pg_version);
+        let packing = Packing::fast(self.environment.compress).for_timeline_of(self.pg_version);
         let written = LayerFileWriter::create(&path, packing).and_then(|mut writer| {
             let history_bytes = fill(&mut writer.content)?;
             Ok((writer, history_bytes))

@@ -373,8 +373,8 @@ impl Output<'_> {
         if self.open.is_none() {
             let name = self.timeline.store.tenant().name_layer(self.lsns.end);
             let path = self.timeline.layer_path(name);
-            let writer = LayerFileWriter::create(&path, Packing::dense(self.timeline.environment.compress))
-                .map_err(|source| LayerError::Io { path, source })?;
+            let packing = Packing::dense(self.timeline.environment.compress).for_timeline_of(self.timeline.pg_version);
+            let writer = LayerFileWriter::create(&path, packing).map_err(|source| LayerError::Io { path, source })?;
             self.open = Some(OpenFile { name, writer, history: HistoryCount::default() });
         }
         Ok(self.open.as_mut().expect("it was opened"))
