@@ -176,7 +176,7 @@ mod tests {
         }
     }
 
-    /// Worked out by hand from the manual.
+    /// Derived from `docs/formats.md`.
     #[test]
     fn stored_bytes_keep_their_meaning() {
         let mut key = [0; KEY_SIZE];
