@@ -131,6 +131,8 @@ test-rust: postgres-all
 test-cluster: postgres-all ext build-rust
 	$(PYTHON) -m pytest test_runner -m "not heavy" -n $(or $(WORKERS),4) --dist worksteal $(PYTEST_ARGS)
 
+# The sizes of images are tested, so their programs are optimised as the Dockerfile's are.
+test-compose: OPTIMISED = --config package/optimised.toml
 test-compose: postgres ext build-rust ## The images and docker-compose.yml in a Docker engine: killed, re-created, thrown away, nothing lost
 	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_compose.py -s $(PYTEST_ARGS)
 
