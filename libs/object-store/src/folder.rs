@@ -54,6 +54,7 @@ impl Folder {
             let Some(Ok(out)) = (!object.exists()).then(|| fs::File::create_new(&unfinished)) else { return Ok(false) };
             let copied = copy_durably(&file, size_bytes, &out);
             drop(out); // some mounts take a file's content only now
+            let copied = copied.and_then(|()| check_length(&unfinished, size_bytes));
             // Unlike a rename, a link is refused where another writer was quicker.
             let linked = copied.and_then(|()| fs::hard_link(&unfinished, &object));
             let _else_it_is_abandoned = fs::remove_file(&unfinished);
@@ -100,6 +101,12 @@ fn copy_durably(from: &fs::File, size_bytes: u64, to: &fs::File) -> io::Result<(
         to.write_all_at(piece, start)?;
     }
     to.sync_all()
+}
+
+/// The standard library does not tell when closing a file fails.
+fn check_length(file: &Path, size_bytes: u64) -> io::Result<()> {
+    let found = fs::metadata(file)?.len();
+    if found == size_bytes { Ok(()) } else { Err(io::Error::other(format!("{found} of {size_bytes} bytes arrived"))) }
 }
 
 fn is_unfinished(name: &str) -> bool {
