@@ -9,11 +9,13 @@
 //! PostgreSQL. [`basebackup`] makes what a compute needs beside pages. [`pageserver`] holds all timelines of a process.
 //! HTTP and the tools are in `pageserver/cli`.
 
+mod allocator;
 pub mod basebackup;
 pub mod branch;
 pub mod config;
 mod doorkeeper;
 pub mod failpoints;
+mod hex;
 pub mod keyspace;
 pub mod layer;
 pub mod manifest;
@@ -28,7 +30,3 @@ pub mod template;
 pub mod tenant_config;
 pub mod timeline;
 pub mod upgrade;
-
-/// Here, so that benchmarks measure with it too.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -314,8 +314,12 @@ impl Pageserver {
         }
     }
 
-    /// Reads a template ahead of its first use.
+    /// A new pageserver reads a template ahead of its first use. One with tenants does not: that would take CPU time
+    /// from their computes, which are starting.
     pub async fn warm_up(&self) {
+        if std::fs::read_dir(self.folder.path().join(layout::TENANTS)).is_ok_and(|mut all| all.next().is_some()) {
+            return;
+        }
         if let Err(error) = self.templates.warm_up().await {
             tracing::warn!(
                 error = format!("{error:#}"),

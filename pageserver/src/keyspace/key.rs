@@ -255,7 +255,9 @@ impl Key {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        let mut text = [0; 2 * KEY_SIZE];
+        crate::hex::encode(&self.0, crate::hex::LOWER, &mut text);
+        f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -268,11 +270,7 @@ impl Serialize for Key {
 
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-        let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
-        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).filter(|pair| pair.len() == 2).map(byte).collect();
-        let bytes = bytes.filter(|_| text.len() == 2 * KEY_SIZE).and_then(|bytes| bytes.try_into().ok());
+        let bytes = crate::hex::decode(String::deserialize(deserializer)?.as_bytes());
         bytes.map(Key).ok_or_else(|| de::Error::custom("a key must have 36 hexadecimal digits"))
     }
 }

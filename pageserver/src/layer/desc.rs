@@ -9,7 +9,7 @@ use super::{
     LsnRange,
     file::{LayerHeader, LayerKind},
 };
-use crate::keyspace::KeyRange;
+use crate::{hex, keyspace::KeyRange};
 
 /// Name of a layer file, unique for ever: a writer counts its files, and no two writers share a generation of a tenant.
 /// As text `EEEEEEEEEEEEEEEE-GGGGGGGG-SSSSSSSS.layer`: end of the LSN range, generation, sequence number, hexadecimal.
@@ -28,9 +28,19 @@ pub struct LayerName {
 #[error("{0:?} is not the name of a layer file")]
 pub struct LayerNameError(String);
 
+impl LayerName {
+    fn text(&self) -> [u8; 40] {
+        let mut text = *b"EEEEEEEEEEEEEEEE-GGGGGGGG-SSSSSSSS.layer";
+        hex::encode(&self.end_lsn.0.to_be_bytes(), hex::UPPER, &mut text);
+        hex::encode(&self.generation.0.to_be_bytes(), hex::LOWER, &mut text[17..]);
+        hex::encode(&self.sequence.to_be_bytes(), hex::LOWER, &mut text[26..]);
+        text
+    }
+}
+
 impl fmt::Display for LayerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016X}-{:08x}-{:08x}.layer", self.end_lsn.0, self.generation.0, self.sequence)
+        f.write_str(std::str::from_utf8(&self.text()).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -45,15 +55,14 @@ impl FromStr for LayerName {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parse = || {
-            let mut parts = text.strip_suffix(".layer")?.split('-');
-            let (end, generation, sequence) = (parts.next()?, parts.next()?, parts.next()?);
+            let text = text.as_bytes();
             let name = LayerName {
-                end_lsn: Lsn(u64::from_str_radix(end, 16).ok()?),
-                generation: Generation(u32::from_str_radix(generation, 16).ok()?),
-                sequence: u32::from_str_radix(sequence, 16).ok()?,
+                end_lsn: Lsn(u64::from_be_bytes(hex::decode(text.get(..16)?)?)),
+                generation: Generation(u32::from_be_bytes(hex::decode(text.get(17..25)?)?)),
+                sequence: u32::from_be_bytes(hex::decode(text.get(26..34)?)?),
             };
             // One text per name: anything else could be two objects for one layer.
-            (name.to_string() == text).then_some(name)
+            (name.text() == text).then_some(name)
         };
         parse().ok_or_else(|| LayerNameError(text.chars().take(64).collect()))
     }

@@ -114,9 +114,11 @@ impl<L: Clone, C: Layers<L>> Editor<'_, L, C> {
     where
         L: 'l,
     {
-        let belongs = |layer: &&L| !self.out.tree.has_levels() || self.layers.desc(layer).keys.overlaps(&keys);
-        let stack: Arc<[L]> = stack.filter(belongs).cloned().collect();
-        check_stack(&stack.iter().map(|layer| self.layers.desc(layer)).collect::<Vec<_>>())?;
+        let described = stack.map(|layer| (layer, self.layers.desc(layer)));
+        let (stack, descs): (Vec<&L>, Vec<&LayerDesc>) =
+            described.filter(|(_, desc)| !self.out.tree.has_levels() || desc.keys.overlaps(&keys)).unzip();
+        check_stack(&descs)?;
+        let stack = stack.into_iter().cloned().collect();
         Arc::make_mut(&mut self.out.tree.levels[level]).set(keys, Node { since, stack });
         Ok(())
     }

@@ -36,7 +36,7 @@ impl RecentEdits {
             let first = self.edits.partition_point(|(sequence, _)| *sequence < parent.sequence);
             let edits: Vec<&Edit> = self.edits[first..].iter().map(|(_, edit)| edit).collect();
             // Replaying an edit takes several times as long as decoding a layer description.
-            if edits.iter().map(|edit| 4 + edit.added_layers().len()).sum::<usize>() < manifest.layers.len() {
+            if edits.iter().map(|edit| 8 + 2 * edit.added_layers().len()).sum::<usize>() < manifest.layers.len() {
                 return Ok(codec::encode_differential(&edits));
             }
         }

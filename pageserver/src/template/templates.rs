@@ -6,6 +6,7 @@ use anyhow::{Context, bail, ensure};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 
 use super::{Template, archive};
+use crate::allocator::release_freed_memory;
 
 /// Each template is read when it is first needed. One that cannot be read is tried again by the next request.
 pub struct Templates(Vec<Entry>);
@@ -87,7 +88,9 @@ impl Entry {
 
     async fn template(&self) -> anyhow::Result<Arc<Template>> {
         let path = self.path.clone();
-        let load = || async { spawn_blocking(move || Template::load(&path).map(Arc::new)).await? };
+        // The unpacked archive is about ten times as large as the result.
+        let load = move || Template::load(&path).map(Arc::new).inspect(|_| release_freed_memory());
+        let load = || async { spawn_blocking(load).await? };
         self.template.get_or_try_init(load).await.cloned()
     }
 }

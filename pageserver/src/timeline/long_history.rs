@@ -99,24 +99,13 @@ impl Workload {
         timeline.collect_garbage(&Retention { window: self.retention, wal_bytes: 0 }, now).unwrap();
         timeline.compact(&|| false).unwrap();
         if aged {
-            give_back(); // as a minute after merges
+            crate::allocator::release_freed_memory(); // as a minute after merges
         }
     }
 }
 
 fn time_of(now_us: u64) -> Timestamp {
     Timestamp::from_unix(UNIX_EPOCH + Duration::from_micros(now_us))
-}
-
-/// Returns what the allocator keeps for later to the system, which it does by itself after ten seconds. Those pass in
-/// no time here.
-fn give_back() {
-    // SAFETY: the name ends with a zero, and this command neither takes nor returns anything.
-    let failed = unsafe {
-        let nothing = std::ptr::null_mut();
-        tikv_jemalloc_sys::mallctl(c"arena.4096.purge".as_ptr(), nothing, nothing.cast(), nothing, 0)
-    };
-    assert_eq!(failed, 0, "the allocator does not know the command");
 }
 
 /// Each week its WAL is as large as its data, which does not compress. For three months it has a snapshot, and each
