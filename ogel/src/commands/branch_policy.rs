@@ -37,7 +37,10 @@ impl Expiration {
         // "12:00" parses as a duration, but looks like a time of day.
         let span = text.trim_start_matches("in ").parse::<Span>().ok().filter(|_| !text.contains(':'));
         let time: Timestamp = match span {
-            Some(span) => now.to_zoned_datetime(TimeZone::UTC).checked_add(span)?.timestamp(),
+            Some(span) => {
+                let end = now.to_zoned_datetime(TimeZone::UTC).checked_add(span).ok();
+                end.context("the expiration time must be before the year 10000")?.timestamp()
+            }
             None => text.parse().context("use a duration (7d), a time with a zone (2027-12-31T00:00Z), or never")?,
         };
         ensure!(time > now, "the expiration time must be in the future");
@@ -71,8 +74,8 @@ pub async fn create(project: &Project, mut request: Value, options: &CreateOptio
         Err(error) => return Err(error),
     };
     if options.own_passwords && branch["own_passwords"] != true {
-        let hint = if branch["own_passwords"].is_null() { "upgrade the cluster" } else { "create it again" };
-        bail!("branch {name} exists, but shares the passwords of its parent; hint: delete it, and {hint}");
+        let hint = if branch["own_passwords"].is_null() { "upgrade the cluster, and " } else { "" };
+        bail!("branch {name} exists, but does not have its own passwords; hint: {hint}create a branch with a new name");
     }
     let id = branch["id"].as_str().context("the control plane returned no branch ID")?.to_owned();
     let url = match &response {

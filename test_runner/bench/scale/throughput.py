@@ -80,37 +80,47 @@ def run_interval(system: System, connection: psycopg.Connection, workload: Workl
     return sample
 
 
-def run(system: System, workload: Workload, label: str, minutes: float, *arguments: str) -> dict[str, Any]:
+def run(
+    system: System, connection: psycopg.Connection, workload: Workload, label: str, minutes: float, *arguments: str
+) -> dict[str, Any]:
     """The summary leaves out the first third of the intervals."""
     duration_s, report_s = math.ceil(minutes * 60), workload.options.report_s
     starts, seeds = range(0, duration_s, report_s), random.Random(f"{workload.options.seed} {label}")
     intervals, steady = [], Sample()
-    with running(system) as connection:
-        for number, start_s in enumerate(starts):
-            end_s = min(start_s + report_s, duration_s)
-            interval = [f"--time={end_s - start_s}", f"--random-seed={seeds.getrandbits(31)}", *arguments]
-            sample = run_interval(system, connection, workload, interval)
-            figures = sample.figures() | system.end_interval(connection)
-            show(f"{system.name}, {label}, {end_s // 60}:{end_s % 60:02}", figures)
-            intervals.append({"end_s": end_s, **figures})
-            if number >= len(starts) // 3:
-                steady.add(sample)
-        assert row(connection, workload.CONSISTENCY_CHECK) == (True,), f"{system.name}: the data is inconsistent"
+    for number, start_s in enumerate(starts):
+        end_s = min(start_s + report_s, duration_s)
+        interval = [f"--time={end_s - start_s}", f"--random-seed={seeds.getrandbits(31)}", *arguments]
+        sample = run_interval(system, connection, workload, interval)
+        figures = sample.figures() | system.end_interval(connection)
+        show(f"{system.name}, {label}, {end_s // 60}:{end_s % 60:02}", figures)
+        intervals.append({"end_s": end_s, **figures})
+        if number >= len(starts) // 3:
+            steady.add(sample)
+    assert row(connection, workload.CONSISTENCY_CHECK) == (True,), f"{system.name}: the data is inconsistent"
     show(f"{system.name}, {label}, after warm-up", steady.figures())
     return {"intervals": intervals, "summary": steady.figures()}
 
 
-def compare(ours: OgelBase, stock: Stock, workload: Workload) -> dict[str, Any]:
-    def run_both(label: str, minutes: float, *arguments: str) -> dict[str, Any]:
-        first, second = (run(system, workload, label, minutes, *arguments) for system in (ours, stock))
-        compared = [name for name in ("tps", "p99_ms", "cpu_ms_per_tx") if second["summary"][name]]
-        ratios = {name: first["summary"][name] / second["summary"][name] for name in compared}
-        show(f"{ours.name} / {stock.name}, {label}", ratios)
-        return {ours.name: first, stock.name: second, "ratios": ratios}
+def with_ratios(label: str, runs: dict[str, Any]) -> dict[str, Any]:
+    ours, stock = runs[OgelBase.name]["summary"], runs[Stock.name]["summary"]
+    ratios = {name: ours[name] / stock[name] for name in ("tps", "p99_ms", "cpu_ms_per_tx") if stock[name]}
+    show(f"{OgelBase.name} / {Stock.name}, {label}", ratios)
+    return runs | {"ratios": ratios}
 
-    options = workload.options
-    rounds = [run_both(f"round {number + 1}", options.minutes) for number in range(options.rounds)]
-    if not options.latency_minutes:
-        return {"rounds": rounds}
-    rate = math.ceil(LATENCY_RATE_SHARE * rounds[-1][ours.name]["summary"]["tps"])
-    return {"rounds": rounds, "fixed_rate": run_both(f"at {rate} tps", options.latency_minutes, f"--rate={rate}")}
+
+def compare(ours: OgelBase, stock: Stock, workload: Workload) -> dict[str, Any]:
+    """Each system's run at a fixed rate follows its last round without a restart, so that both have warm caches."""
+    options, rounds, rate = workload.options, [], 0
+    fixed: dict[str, Any] = {}
+    for number in range(1, options.rounds + 1):
+        label, runs = f"round {number}", {}
+        for system in (ours, stock):
+            with running(system) as connection:
+                runs[system.name] = run(system, connection, workload, label, options.minutes)
+                if number == options.rounds and options.latency_minutes:
+                    rate = math.ceil(LATENCY_RATE_SHARE * runs[ours.name]["summary"]["tps"])
+                    fixed[system.name] = run(
+                        system, connection, workload, f"at {rate} tps", options.latency_minutes, f"--rate={rate}"
+                    )
+        rounds.append(with_ratios(label, runs))
+    return {"rounds": rounds} | ({"fixed_rate": with_ratios(f"at {rate} tps", fixed)} if fixed else {})
