@@ -267,6 +267,9 @@ bench-upgrade: ext build-rust ## The pause of an upgrade from PostgreSQL 17 to 1
 bench-export: postgres-all ext build-rust ## ogel export beside stock's pg_basebackup of the same data
 	$(MODULE) bench.export
 
+bench-import: postgres-all ext build-rust ## ogel import of a 5 GB server, compared with pg_dump | pg_restore and pgcopydb
+	$(MODULE) bench.import_server $(BENCH_ARGS)
+
 bench-reads: postgres-all ext build-rust ## Blocking waits and pages fetched by single statements on cold caches, with 1 ms to the pageserver; options as for bench-scale
 	$(MODULE) bench.scale --statements --caches small --network-ms 1 $(BENCH_ARGS)
 

@@ -96,6 +96,9 @@ pub struct Config {
     /// Seconds after which an idle console SQL session without an open transaction disconnects from its database
     #[arg(long, env = "OGEL_CONSOLE_IDLE_S", value_name = "SECONDS", default_value_t = 60)]
     pub console_idle_s: u32,
+    /// Networks from which databases may be imported, such as 10.0.0.0/8 [default: any address]
+    #[arg(long, env = "OGEL_IMPORT_NETWORKS", value_name = "CIDR,…", value_delimiter = ',')]
+    pub import_networks: Vec<ipnet::IpNet>,
     /// TOML file of usage prices, in the format of control-plane/src/prices.toml [default: the built-in prices]
     #[arg(long = "prices", env = "OGEL_PRICES_FILE", value_name = "FILE")]
     pub prices_file: Option<PathBuf>,

@@ -1,6 +1,7 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
 mod doors;
+mod imports;
 mod paused_jobs;
 mod readers;
 mod server_log;

@@ -18,6 +18,7 @@ use crate::{
         endpoints::Endpoints,
         host_list::HostList,
         import,
+        imports::{Drivers, Imports},
         keys::FirstKeys,
         known_roles::KnownRoles,
         lives::Lives,
@@ -111,6 +112,7 @@ pub struct Parts {
     pub replicas: Arc<Replicas>,
     pub drills: Arc<RestoreDrills>,
     pub upgrades: Arc<Upgrades>,
+    pub imports: Arc<Imports>,
     pub sql: Arc<Sessions>,
     pub gauges: Arc<Gauges>,
 }
@@ -189,6 +191,9 @@ impl Parts {
         let drills = Arc::new(RestoreDrills::new(&store, &storage, &hosts, &moments));
         let upgrades = part!(Upgrades: config, store, vault, storage, hosts, metrics, turns, state_changes, pauses,
             making, lives, budgets, watches, direct_ports, known_roles, starter, waker, branches, under_way);
+        let drivers = Arc::<Drivers>::default();
+        let imports = part!(Imports: config, store, vault, hosts, known_roles, waker, projects, branches, publishing,
+            drivers);
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, moments);
         let sql = Arc::new(Sessions::new(&config, &hosts, &watches, &waker, &targets));
         let gauges = Arc::new(Gauges::new(&store, &series, &replicas));
@@ -197,7 +202,7 @@ impl Parts {
             series, keys, host_list, making, lives, meters, budgets, watches, maintenance, slots, direct_ports,
             known_roles, troubles, followers, starter, stopper, waker, states, logins, tiers, roles, endpoints, deletions,
             branches, restorer, projects, publishing, moments, snapshots, replicas, drills, upgrades, pauses, sql,
-            gauges, pageservers),
+            gauges, pageservers, imports),
         )
     }
 }

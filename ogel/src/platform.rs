@@ -172,6 +172,12 @@ impl Api {
         Ok((self.read(&line)?, answer))
     }
 
+    /// Sends a PUT with a binary body.
+    pub async fn put_bytes(&self, path: &str, body: Vec<u8>) -> anyhow::Result<()> {
+        self.send(self.request(Method::PUT, path, None).body(body)).await?.bytes().await?;
+        Ok(())
+    }
+
     fn read(&self, text: &[u8]) -> anyhow::Result<Value> {
         let mut answer = serde_json::from_slice(text).context(NOT_UNDERSTOOD)?;
         if let Some(sql) = self.sql.as_ref().filter(|sql| sql.is_far) {

@@ -55,8 +55,9 @@ fn main() -> ExitCode {
     let code = match arguments.first().and_then(|first| first.to_str()) {
         Some("run") => run(&arguments[1..]),
         Some("host") => run_host(&arguments[1..]),
-        // Only a host runs it, so the help does not name it.
+        // Only a host runs these two, so the help does not name them.
         Some("upgrade") => run_upgrade(),
+        Some("import") => run_import(),
         Some("export") => run_export(&arguments[1..]),
         None | Some("-h" | "--help" | "help") => {
             print!("{HELP}");
@@ -158,6 +159,14 @@ fn run_upgrade() -> i32 {
     let answer = upgrade::run();
     let _nobody_may_listen = serde_json::to_writer(std::io::stdout(), &answer).map(|()| writeln!(std::io::stdout()));
     if answer.is_ok() { exit_code::STOPPED } else { exit_code::FAILED }
+}
+
+fn run_import() -> i32 {
+    enter_bounds();
+    match compute_import::run() {
+        Ok(()) => exit_code::STOPPED,
+        Err(error) => report("could not start the import", &error, exit_code::FAILED),
+    }
 }
 
 /// What a tenant makes this process do must not take the memory of the services.

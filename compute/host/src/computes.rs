@@ -46,6 +46,7 @@ use super::{
     cpu_share::CpuShare,
     doors::{Doors, Inside},
     folders::EndedFolders,
+    imports::Imports,
     installations::{Installation, Installations},
     program::{STOP_TIMEOUT, own_program},
     readiness::{self, Readiness},
@@ -116,6 +117,7 @@ pub struct Host {
     shares_cpu: bool,
     pub bounds: Bounds,
     pub upgrades: Upgrades,
+    pub imports: Imports,
     ended: EndedFolders,
     /// Branches of the machine's own.
     doors: Option<Arc<Doors>>,
@@ -159,7 +161,21 @@ impl Host {
         let ended = EndedFolders::new(config.data_dir.join("ended"), &config.data_dir.join("computes"))
             .context("could not delete the compute directories of a previous run")?;
         let upgrades = Upgrades::new(&config.data_dir);
-        Ok(Self { upgrades, config, http, installations, computes, turns, clients, shares_cpu, bounds, ended, doors })
+        let imports = Imports::new(&config.data_dir).context("could not prepare the directory for imports")?;
+        Ok(Self {
+            upgrades,
+            imports,
+            config,
+            http,
+            installations,
+            computes,
+            turns,
+            clients,
+            shares_cpu,
+            bounds,
+            ended,
+            doors,
+        })
     }
 
     /// The major version of a compute that runs, which may be that of one of the machine's own branches.
@@ -324,6 +340,11 @@ impl Host {
         let user = nix::unistd::geteuid().is_root().then_some(*self.config.run_uids.end());
         let memory_bytes = self.bounds.memory_bytes();
         settings::check(&settings::Postgres { major: *major, prefix, libraries, user, memory_bytes }, wanted).await
+    }
+
+    /// The TCP address of a compute's PostgreSQL.
+    pub fn address_of(&self, id: &str, socket: &Socket) -> String {
+        if self.find_own(id).is_some() { format!("127.0.0.1:{}", socket.port) } else { self.sql_address(socket.port) }
     }
 
     fn sql_address(&self, port: u16) -> String {

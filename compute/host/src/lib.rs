@@ -10,6 +10,7 @@
 //!   pageservers/ID               its pageserver, where it was given one
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
+//!   imports/ID/                  the uploaded file of an import
 //!   upgrades/                    folders of the major upgrades that are under way
 //! ```
 //!
@@ -30,6 +31,7 @@ mod doors;
 mod dump;
 mod folders;
 mod http;
+mod imports;
 pub mod installations;
 mod isolation;
 pub mod memory;

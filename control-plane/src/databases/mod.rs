@@ -18,6 +18,7 @@
 //! - [`tiers`]: what a compute may hold in memory.
 //! - [`budgets`]: what a project may use in a month, and what happens when that is used up.
 //! - [`drills`]: proofs that branches can be had back.
+//! - [`imports`]: databases imported from a dump or a running server.
 //! - [`upgrades`]: a newer major version of PostgreSQL for a branch.
 //!
 //! What proxies and hosts ask for:
@@ -61,6 +62,7 @@ pub mod drills;
 pub mod endpoints;
 pub mod host_list;
 pub mod import;
+pub mod imports;
 pub mod keys;
 pub mod known_roles;
 pub mod last_call;

@@ -22,6 +22,7 @@
 //! - [`deleted_sizes`]: measures what was deleted.
 //! - [`leftovers`]: removes timelines that are neither whole nor gone.
 //! - [`left_out`]: gives a safekeeper the timelines that were made while it was away.
+//! - [`imports`]: resumes imports after a restart.
 //! - [`upgrades`]: finishes major upgrades, also after a crash.
 //! - [`pageserver_watch`]: finds the pageservers, and notices when one is lost.
 //! - [`pageserver_chores`]: gives a lost one's projects to others, has computes follow, and runs moves.
@@ -48,6 +49,7 @@ mod drills;
 mod expiry;
 mod gone_hosts;
 mod host_power;
+mod imports;
 mod left_out;
 pub mod leftovers;
 mod main_database;
@@ -112,6 +114,7 @@ pub fn spawn(
         awaited.push(tasks.spawn(every(SECOND), purge::Purge::new(parts)));
         tasks.spawn(roll_calls(), drills::DueDrills::new(parts));
         tasks.spawn(every(SECOND), upgrades::OpenUpgrades::new(parts));
+        tasks.spawn(every(SECOND), imports::OpenImports::new(parts));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.
     if parts.config.proxy.is_some() {

@@ -96,7 +96,10 @@ pub fn database_and_role(
             })?
         }
     };
-    let role = find::role(tx, &branch.id, role.unwrap_or(&database.owner))?;
+    let role = match role {
+        Some(name) => find::role(tx, &branch.id, name)?,
+        None => find::default_role(tx, &database)?,
+    };
     Ok((database, role))
 }
 

@@ -22,6 +22,7 @@
 //! - [`usage`]: what computes and proxies have used.
 //! - [`stored`]: what branches have stored.
 //! - `line`: an amount of either in an hour.
+//! - [`imports`]: imports of databases.
 //! - [`drills`]: restore drills that have ended.
 //! - [`names`]: what projects and branches were called.
 //! - [`shorten`]: keeps all that short.
@@ -31,6 +32,7 @@ pub mod copy;
 pub mod deleted;
 pub mod drills;
 pub mod followed;
+pub mod imports;
 mod line;
 pub mod names;
 pub mod pageservers;
@@ -75,7 +77,7 @@ pub use records::{
 pub use table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 21] = [
+const MIGRATIONS: [&str; 22] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -97,6 +99,7 @@ const MIGRATIONS: [&str; 21] = [
     include_str!("migrations/0020.sql"),
     include_str!("migrations/0021.sql"),
     include_str!("migrations/0022.sql"),
+    include_str!("migrations/0023.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

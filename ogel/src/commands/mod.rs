@@ -21,6 +21,7 @@ pub mod export;
 pub mod extension;
 pub mod generate;
 mod ignored_settings;
+pub mod import;
 pub mod install;
 pub mod login;
 pub mod logs;

@@ -298,7 +298,8 @@ impl Failures {
             _ => format!("{count} statements failed, the first in line {first_line}"),
         };
         let advice = "; the input is not UTF-8; hint: if it is Latin-1, run this command with PGCLIENTENCODING=LATIN1";
-        Some(what + if *is_encoding { advice } else { "" })
+        let import = "; hint: to load a dump with its roles and owners, use `ogel import FILE`";
+        Some(what + if *is_encoding { advice } else { import })
     }
 }
 

@@ -12,13 +12,15 @@ use std::{
 use anyhow::bail;
 
 /// How such files begin, and what makes SQL of them.
-const PACKED: [(&[u8], &str, &str); 6] = [
+const PACKED: [(&[u8], &str, &str); 8] = [
     (b"\x1f\x8b", "compressed by gzip", "gunzip < FILE | ogel psql …"),
     (b"\x28\xb5\x2f\xfd", "compressed by zstd", "zstdcat FILE | ogel psql …"),
     (b"\xfd7zXZ", "compressed by xz", "xzcat FILE | ogel psql …"),
     (b"BZh", "compressed by bzip2", "bzcat FILE | ogel psql …"),
     (b"\x04\x22\x4d\x18", "compressed by lz4", "lz4cat FILE | ogel psql …"),
-    (b"PGDMP", "a dump in the custom format", "ogel exec -p PROJECT BRANCH pg_restore --no-owner -d DATABASE FILE"),
+    (b"PGDMP", "a dump in the custom format", "ogel import FILE"),
+    (b"\xff\xfe", "encoded in UTF-16", "ogel import FILE"),
+    (b"\xfe\xff", "encoded in UTF-16", "ogel import FILE"),
 ];
 const LONGEST: usize = 6;
 

@@ -1,0 +1,191 @@
+//! Adapts the statements about roles, databases and other objects outside a database.
+
+use anyhow::{Context, ensure};
+
+use super::{Restore, execute::run_optional};
+use crate::{
+    sql::{
+        roles::{Membership, RoleDefinition},
+        split::{Item, Splitter},
+        statement::Statement,
+    },
+    target::{Locale, importable_name},
+    wire,
+};
+
+const REPLACED: &str = "the project's owner replaces this superuser, and keeps its own password";
+
+/// The database name in the arguments of `\connect`. A host or a user is never taken from them.
+pub fn connect_argument(arguments: &str) -> anyhow::Result<String> {
+    let unsupported = "\\connect must have only a database name";
+    let text = arguments.trim().trim_start_matches("-reuse-previous=on");
+    let Some(Item::Statement(name)) = Splitter::new(text.as_bytes()).next()? else { anyhow::bail!(unsupported) };
+    let is_quoted = name.tokens.len() == 1 && name.text.starts_with(b"\"");
+    let value = if is_quoted { name.value(0) } else { text.trim().trim_end_matches(';').to_owned() };
+    let Some(quoted) = value.strip_prefix("dbname='") else {
+        ensure!(!value.contains("://") && !value.contains('=') && (is_quoted || !value.contains(' ')), unsupported);
+        return Ok(value);
+    };
+    let (mut database, mut rest) = (String::new(), quoted.chars());
+    loop {
+        match rest.next().context(unsupported)? {
+            '\\' => database.extend(rest.next()),
+            '\'' => return rest.next().is_none().then_some(database).context(unsupported),
+            other => database.push(other),
+        }
+    }
+}
+
+impl Restore<'_> {
+    pub(super) fn mapped_database(&self, name: &str) -> String {
+        match name {
+            _ if self.is_fixed => self.database.clone(),
+            "postgres" if self.target.job.order.default_database == name => name.to_owned(),
+            _ => importable_name(name),
+        }
+    }
+
+    fn is_superuser(&self, name: &str) -> bool {
+        self.superusers.iter().any(|superuser| superuser == name)
+    }
+
+    pub(super) fn mapped_owner(&self, name: &str) -> String {
+        if self.is_superuser(name) { self.target.acting_owner.clone() } else { name.to_owned() }
+    }
+
+    /// Returns true if the statement needs no further processing. Otherwise it may have been rewritten.
+    pub(super) fn cluster_statement(&mut self, statement: &mut Statement) -> anyhow::Result<bool> {
+        let report = self.target.report;
+        let is_subscription = statement.has_at(1, "SUBSCRIPTION") || statement.starts_with("COMMENT ON SUBSCRIPTION");
+        if is_subscription {
+            if statement.starts_with("CREATE") {
+                report.leave_out("a subscription would consume the changes of the original", &statement.value(2));
+            }
+            return Ok(true);
+        }
+        let is_tablespace = statement.starts_with_any(&["CREATE", "ALTER", "DROP"])
+            && statement.has_at(1, "TABLESPACE")
+            || statement.starts_with_any(&["GRANT", "REVOKE", "COMMENT"]) && statement.contains("ON TABLESPACE");
+        // `pg_dumpall --clean` removes what the source had, and the target has roles of its own.
+        let is_cleanup =
+            self.is_cluster_dump && statement.starts_with_any(&["DROP ROLE", "UPDATE pg_catalog . pg_database"]);
+        if is_tablespace || is_cleanup || statement.starts_with("COMMENT ON EXTENSION plpgsql") {
+            return Ok(true);
+        }
+        if self.role_statement(statement)? {
+            return Ok(true);
+        }
+        self.map_roles(statement);
+        statement.database().map_or(Ok(false), |index| self.database_statement(statement, index))
+    }
+
+    fn map_roles(&self, statement: &mut Statement) {
+        for index in statement.role_tokens() {
+            if self.is_superuser(&statement.value(index)) {
+                let is_owner =
+                    ["OWNER TO", "FOR ROLE"].iter().any(|words| statement.has_at(index.saturating_sub(2), words))
+                        || statement.has_at(index - 1, "AUTHORIZATION");
+                // Privileges of the import role are dropped with it, but its objects are transferred.
+                let role = if is_owner { &self.target.acting_owner } else { &self.target.job.order.owner };
+                self.target.report.note(REPLACED, &statement.value(index));
+                statement.replace_name(index, role);
+            }
+        }
+    }
+
+    fn role_statement(&mut self, statement: &Statement) -> anyhow::Result<bool> {
+        let target = self.target;
+        // Within a transaction, the supervisor could wait for a lock that the script holds.
+        let is_open = self.session.as_ref().is_some_and(|session| session.is_in_transaction());
+        let done = if is_open || statement.has_at(2, "MAPPING FOR") {
+            return Ok(false);
+        } else if let Some(role) = RoleDefinition::parse(statement) {
+            if self.is_superuser(&role.name) {
+                target.report.note(REPLACED, &role.name);
+                return Ok(true);
+            }
+            target.define_role(&role, statement.starts_with("CREATE"))
+        } else if let Some(membership) = Membership::parse(statement) {
+            // The owner is a member of every imported role anyway.
+            if self.is_superuser(&membership.member) { Ok(()) } else { target.grant_membership(&membership) }
+        } else if self.session.is_none() && statement.database().is_none() && is_about_role(statement) {
+            // These statements need a session, but are no reason to create the current database.
+            let mut session = Self::connect(target, &target.job.order.default_database, &self.settings)?;
+            run_optional(target, &mut session, statement)
+        } else {
+            return Ok(false);
+        };
+        match done {
+            Err(error) if wire::refusal(&error).is_some() => {
+                target.report.leave_out(&error.to_string(), &statement.summary())
+            }
+            done => done?,
+        }
+        Ok(true)
+    }
+
+    fn database_statement(&mut self, statement: &mut Statement, index: usize) -> anyhow::Result<bool> {
+        let (target, written) = (self.target, statement.value(index));
+        ensure!(
+            !(self.is_cluster_dump && self.is_fixed),
+            "the output of pg_dumpall cannot be imported into one database"
+        );
+        let database = self.mapped_database(&written);
+        // The properties of built-in databases are not reasons to create copies of them.
+        if !self.configures_database || self.is_cluster_dump && importable_name(&written) != written {
+            return Ok(true);
+        }
+        if statement.starts_with_any(&["CREATE DATABASE", "DROP DATABASE"]) {
+            if database == self.database {
+                self.session = None;
+            }
+            if statement.starts_with("DROP") {
+                // The target is a new branch, so its parent keeps the data.
+                target.drop_database(&database)?;
+            } else if (self.is_fixed || database == "postgres") && !target.is_vacant(&database)? {
+                self.configures_database = !self.is_fixed;
+            } else {
+                target.create_database(&database, &Locale::parse(statement))?;
+                target.open_database(&database)?;
+            }
+        } else if let Some(owner) = statement.new_owner() {
+            let owner = statement.value(owner);
+            self.create_missing_role(&owner)?;
+            if !target.set_database_owner(&database, &owner)? {
+                target.report.leave_out("the new owner is a privileged role", &statement.summary());
+            }
+        } else {
+            statement.replace_name(index, &database);
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Returns false if the role exists.
+    pub(super) fn create_missing_role(&self, name: &str) -> anyhow::Result<bool> {
+        let is_new = self.target.create_role(name)?;
+        if is_new {
+            self.target.report.note("the dump uses but does not define this role; it was created without login", name);
+        }
+        Ok(is_new)
+    }
+}
+
+fn is_about_role(statement: &Statement) -> bool {
+    statement.starts_with_any(&["ALTER ROLE", "COMMENT ON ROLE"]) && !statement.contains("RENAME")
+        || statement.starts_with_any(&["GRANT", "REVOKE"]) && statement.contains("ON PARAMETER")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::connect_argument;
+
+    #[test]
+    fn connect_takes_only_a_database_name() {
+        assert_eq!(connect_argument("Shop").unwrap(), "Shop");
+        assert_eq!(connect_argument(r#"-reuse-previous=on "dbname='a \'b\' ""c""'""#).unwrap(), r#"a 'b' "c""#);
+        for other in ["shop postgres", "\"dbname='a' host='b'\"", "host=b", "postgres://b/a", ""] {
+            assert!(connect_argument(other).is_err(), "{other}");
+        }
+    }
+}

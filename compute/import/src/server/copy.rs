@@ -1,0 +1,115 @@
+//! Copies tables in parallel, and large tables in ranges of pages.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    time::{Duration, Instant},
+};
+
+use anyhow::Context;
+use parking_lot::Mutex;
+
+use super::{Migration, tables::Table};
+use crate::{
+    parallel,
+    report::Report,
+    sql::literal,
+    wire::{COPY_BYTES, Connection},
+};
+
+/// 32 MB.
+const MIN_RANGE_PAGES: u64 = 4096;
+const RANGES_PER_JOB: u64 = 4;
+/// Earlier versions scan the whole table for each range.
+const FIRST_MAJOR_WITH_RANGE_SCANS: u64 = 14;
+/// The state is written as a whole, so it is not saved after each of many small tables.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+struct Task<'a> {
+    table: &'a Table,
+    condition: String,
+    size_bytes: u64,
+    /// The table's ranges that are not complete.
+    remaining: &'a AtomicUsize,
+}
+
+/// The conditions that divide a table. The last has no upper bound, because the table may have grown.
+fn ranges(table: &Table, jobs: u64) -> Vec<String> {
+    let pages = MIN_RANGE_PAGES.max(table.pages / (jobs * RANGES_PER_JOB));
+    let count = if jobs > 1 && table.extension_filter.is_none() { table.pages / pages } else { 1 };
+    if count <= 1 {
+        return vec![String::new()];
+    }
+    let range = |number| {
+        let upper =
+            if number + 1 < count { format!(" AND ctid < '({},0)'", (number + 1) * pages) } else { String::new() };
+        format!("WHERE ctid >= '({},0)'{upper}", number * pages)
+    };
+    (0..count).map(range).collect()
+}
+
+/// Copies into empty tables. With a snapshot, finished tables are recorded in the state.
+pub fn tables(migration: &mut Migration<'_>, tables: &[Table], snapshot: Option<&str>) -> anyhow::Result<()> {
+    let (source, target, database) = (migration.source, migration.target, migration.state.database.clone());
+    let jobs = target.job.order.options.jobs;
+    let major = migration.control.number("SELECT current_setting('server_version_num')::int / 10000")?;
+    let range_jobs = if major >= FIRST_MAJOR_WITH_RANGE_SCANS { jobs.into() } else { 1 };
+    let all_ranges: Vec<_> = tables.iter().map(|table| ranges(table, range_jobs)).collect();
+    let counters: Vec<_> = all_ranges.iter().map(|ranges| AtomicUsize::new(ranges.len())).collect();
+    let mut tasks = Vec::new();
+    for ((table, ranges), remaining) in tables.iter().zip(all_ranges).zip(&counters) {
+        let size_bytes = table.size_bytes / ranges.len() as u64;
+        tasks.extend(ranges.into_iter().map(|condition| Task { table, condition, size_bytes, remaining }));
+    }
+    let open = || {
+        let (mut from, mut to) = (source.connect()?, target.connect(&database)?);
+        // Equal encodings avoid conversions, which fail for SQL_ASCII. Statements remain in UTF-8.
+        if from.parameter("server_encoding") == "SQL_ASCII" {
+            from.execute("SET client_encoding = SQL_ASCII")?;
+            to.execute("SET client_encoding = SQL_ASCII")?;
+        }
+        if let Some(snapshot) = snapshot {
+            from.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")?;
+            from.execute(format!("SET TRANSACTION SNAPSHOT {}", literal(snapshot)))?;
+        }
+        // At the cutover, triggers and foreign keys already exist.
+        to.execute("SET session_replication_role = replica; SET client_min_messages = error; SET xmloption = content")?;
+        Ok((from, to))
+    };
+    let saved = Mutex::new((&mut migration.state, Instant::now()));
+    parallel::for_each(&tasks, jobs, open, |(from, to), task| {
+        relay(from, to, task, target.report).with_context(|| format!("could not copy table {}", task.table.name))?;
+        if task.remaining.fetch_sub(1, Ordering::AcqRel) == 1 && snapshot.is_some() {
+            let (state, saved_at) = &mut *saved.lock();
+            state.copied.insert(task.table.name.clone());
+            if saved_at.elapsed() >= SAVE_INTERVAL {
+                state.save(target)?;
+                *saved_at = Instant::now();
+            }
+        }
+        Ok(())
+    })
+}
+
+fn relay(from: &mut Connection, to: &mut Connection, task: &Task<'_>, report: &Report) -> anyhow::Result<()> {
+    let Table { name, columns, is_binary, .. } = task.table;
+    let format = if *is_binary { "(FORMAT binary)" } else { "" };
+    let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
+    to.execute(format!("COPY {name} {list} FROM STDIN {format}"))?;
+    let (mut buffer, mut unreported) = (Vec::with_capacity(2 * COPY_BYTES), task.size_bytes);
+    let query = format!("COPY (SELECT {columns} FROM {} {}) TO STDOUT {format}", task.table.rows(), task.condition);
+    from.copy_out(&query, |row| {
+        buffer.extend_from_slice(row);
+        if buffer.len() >= COPY_BYTES {
+            to.send_copy_data(&buffer)?;
+            // Progress is measured in the size on disk, which differs from the size of the stream.
+            let reported = unreported.min(buffer.len() as u64);
+            report.advance(reported, 0);
+            unreported -= reported;
+            buffer.clear();
+        }
+        Ok(())
+    })?;
+    to.send_copy_data(&buffer)?;
+    report.advance(unreported, to.finish_copy()?.rows());
+    Ok(())
+}

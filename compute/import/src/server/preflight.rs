@@ -1,0 +1,149 @@
+//! Checks the source before anything is changed, and reports what will not be imported.
+
+use anyhow::{Context, bail, ensure};
+
+use super::{source::Source, state::State, tables};
+use crate::{
+    sql::{array, literal},
+    target::{Target, importable_name},
+    wire::{self, Connection},
+};
+
+const OLDEST_MAJOR: u64 = 12;
+const MAJOR: &str = "SELECT current_setting('server_version_num')::int / 10000";
+/// Queries for objects of the source, each with what the user must know about them.
+const NOTES: [(&str, &str); 5] = [
+    (
+        "large objects are not replicated; the cutover copies them while writes are paused",
+        "SELECT count(*) || ' large objects' FROM pg_largeobject_metadata HAVING count(*) > 0",
+    ),
+    (
+        "the cutover refreshes this materialized view while writes are paused",
+        "SELECT oid::regclass FROM pg_class WHERE relkind = 'm' AND relispopulated",
+    ),
+    (
+        "this trigger also fires for replicated rows, so it is enabled in that mode only at the cutover",
+        "SELECT format('%I ON %s', tgname, tgrelid::regclass) FROM pg_trigger WHERE tgenabled IN ('A', 'R')",
+    ),
+    ("the data of a foreign table is not copied", "SELECT ftrelid::regclass FROM pg_foreign_table"),
+    (
+        "another database of the source; import it separately",
+        "SELECT datname FROM pg_database WHERE oid >= 16384 AND NOT datistemplate AND datname <> current_database()",
+    ),
+];
+
+pub fn can_read_passwords(control: &mut Connection) -> anyhow::Result<bool> {
+    control.exists("SELECT WHERE has_table_privilege('pg_authid', 'SELECT')")
+}
+
+pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -> anyhow::Result<State> {
+    let report = target.report;
+    report.step("checking the source", 0);
+    let (major, target_major) = (control.number(MAJOR)?, target.supervisor().number(MAJOR)?);
+    ensure!(major >= OLDEST_MAJOR, "the source runs PostgreSQL {major}, which is too old; hint: import a dump file");
+    ensure!(
+        major <= target_major,
+        "the source runs PostgreSQL {major}, which is newer than the target's {target_major}; hint: import into a new \
+         project with --pg-version {major}"
+    );
+    let database = choose_database(source, target)?;
+    let tables = tables::list(source, control)?;
+    if let Some(table) = tables.iter().find(|table| !table.is_readable) {
+        bail!(
+            "role {} cannot read all rows of table {}; hint: connect as a role with SELECT and BYPASSRLS, or use \
+             --exclude-schema",
+            source.url.user,
+            table.name
+        );
+    }
+    let size_mb = tables.iter().map(|table| table.size_bytes).sum::<u64>().div_ceil(1 << 20);
+    report.note("source", &format!("PostgreSQL {major}, {} tables, {size_mb} MB without indexes", tables.len()));
+    let obstacle = replication_obstacle(source, control)?;
+    if let Some(obstacle) = &obstacle {
+        report.note("changes cannot be replicated, so the cutover copies all data while writes are paused", obstacle);
+    }
+    for table in tables.iter().filter(|_| obstacle.is_none()) {
+        let object = format!("{} ({} kB)", table.name, table.size_bytes >> 10);
+        match table.obstacle(control)? {
+            Some(why) => report.note(&format!("the cutover copies this table, because it {why}"), &object),
+            None if table.has_identity => {}
+            None => report.note("this table has no key, and uses REPLICA IDENTITY FULL until the cutover", &object),
+        }
+    }
+    for (note, query) in NOTES {
+        control.column(query)?.iter().for_each(|object| report.note(note, object));
+    }
+    check_extensions(control, target)?;
+    check_passwords(control, target)?;
+    let state = State { database, replicates: obstacle.is_none(), ..State::default() };
+    report.change(|status| {
+        (status.progress.replicates, status.progress.databases) = (state.replicates, vec![state.database.clone()]);
+    });
+    Ok(state)
+}
+
+fn choose_database(source: &Source<'_>, target: &Target<'_>) -> anyhow::Result<String> {
+    let order = &source.job.order;
+    let name = match &order.options.database {
+        Some(name) => name.clone(),
+        None if target.is_vacant(&order.default_database)? => order.default_database.clone(),
+        None => importable_name(&source.url.database),
+    };
+    ensure!(
+        target.is_vacant(&name)?,
+        "database {name:?} of the target is not empty; hint: specify another with --database, or use a new project"
+    );
+    Ok(name)
+}
+
+fn replication_obstacle(source: &Source<'_>, control: &mut Connection) -> anyhow::Result<Option<String>> {
+    let [obstacle] = control.row(
+        "SELECT CASE
+             WHEN pg_is_in_recovery() THEN 'the source is a standby'
+             WHEN current_setting('wal_level') <> 'logical' THEN 'wal_level is not logical'
+             WHEN NOT has_database_privilege(current_database(), 'CREATE') THEN 'the role cannot create a publication'
+             WHEN (SELECT count(*) FROM pg_replication_slots) + 2 > current_setting('max_replication_slots')::int
+                 THEN 'max_replication_slots does not leave two free slots'
+             WHEN (SELECT count(*) FROM pg_stat_replication) + 2 > current_setting('max_wal_senders')::int
+                 THEN 'max_wal_senders does not leave two free senders' END",
+    )?;
+    if !obstacle.is_empty() {
+        return Ok(Some(obstacle));
+    }
+    match source.connect_for_replication() {
+        Err(error) => Ok(Some(wire::refusal(&error).map(|refusal| refusal.message.clone()).ok_or(error)?)),
+        Ok(_) => Ok(None),
+    }
+}
+
+fn check_extensions(control: &mut Connection, target: &Target<'_>) -> anyhow::Result<()> {
+    for [name, version] in control.query("SELECT extname, extversion FROM pg_extension WHERE extname <> 'plpgsql'")? {
+        let found = target.supervisor().query(&format!(
+            "SELECT version, trusted OR NOT superuser FROM pg_available_extension_versions v
+             JOIN pg_available_extensions e USING (name) WHERE name = {} AND version = default_version",
+            literal(&name)
+        ));
+        match found.context("could not list the target's extensions")?.pop() {
+            None => target.report.leave_out("the extension is not installed; see `ogel extension add`", &name),
+            Some([_, trusted]) if trusted != "t" => {
+                target.report.leave_out("the extension requires a superuser", &name)
+            }
+            Some([available, _]) if available != version => {
+                target.report.note("the extension gets another version", &format!("{name}: {version} to {available}"));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn check_passwords(control: &mut Connection, target: &Target<'_>) -> anyhow::Result<()> {
+    let (reason, from) = match can_read_passwords(control)? {
+        true => ("MD5 passwords are not supported; set a new password", "pg_authid WHERE rolpassword LIKE 'md5%' AND"),
+        false => ("only a superuser can read passwords; set a new password", "pg_roles WHERE rolcanlogin AND"),
+    };
+    let roles =
+        control.column(&format!("SELECT rolname FROM {from} rolname <> ALL ({})", array(target.superusers()?)))?;
+    roles.iter().for_each(|role| target.report.leave_out(reason, role));
+    Ok(())
+}

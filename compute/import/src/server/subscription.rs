@@ -1,0 +1,136 @@
+//! Replicates from the import's slot with PostgreSQL's apply worker.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail, ensure};
+
+use super::{Migration, publication, watch};
+use crate::{
+    sql::{array, literal},
+    target::Target,
+    wire::Unavailable,
+};
+
+/// The cutover is refused if replication makes no progress for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// PostgreSQL retries a failed table copy forever.
+const MAX_SYNC_ERRORS: u64 = 20;
+
+/// Drops the subscription without contacting the source.
+pub fn remove(target: &Target<'_>, database: &str) -> anyhow::Result<()> {
+    let (mut supervisor, name) = (target.supervisor_in(database)?, &target.name);
+    if supervisor.exists(&format!("SELECT FROM pg_subscription WHERE subname = '{name}'"))? {
+        supervisor.execute(format!("ALTER SUBSCRIPTION {name} DISABLE"))?;
+        supervisor.execute(format!("ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"))?;
+        supervisor.execute(format!("DROP SUBSCRIPTION {name}"))?;
+    }
+    Ok(())
+}
+
+impl Migration<'_> {
+    /// The subscription starts at the slot's snapshot. PostgreSQL copies the tables that are not complete as of it.
+    pub(super) fn subscribe(&mut self) -> anyhow::Result<()> {
+        let (name, database) = (&self.target.name, &self.state.database);
+        let subscription = format!("FROM pg_subscription WHERE subname = '{name}'");
+        let mut supervisor = self.target.supervisor_in(database)?;
+        if !supervisor.exists(&format!("SELECT {subscription}"))? {
+            // With `run_as_owner`, changes are applied as the import role, which bypasses row-level security.
+            let sql = format!(
+                "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION {name} WITH (create_slot = false,
+                 copy_data = false, enabled = false, run_as_owner = true, streaming = off)",
+                literal(&self.source.conninfo(true))
+            );
+            self.session()?.execute(sql).context("could not create the subscription")?;
+        }
+        let [pattern] = supervisor.row(&format!(
+            r"SELECT format('pg\_%s\_sync\_%%\_%s', oid, (pg_control_system()).system_identifier) {subscription}"
+        ))?;
+        publication::record_sync_slots(self.target.job, &mut self.control, pattern)?;
+        // No SQL command makes a subscription copy only some of its tables.
+        supervisor.execute(format!(
+            "UPDATE pg_subscription_rel SET srsubstate = 'i' WHERE srsubid = (SELECT oid {subscription})
+             AND srrelid IN (SELECT unnest({})::regclass)",
+            array(self.state.published.difference(&self.state.copied))
+        ))?;
+        Ok(())
+    }
+
+    /// Enables the subscription, and waits until it has copied all tables.
+    pub(super) fn synchronize_tables(&mut self) -> anyhow::Result<()> {
+        self.report.step("starting replication", 0);
+        let name = &self.target.name;
+        let mut supervisor = self.target.supervisor_in(&self.state.database)?;
+        supervisor.execute(format!("ALTER SUBSCRIPTION {name} ENABLE"))?;
+        let mut session = self.session()?;
+        let mut monitor = watch::Monitor::default();
+        loop {
+            let [waiting, errors] = supervisor.row(&format!(
+                "SELECT (SELECT count(*) FROM pg_subscription_rel WHERE srsubid = subid AND srsubstate <> 'r'),
+                     sync_error_count FROM pg_stat_subscription_stats WHERE subname = '{name}'"
+            ))?;
+            if waiting == "0" {
+                return Ok(());
+            }
+            ensure!(
+                errors.parse::<u64>()? < MAX_SYNC_ERRORS,
+                "the subscription could not copy the remaining tables; the target's server log has the cause"
+            );
+            self.report.step(&format!("copying the remaining {waiting} tables"), 0);
+            monitor.check(self)?;
+            session.execute("SELECT")?;
+            thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    /// Returns the number of errors that the subscription has had.
+    pub(super) fn check_subscription(&self) -> anyhow::Result<u64> {
+        let [is_enabled, errors] = self.target.supervisor().row(&format!(
+            "SELECT bool_or(subenabled), coalesce(sum(apply_error_count + sync_error_count), 0)
+             FROM pg_subscription s JOIN pg_stat_subscription_stats ON subid = s.oid WHERE s.subname = '{}'",
+            self.target.name
+        ))?;
+        // A reset or a restore disables it. Such a target has missed changes, and must not consume the slot.
+        if is_enabled != "t" {
+            bail!(Unavailable("the import's subscription was disabled or dropped; hint: abort the import".into()));
+        }
+        Ok(errors.parse()?)
+    }
+
+    /// Waits until the target has durably applied everything that the source has committed (H120).
+    pub(super) fn catch_up(&mut self) -> anyhow::Result<()> {
+        if !self.state.replicates {
+            return Ok(());
+        }
+        self.check_subscription()?;
+        // This commit also flushes the asynchronous commits before it.
+        let [lsn] = self
+            .control
+            .row("SET synchronous_commit = local; SELECT pg_logical_emit_message(true, 'ogel_import', '')")?;
+        let query = format!(
+            "SELECT greatest({}::pg_lsn - confirmed_flush_lsn, 0) FROM pg_replication_slots
+             WHERE slot_name = '{}' AND confirmed_flush_lsn IS NOT NULL",
+            literal(&lsn),
+            self.target.name
+        );
+        let (mut previous, mut progressed_at) = (u64::MAX, Instant::now());
+        loop {
+            let lag = self.control.number(&query).context("could not read the replication slot")?;
+            self.report.change(|status| status.progress.lag_bytes = Some(lag));
+            if lag == 0 {
+                return Ok(());
+            }
+            if lag < previous {
+                (previous, progressed_at) = (lag, Instant::now());
+            }
+            ensure!(
+                progressed_at.elapsed() < STALL_TIMEOUT,
+                "replication has made no progress for {} s; hint: see `ogel server-log` of the target",
+                STALL_TIMEOUT.as_secs()
+            );
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Splits and classifies SQL text, without a server.
+//!
+//! Classification only improves compatibility. Safety does not depend on it, because a misclassified statement still
+//! runs as the import role.
+
+pub mod roles;
+pub mod split;
+pub mod statement;
+
+/// Quotes a string, independently of `standard_conforming_strings`.
+pub fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// An array of type `text[]`.
+pub fn array<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| literal(item.as_ref())).collect();
+    format!("ARRAY[{}]::text[]", items.join(", "))
+}

@@ -1,0 +1,265 @@
+//! Splits a script into statements by psql's rules. The script never reaches psql, which would run `\!` (H115).
+
+use std::{
+    io::{BufRead, Read},
+    mem,
+    ops::Range,
+};
+
+use anyhow::{Context, bail, ensure};
+
+use super::statement::Statement;
+
+pub const BUFFER_BYTES: usize = 256 << 10;
+/// PostgreSQL accepts no longer statement.
+const MAX_STATEMENT_BYTES: usize = (1 << 30) - 1024;
+/// Classification needs only the beginning of a statement, and an `INSERT` can have millions of tokens.
+const MAX_TOKENS: usize = 10_000;
+
+#[derive(Debug)]
+pub enum Item {
+    Statement(Statement),
+    /// A line comment between statements, without the dashes.
+    Comment(String),
+    /// A psql command, without the backslash.
+    Meta(String),
+}
+
+/// A construct that can span lines.
+enum Quote {
+    None,
+    String { has_escapes: bool },
+    Identifier,
+    Dollar(Vec<u8>),
+    Comment { depth: u32 },
+}
+
+pub struct Splitter<R> {
+    input: R,
+    /// The current statement so far, followed by the rest of the current line.
+    text: Vec<u8>,
+    position: usize,
+    pub line: u64,
+    /// The value of `standard_conforming_strings`.
+    pub has_standard_strings: bool,
+    /// The last piece of `COPY` data ended within a line.
+    is_within_row: bool,
+}
+
+/// The state within one statement.
+#[derive(Default)]
+struct Scan {
+    tokens: Vec<Range<usize>>,
+    line: u64,
+    parentheses: u32,
+    /// Nesting of `BEGIN ATOMIC` and `CASE` in a function body.
+    blocks: u32,
+}
+
+fn is_word_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
+}
+
+impl<R: BufRead> Splitter<R> {
+    pub fn new(input: R) -> Self {
+        Self { input, text: Vec::new(), position: 0, line: 0, has_standard_strings: true, is_within_row: false }
+    }
+
+    fn read_line(&mut self) -> anyhow::Result<bool> {
+        let room = MAX_STATEMENT_BYTES - self.text.len();
+        let length = (&mut self.input).take(room as u64).read_until(b'\n', &mut self.text)?;
+        self.line += u64::from(length > 0);
+        ensure!(length < room, "line {}: the statement is longer than 1 GB", self.line);
+        Ok(length > 0)
+    }
+
+    pub fn next(&mut self) -> anyhow::Result<Option<Item>> {
+        let mut scan = Scan::default();
+        loop {
+            if self.position == self.text.len() {
+                if scan.tokens.is_empty() {
+                    (self.position, self.text) = (0, Vec::new());
+                }
+                if !self.read_line()? {
+                    return Ok((!scan.tokens.is_empty()).then(|| self.take_statement(scan)));
+                }
+            }
+            let start = self.position;
+            match &self.text[start..] {
+                [byte, ..] if byte.is_ascii_whitespace() => self.position += 1,
+                [b'-', b'-', rest @ ..] => {
+                    self.position = self.text.len();
+                    if scan.tokens.is_empty() {
+                        return Ok(Some(Item::Comment(String::from_utf8_lossy(rest).trim().to_owned())));
+                    }
+                }
+                [b'/', b'*', ..] => self.skip_quote(2, Quote::Comment { depth: 1 })?,
+                [b'\\', rest @ ..] => {
+                    ensure!(
+                        scan.tokens.is_empty(),
+                        "line {}: a backslash is not allowed within a statement",
+                        self.line
+                    );
+                    self.position = self.text.len();
+                    return Ok(Some(Item::Meta(String::from_utf8_lossy(rest).trim().to_owned())));
+                }
+                [b';', ..] if scan.parentheses == 0 && scan.blocks == 0 => {
+                    if !scan.tokens.is_empty() {
+                        return Ok(Some(self.take_statement(scan)));
+                    }
+                    self.position += 1;
+                }
+                _ => {
+                    if scan.tokens.is_empty() {
+                        scan.line = self.line;
+                    }
+                    let (length, quote) = self.token_start();
+                    self.skip_quote(length, quote)?;
+                    scan.add(&self.text, start..self.position);
+                }
+            }
+        }
+    }
+
+    /// The length of the token at the current position, or of its opening quote.
+    fn token_start(&self) -> (usize, Quote) {
+        let rest = &self.text[self.position..];
+        match rest {
+            [b'\'', ..] => (1, Quote::String { has_escapes: !self.has_standard_strings }),
+            [b'E' | b'e', b'\'', ..] => (2, Quote::String { has_escapes: true }),
+            [b'"', ..] => (1, Quote::Identifier),
+            [b'$', tail @ ..] => {
+                let tag = tail.iter().take_while(|byte| is_word_byte(**byte)).count();
+                match tail.get(tag) == Some(&b'$') && !tail[0].is_ascii_digit() {
+                    true => (tag + 2, Quote::Dollar(rest[..tag + 2].to_vec())),
+                    false => (1, Quote::None),
+                }
+            }
+            _ => (rest.iter().take_while(|byte| is_word_byte(**byte) || **byte == b'$').count().max(1), Quote::None),
+        }
+    }
+
+    fn skip_quote(&mut self, opening: usize, mut quote: Quote) -> anyhow::Result<()> {
+        let line = self.line;
+        self.position += opening;
+        while !matches!(quote, Quote::None) {
+            if self.position >= self.text.len() && !self.read_line()? {
+                bail!("the file ends within a string or comment that begins in line {line}; it is probably truncated");
+            }
+            let rest = &self.text[self.position..];
+            let (length, is_closed) = match (&mut quote, rest) {
+                (Quote::String { has_escapes: true }, [b'\\', _, ..])
+                | (Quote::String { .. }, [b'\'', b'\'', ..])
+                | (Quote::Identifier, [b'"', b'"', ..]) => (2, false),
+                (Quote::String { .. }, [b'\'', ..]) | (Quote::Identifier, [b'"', ..]) => (1, true),
+                (Quote::Dollar(tag), _) if rest.starts_with(tag) => (tag.len(), true),
+                (Quote::Comment { depth }, [b'/', b'*', ..] | [b'*', b'/', ..]) => {
+                    *depth = if rest[0] == b'/' { *depth + 1 } else { *depth - 1 };
+                    (2, *depth == 0)
+                }
+                _ => (1, false),
+            };
+            self.position += length;
+            if is_closed {
+                quote = Quote::None;
+            }
+        }
+        Ok(())
+    }
+
+    fn take_statement(&mut self, scan: Scan) -> Item {
+        let start = scan.tokens[0].start;
+        let text = self.text[start..self.position].to_vec();
+        let tokens = scan.tokens.into_iter().map(|token| token.start - start..token.end - start).collect();
+        Item::Statement(Statement { text, tokens, line: scan.line })
+    }
+
+    /// Appends `COPY` data until `data` has `size` bytes. Returns the number of rows, and whether the data has ended.
+    pub fn copy_data(&mut self, data: &mut Vec<u8>, size: usize) -> anyhow::Result<(u64, bool)> {
+        let mut rows = 0;
+        while data.len() < size {
+            let start = data.len();
+            let length = (&mut self.input).take(size as u64).read_until(b'\n', data)?;
+            (length > 0).then_some(()).context("the file ends within the data of a table; it is probably truncated")?;
+            let is_continuation = mem::replace(&mut self.is_within_row, data.last() != Some(&b'\n'));
+            self.line += u64::from(!is_continuation);
+            if !is_continuation && matches!(&data[start..], b"\\.\n" | b"\\.\r\n" | b"\\.") {
+                data.truncate(start);
+                return Ok((rows, true));
+            }
+            rows += u64::from(!is_continuation);
+        }
+        Ok((rows, false))
+    }
+}
+
+impl Scan {
+    fn add(&mut self, text: &[u8], token: Range<usize>) {
+        let is = |token: &Range<usize>, word: &str| text[token.clone()].eq_ignore_ascii_case(word.as_bytes());
+        match text[token.start] {
+            b'(' => self.parentheses += 1,
+            b')' => self.parentheses = self.parentheses.saturating_sub(1),
+            _ if self.parentheses > 0 => {}
+            _ if is(&token, "ATOMIC") && self.tokens.last().is_some_and(|last| is(last, "BEGIN")) => self.blocks += 1,
+            _ if self.blocks == 0 || self.tokens.last().is_some_and(|last| is(last, "AS") || is(last, ".")) => {}
+            _ if is(&token, "CASE") => self.blocks += 1,
+            _ if is(&token, "END") => self.blocks -= 1,
+            _ => {}
+        }
+        if self.tokens.len() == MAX_TOKENS {
+            self.tokens.pop();
+        }
+        self.tokens.push(token);
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    pub fn statements(script: &str) -> Vec<Statement> {
+        let (mut splitter, mut all) = (Splitter::new(script.as_bytes()), Vec::new());
+        while let Some(item) = splitter.next().unwrap() {
+            all.extend(if let Item::Statement(statement) = item { Some(statement) } else { None });
+        }
+        all
+    }
+
+    #[test]
+    fn semicolons_in_quotes_comments_and_bodies_do_not_split() {
+        let parts = [
+            "SELECT 'a;''\n\\', E'\\';', \"x;\"\"\" /* ; /* ; */ ; */ -- ;\n, 1",
+            "DO $a$ $b$ ; $b$ ; $a$",
+            "SELECT a$b$, $1",
+            "CREATE RULE r AS ON INSERT TO t DO (SELECT 1; SELECT 2)",
+            "CREATE FUNCTION begin() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END AS end; SELECT 2; END",
+            "BEGIN",
+            "END",
+        ];
+        let found = statements(&parts.join(";;\n"));
+        assert_eq!(found.iter().map(|one| str::from_utf8(&one.text).unwrap()).collect::<Vec<_>>(), parts);
+        assert_eq!(found[1].line, 4);
+    }
+
+    #[test]
+    fn copy_data_ends_only_at_a_line_of_its_own() {
+        let mut splitter = Splitter::new(&b"COPY t FROM stdin;\n1234\\.\n\\! x\n\\.\r\n\\connect a\n"[..]);
+        assert!(matches!(splitter.next().unwrap(), Some(Item::Statement(_))));
+        let (mut all, mut rows, mut has_ended) = (Vec::new(), 0, false);
+        while !has_ended {
+            let mut data = Vec::new();
+            let piece = splitter.copy_data(&mut data, 4).unwrap();
+            (rows, has_ended) = (rows + piece.0, piece.1);
+            all.extend(data);
+        }
+        assert_eq!((rows, &all[..]), (2, &b"1234\\.\n\\! x\n"[..]));
+        assert!(matches!(splitter.next().unwrap(), Some(Item::Meta(command)) if command == "connect a"));
+    }
+
+    #[test]
+    fn an_unterminated_quote_is_an_error() {
+        for script in ["SELECT 'a", "SELECT $$a", "/* a", "SELECT E'a\\"] {
+            assert!(Splitter::new(script.as_bytes()).next().is_err(), "{script}");
+        }
+    }
+}

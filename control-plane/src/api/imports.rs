@@ -1,0 +1,81 @@
+//! `/ogel/v1`: imports of databases. Their paths contain no project, because a failed import deletes its new project.
+
+use axum::{
+    Json,
+    body::{Body, to_bytes},
+    extract::{Path, State},
+};
+use ogel_api::v2::Right;
+use ogel_import_api::{
+    Import, ImportAbort, ImportCutover, Imports, MAX_PART_BYTES, NewImport, UploadOffset, UploadSize,
+};
+use ogel_service::http::{
+    New,
+    described::{get, post, put},
+};
+
+use super::{Asked, Routes, Server, whole};
+use crate::{problem::Problem, sent::Sent};
+
+type Id = Path<String>;
+type Shown = Result<Json<Import>, Problem>;
+
+pub fn routes() -> Routes {
+    let creates = "Starts an import from a running server or a dump file, into a new project or a new branch. The target \
+         is deleted if the import fails.";
+    let uploads = "Uploads a part of the dump file, of at most 8 MiB. Send a directory dump as a tar file.";
+    let aborts = "Aborts an import, deletes its target, and removes its objects from the source server.";
+    Routes::default()
+        .at(
+            "/imports",
+            get("Lists open and recent imports.", list).needs(Right::Read).post(creates, create).needs(Right::Write),
+        )
+        .at("/imports/{import}", get("Returns an import and its progress.", show).needs(Right::Read))
+        .at("/imports/{import}/file", put(uploads, upload).needs(Right::Write))
+        .at("/imports/{import}/start", post("Ends the upload, and imports the file.", start).needs(Right::Write))
+        .at(
+            "/imports/{import}/cutover",
+            post("Stops writes on the source server, and completes the import.", cut_over).needs(Right::Write),
+        )
+        .at("/imports/{import}/resume", post("Retries an interrupted import immediately.", resume).needs(Right::Write))
+        .at("/imports/{import}/abort", post(aborts, abort).needs(Right::Write))
+}
+
+async fn create(State(parts): Server, Sent(wanted): Sent<NewImport>) -> Result<New<Import>, Problem> {
+    whole(async move { parts.imports.create(wanted).await }).await.map(New)
+}
+
+async fn list(State(parts): Server) -> Result<Json<Imports>, Problem> {
+    Ok(Json(Imports { imports: parts.imports.list().await? }))
+}
+
+async fn show(State(parts): Server, Path(id): Id) -> Shown {
+    parts.imports.show(id).await.map(Json)
+}
+
+async fn upload(
+    State(parts): Server,
+    Path(id): Id,
+    Asked(UploadOffset { offset }): Asked<UploadOffset>,
+    body: Body,
+) -> Result<Json<UploadSize>, Problem> {
+    let part = to_bytes(body, MAX_PART_BYTES).await;
+    let part = part.map_err(|error| Problem::bad_request(format!("could not read the part: {error}")))?;
+    whole(async move { parts.imports.upload(id, offset, part).await }).await.map(Json)
+}
+
+async fn start(State(parts): Server, Path(id): Id, Sent(size): Sent<UploadSize>) -> Shown {
+    whole(async move { parts.imports.start(id, size.size_bytes).await }).await.map(Json)
+}
+
+async fn cut_over(State(parts): Server, Path(id): Id, Sent(wanted): Sent<ImportCutover>) -> Shown {
+    whole(async move { parts.imports.cut_over(id, wanted).await }).await.map(Json)
+}
+
+async fn resume(State(parts): Server, Path(id): Id) -> Shown {
+    whole(async move { parts.imports.resume(id).await }).await.map(Json)
+}
+
+async fn abort(State(parts): Server, Path(id): Id, Sent(wanted): Sent<ImportAbort>) -> Shown {
+    whole(async move { parts.imports.abort(id, wanted.force).await }).await.map(Json)
+}

@@ -1,0 +1,60 @@
+//! Imports of databases.
+
+use ogel_import_api::Import;
+use rusqlite::Transaction;
+
+use super::{
+    asker::seen_projects,
+    table::{Column, Record, table},
+    values::Json,
+};
+use crate::problem::Problem;
+
+/// The number of ended imports that are kept.
+const KEPT: u32 = 100;
+
+/// The API's response is stored, so a new field needs a default.
+impl Column for Import {
+    type Stored = Json<Self>;
+
+    fn from_stored(stored: Json<Self>) -> Self {
+        stored.0
+    }
+
+    fn to_stored(&self) -> Json<Self> {
+        Json(self.clone())
+    }
+}
+
+table! {
+    struct StoredImport in "import" {
+        id: String = Key,
+        project: String = Once,
+        /// Encrypted. None once the import has ended.
+        plan: Option<Vec<u8>>,
+        shown: Import,
+    }
+}
+
+impl StoredImport {
+    pub fn find(tx: &Transaction<'_>, id: &str) -> Result<Self, Problem> {
+        Self::one(tx, "SELECT * FROM import WHERE id = ?", [id])?.ok_or_else(|| Problem::not_found("import", id))
+    }
+
+    /// The imports that the current key may see, the most recent first.
+    pub fn visible(tx: &Transaction<'_>) -> Result<Vec<Self>, Problem> {
+        let query = "SELECT * FROM import WHERE ?1 IS NULL OR project IN (SELECT value FROM json_each(?1))
+                     ORDER BY rowid DESC";
+        Self::all(tx, query, [seen_projects()])
+    }
+
+    pub fn open(tx: &Transaction<'_>) -> Result<Vec<Self>, Problem> {
+        Self::all(tx, "SELECT * FROM import WHERE plan IS NOT NULL", [])
+    }
+
+    pub fn prune(tx: &Transaction<'_>) -> Result<(), Problem> {
+        let delete = "DELETE FROM import WHERE plan IS NULL
+                      AND id NOT IN (SELECT id FROM import WHERE plan IS NULL ORDER BY rowid DESC LIMIT ?)";
+        Ok(tx.execute(delete, [KEPT]).map(drop)?)
+    }
+}

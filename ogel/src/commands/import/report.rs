@@ -1,0 +1,95 @@
+//! Describes an import as text.
+
+use ogel_import_api::{Import, ImportFinding, ImportProgress, ImportState};
+
+pub fn target(import: &Import) -> String {
+    match import.is_new_project {
+        true => format!("the new project {}", import.project_name),
+        false => format!("the new branch {} of project {}", import.branch, import.project_name),
+    }
+}
+
+pub fn step(step: &str, done_bytes: u64, total_bytes: u64) -> String {
+    match (done_bytes >> 20, total_bytes >> 20) {
+        (0, _) => step.to_owned(),
+        (done, total) if total >= done => format!("{step}: {done} of {total} MB"),
+        (done, _) => format!("{step}: {done} MB"),
+    }
+}
+
+fn section(title: &str, findings: &[ImportFinding]) -> String {
+    let mut text = if findings.is_empty() { String::new() } else { format!("{title}:\n") };
+    for ImportFinding { reason, count, objects } in findings {
+        text += &format!("  {reason}\n");
+        text.extend(objects.iter().map(|object| format!("    {object}\n")));
+        let omitted = count.saturating_sub(objects.len() as u64);
+        text.extend((omitted > 0).then(|| format!("    and {omitted} more\n")));
+    }
+    text
+}
+
+pub fn findings(progress: &ImportProgress) -> String {
+    section("Notes", &progress.notes) + &section("Left out", &progress.left_out)
+}
+
+pub fn text(import: &Import) -> String {
+    let (Import { id, progress, .. }, target) = (import, target(import));
+    let error = progress.error.as_deref().unwrap_or_default();
+    let summary = match progress.state {
+        ImportState::Completed => completed(import),
+        ImportState::Checked => "The server can be imported. Nothing was changed.".to_owned(),
+        ImportState::Ready => {
+            let refusal = if error.is_empty() {
+                String::new()
+            } else {
+                format!("The cutover was refused, and the source accepts writes: {error}\n")
+            };
+            let state = match progress.lag_bytes.filter(|_| progress.replicates) {
+                Some(lag) => format!("Replicating into {target}, with a lag of {} kB.", lag >> 10),
+                None => format!("The schema is in {target}."),
+            };
+            format!("{refusal}{state} To switch, run `ogel import cutover {id}`.")
+        }
+        ImportState::Failed => format!("The import failed, and nothing was imported: {error}"),
+        ImportState::Aborted => "The import was aborted, and nothing was imported.".to_owned(),
+        ImportState::Interrupted => {
+            format!(
+                "The import is interrupted: {error}\nIt retries automatically. To end it, run `ogel import abort {id}`."
+            )
+        }
+        ImportState::Aborting => format!(
+            "The import is being undone. {error}\nIf the source no longer exists, run `ogel import abort {id} --force`."
+        ),
+        _ => format!("Importing into {target}: {}", step(&progress.step, progress.done_bytes, progress.total_bytes)),
+    };
+    let mut text = match progress.state {
+        // What was left out can explain a failure.
+        ImportState::Failed => section("Left out", &progress.left_out),
+        ImportState::Aborted | ImportState::Aborting => String::new(),
+        _ => findings(progress),
+    };
+    text.extend(progress.mismatches.iter().map(|mismatch| format!("Row counts differ for {mismatch}\n")));
+    text.extend(progress.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
+    text + &summary
+}
+
+fn completed(import: &Import) -> String {
+    let ImportProgress { rows, tables, databases, mismatches, pause_ms, .. } = &import.progress;
+    let mut text = format!("Imported {rows} rows into {}", target(import));
+    text += &if databases.is_empty() { ".".to_owned() } else { format!(" (database {}).", databases.join(", ")) };
+    text.extend(
+        (*tables > 0 && mismatches.is_empty()).then(|| format!(" Row counts match for {tables} of {tables} tables.")),
+    );
+    text.extend(pause_ms.map(|pause| format!(" Writes were paused for {pause} ms.")));
+    if let Some(parent) = &import.parent {
+        let (branch, project) = (&import.branch, &import.project_name);
+        let project = if project.chars().all(|one| one.is_alphanumeric() || "-_".contains(one)) {
+            project
+        } else {
+            &import.project
+        };
+        text +=
+            &format!("\nTo give {parent} this state, run `ogel branch reset {parent} --from {branch} -p {project}`.");
+    }
+    text
+}

@@ -1,0 +1,87 @@
+"""`ogel import` of a running server, compared with other tools that copy into the same cluster (`make bench-import`).
+
+Each tool copies poorly compressible data with two indexes into a new project. The goals: the import is at least as
+fast as each other tool, and its cutover pauses writes for at most 5 s. pgcopydb is measured only if it is on the PATH.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from harness.api import Api
+from harness.cluster import Cluster, pg_bin, process_status, wait_until
+from harness.imports import Source, job_pid, run_import, sql
+
+ROWS_PER_MB = 1000
+MAX_PAUSE_MS = 5000
+FILL = """
+    CREATE EXTENSION IF NOT EXISTS pgcrypto;
+    CREATE TABLE {table} AS SELECT id::bigint, gen_random_uuid() AS key, gen_random_bytes(960) AS payload
+        FROM generate_series(1, {rows}) id;
+    ALTER TABLE {table} ADD PRIMARY KEY (id); CREATE INDEX ON {table} (key)"""
+
+
+def measure_import(cluster: Cluster, source: Source, jobs: int) -> tuple[float, int]:
+    """Returns the seconds until the import is ready, and the milliseconds for which the cutover pauses writes."""
+    api, began = Api(cluster), time.perf_counter()
+    wanted = {"new_project": "ours", "source": source.url(), "options": {"jobs": jobs}}
+    path = f"/ogel/v1/imports/{api.ask('POST', '/ogel/v1/imports', wanted)['id']}"
+    wait_until(lambda: api.ask("GET", path)["progress"]["state"] != "running", "the copy ends", timeout_s=7200)
+    seconds = time.perf_counter() - began
+    assert api.ask("GET", path)["progress"]["state"] == "ready", api.ask("GET", path)
+    print(f"peak memory of the job: {process_status(job_pid(cluster))['VmHWM'].strip()}")
+    progress = run_import(cluster, "cutover", "--yes")[1]["progress"]
+    assert (progress["state"], progress["mismatches"]) == ("completed", []), progress
+    return seconds, progress["pause_ms"]
+
+
+def measure_tool(cluster: Cluster, source: Source, name: str, script: str) -> float:
+    """Includes the creation of the project and ANALYZE, as the import does."""
+    began = time.perf_counter()
+    target = cluster.ogel("project", "create", name)["connection_string"]
+    variables = {"SOURCE": source.url(), "TARGET": target, "PATH": f"{Path(pg_bin('psql')).parent}:/usr/bin:/bin"}
+    subprocess.run(["bash", "-euo", "pipefail", "-c", script], env=variables, check=True)
+    sql(target, "ANALYZE")
+    seconds = time.perf_counter() - began
+    cluster.ogel("project", "delete", name, "--yes", "--for-good")
+    return seconds
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--size-mb", type=int, default=5000, help="size of the source")
+    parser.add_argument("--jobs", type=int, default=4, help="parallelism of the tools that support it")
+    args = parser.parse_args()
+    cluster, source = Cluster(), Source()
+    try:
+        cluster.up()
+        source.sql("CREATE DATABASE shop", "postgres")
+        for table, share in [("large", 0.7), ("medium", 0.2), ("small", 0.1)]:
+            source.sql(FILL.format(table=table, rows=int(args.size_mb * ROWS_PER_MB * share)))
+        source.sql("VACUUM ANALYZE")
+        with tempfile.TemporaryDirectory() as work:
+            tools = {"pipe": 'pg_dump -Fc -Z0 "$SOURCE" | pg_restore --no-owner --no-acl -d "$TARGET"'}
+            if pgcopydb := shutil.which("pgcopydb"):
+                tools["pgcopydb"] = (
+                    f'{pgcopydb} clone --source "$SOURCE" --target "$TARGET" --no-owner --no-acl --dir {work}/run '
+                    f"--table-jobs {args.jobs} --index-jobs {args.jobs} --split-tables-larger-than 100MB"
+                )
+            others = {name: measure_tool(cluster, source, name, script) for name, script in tools.items()}
+        ours, pause_ms = measure_import(cluster, source, args.jobs)
+    finally:
+        source.remove()
+        cluster.remove()
+    print(f"ogel import: {ours:.1f} s; writes paused for {pause_ms} ms")
+    for name, seconds in others.items():
+        print(f"{name}: {seconds:.1f} s, {seconds / ours:.2f} times as long")
+    return 0 if ours <= min(others.values()) and pause_ms <= MAX_PAUSE_MS else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
