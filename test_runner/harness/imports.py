@@ -12,6 +12,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from harness.attribute_versions import without_versions
 from harness.cluster import PG_MAJOR, PG_MAJORS, Cluster, free_port, pg_bin
 from twin.servers import Stock
 
@@ -109,8 +110,8 @@ def objects(conninfo: str) -> dict[str, list[str]]:
     text = re.sub(r"\bpostgres\b", OWNER, done.stdout.rpartition("--\n-- PostgreSQL database dump complete")[0])
     found: dict[str, list[str]] = {}
     for title, body in re.findall(r"^--\n-- ((?:Data for )?Name: .*?)\n--\n(.*?)(?=^--\n-- |\Z)", text, re.M | re.S):
-        # OgelBase ignores pg_attver, and pg_dump attaches the settings to whichever entry precedes the first table.
-        lines = [line for line in body.splitlines() if line and not re.search(r"^SET default_t|\(pg_attver=", line)]
+        # pg_dump attaches these settings to whichever entry precedes the first table.
+        lines = [line for line in without_versions(body).splitlines() if line and not line.startswith("SET default_t")]
         found.setdefault(title, []).extend(sorted(lines) if "Type: TABLE DATA" in title else lines)
     assert found
     return found
@@ -131,7 +132,7 @@ def left_out(result: dict[str, Any]) -> str:
 
 def job_pid(cluster: Cluster) -> int:
     """The process of the cluster's only running import."""
-    threads = Path(f"/proc/{cluster.node('host')['pid']}/task").glob("*/children")
+    threads = Path(f"/proc/{cluster.node('host')['process']['pid']}/task").glob("*/children")
     children = [pid for file in threads for pid in file.read_text().split()]
     (job,) = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text().endswith("\0import\0")]
     return int(job)

@@ -455,9 +455,9 @@ def migrate_under_load(ogel: Cluster, api: Api, source: Source, victims: list[st
     reach("ready", lambda now: now["state"] == "ready")
     kill_job(ogel, api, started)
     for victim in victims:
-        pid = ogel.node(victim)["pid"]
+        pid = ogel.node(victim)["process"]["pid"]
         os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: ogel.node(victim)["pid"] not in (pid, None) and ogel.run("api", "/projects").returncode == 0, "restart")  # noqa: B023
+        wait_until(lambda: ogel.node(victim)["process"]["pid"] not in (pid, None) and ogel.run("api", "/projects").returncode == 0, "restart")  # noqa: B023
     commits = workload.commits
     reach("ready again", lambda now: now["state"] == "ready" and workload.commits > commits + 20)
     assert workload.error is None

@@ -89,6 +89,10 @@ impl Report {
         self.change(|status| add(&mut status.progress.left_out, reason, object));
     }
 
+    pub fn has_left_out(&self) -> bool {
+        !self.0.lock().progress.left_out.is_empty()
+    }
+
     pub fn note(&self, reason: &str, object: &str) {
         self.change(|status| add(&mut status.progress.notes, reason, object));
     }

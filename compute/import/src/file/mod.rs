@@ -23,9 +23,9 @@ use unpack::{Dump, Spool};
 
 pub fn run(job: &Job, report: &Report) -> anyhow::Result<ImportState> {
     report.step("reading the file", 0);
-    let dump = unpack::open(&mut Spool::new(job))?;
     let target = Target::open(job, report)?;
     target.prepare()?;
+    let dump = unpack::open(&mut Spool::new(job))?;
     let chosen = job.order.options.database.as_ref();
     let database = chosen.unwrap_or(&job.order.default_database);
     match dump {

@@ -143,19 +143,26 @@ fn directory_entries(directory: &Path) -> anyhow::Result<Vec<Entry>> {
     let file =
         File::open(directory.join("toc.dat")).ok().context("it has no toc.dat, so pg_dump has not written it")?;
     let mut entries = toc::read(BufReader::new(file), false)?;
-    for entry in entries.iter_mut().filter(|entry| !entry.file.is_empty()) {
-        let size = |suffix| Some(fs::metadata(directory.join(format!("{}{suffix}", entry.file))).ok()?.len());
-        let found = ["", ".gz", ".lz4", ".zst"].into_iter().find_map(size);
-        entry.size_bytes = found.with_context(|| format!("the file {} is missing", entry.file))?;
+    let variants = |file: &str| ["", ".gz", ".lz4", ".zst"].map(|suffix| directory.join(format!("{file}{suffix}")));
+    for entry in entries.iter_mut().filter(|entry| !entry.file.is_empty() && !entry.is_large_objects) {
+        let found = variants(&entry.file).iter().find_map(|path| fs::metadata(path).ok());
+        entry.size_bytes = found.with_context(|| format!("the file {} is missing", entry.file))?.len();
+    }
+    // In a tar archive, the entry names another file than the one that lists the large objects.
+    let large_objects = || entries.iter().filter(|entry| entry.is_large_objects);
+    for entry in large_objects() {
+        let list = directory.join(format!("blobs_{}.toc", entry.id));
+        if list.exists() && !directory.join(&entry.file).exists() {
+            fs::rename(list, directory.join(&entry.file))?;
+        }
     }
     // These lists name further files. Older archives always use `blobs.toc`, whatever their entry says.
-    let lists = entries.iter().filter(|entry| entry.is_large_objects).map(|entry| entry.file.as_str());
-    for list in lists.chain(["blobs.toc"]) {
-        let is_compressed =
-            [".gz", ".lz4", ".zst"].iter().any(|suffix| directory.join(format!("{list}{suffix}")).exists());
-        let is_plain = !is_compressed && (list.ends_with(".toc") || list.is_empty());
-        let has_paths = fs::read(directory.join(list)).is_ok_and(|names| names.contains(&b'/'));
-        ensure!(is_plain && !has_paths, "the list of large objects in {list} is invalid");
+    for list in large_objects().map(|entry| entry.file.as_str()).chain(["blobs.toc"]) {
+        let [plain, compressed @ ..] = variants(list);
+        let has_paths = fs::read(plain).is_ok_and(|names| names.contains(&b'/'));
+        let is_plain = list.is_ascii() && ![".gz", ".lz4", ".zst"].iter().any(|suffix| list.ends_with(suffix));
+        let is_valid = is_plain && !has_paths && !compressed.iter().any(|path| path.exists());
+        ensure!(is_valid, "the list of large objects in {list} is invalid");
     }
     Ok(entries)
 }

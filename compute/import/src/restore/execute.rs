@@ -32,6 +32,9 @@ fn attempt(session: &mut Connection, sql: &[u8]) -> anyhow::Result<Outcome> {
 /// Reports the failure of an optional statement, and returns any other error.
 fn tolerate(target: &Target<'_>, statement: &Statement, error: anyhow::Error) -> anyhow::Result<()> {
     match wire::refusal(&error).filter(|refusal| statement.is_optional(&refusal.code)) {
+        // The object itself was reported.
+        Some(refusal) if statement.new_owner().is_some() && refusal.code != "42501" && target.report.has_left_out() => {
+        }
         Some(refusal) => target.report.leave_out(&refusal.message, &statement.summary()),
         None => return Err(error),
     }
@@ -70,7 +73,8 @@ impl Restore<'_> {
     }
 
     fn is_needless(&self, statement: &Statement, error: &anyhow::Error) -> bool {
-        let drops = statement.starts_with("DROP") || statement.starts_with("ALTER") && statement.contains("DROP");
+        let drops = statement.starts_with_any(&["DROP", "SELECT pg_catalog . lo_unlink"])
+            || statement.starts_with("ALTER") && statement.contains("DROP");
         let is_cleanup = drops && wire::has_code(error, &["42704", "42P01", "42883", "3F000"]);
         let is_public = statement.starts_with("CREATE SCHEMA") && statement.value(2) == "public";
         let is_open = self.session.as_ref().is_some_and(Connection::is_in_transaction);
@@ -137,7 +141,7 @@ impl Restore<'_> {
         let session = self.session.as_mut()?;
         let (role, leave, enter) = match statement.new_owner() {
             Some(owner) => (statement.value(owner), String::new(), String::new()),
-            None if self.has_set_role && statement.starts_with("CREATE") => {
+            None if self.has_set_role && statement.starts_with_any(&["CREATE", "ALTER TABLE"]) => {
                 let [role] = session.row("SELECT current_user").ok()?;
                 let enter = format!("SET ROLE {};", identifier(&role));
                 (role, "RESET ROLE;".to_owned(), enter)

@@ -146,7 +146,7 @@ impl<'a> Migration<'a> {
             self.save(Stage::Ready)?;
         }
         self.remove_way_back()?;
-        // This session also keeps the target from being suspended.
+        // This session notices a restart of the target.
         let mut session = self.session()?;
         let mut monitor = watch::Monitor::default();
         loop {

@@ -89,6 +89,7 @@ impl Table {
         Ok(match self {
             Self { is_logged: false, .. } => Some("is unlogged"),
             Self { extension_filter: Some(_), .. } => Some("belongs to an extension"),
+            _ if self.columns.is_empty() => Some("has no columns"),
             Self { is_owned: false, .. } => Some("belongs to another role"),
             Self { has_generated_identity: true, .. } => Some("has no key without generated columns"),
             _ if self.has_identity && self.identity != "f" => None,

@@ -54,6 +54,8 @@ pub struct Target<'a> {
     pub acting_owner: String,
     importer: Endpoint,
     supervisor: Mutex<Connection>,
+    /// A client, which keeps the compute from being suspended while the job waits for something else.
+    idle_session: Mutex<Option<Connection>>,
 }
 
 /// The name of an import's role, publication, slot and subscription.
@@ -94,7 +96,16 @@ impl<'a> Target<'a> {
         };
         let is_privileged = roles::is_privileged(&mut supervisor, &job.order.owner)?;
         let acting_owner = if is_privileged { name.clone() } else { job.order.owner.clone() };
-        Ok(Self { job, compute, report, name, acting_owner, importer, supervisor: Mutex::new(supervisor) })
+        Ok(Self {
+            job,
+            compute,
+            report,
+            name,
+            acting_owner,
+            importer,
+            supervisor: Mutex::new(supervisor),
+            idle_session: Mutex::default(),
+        })
     }
 
     pub fn supervisor(&self) -> MutexGuard<'_, Connection> {
@@ -133,7 +144,9 @@ impl<'a> Target<'a> {
         }
         statements.push(format!("ALTER ROLE {role} LOGIN PASSWORD {}", literal(&self.importer.password)));
         self.supervisor().execute(statements.join("; "))?;
-        self.end_sessions()
+        self.end_sessions()?;
+        *self.idle_session.lock() = self.connect("postgres").ok();
+        Ok(())
     }
 
     fn end_sessions(&self) -> anyhow::Result<()> {
