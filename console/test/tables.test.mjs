@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { gzipSync } from "node:zlib";
 import { faults } from "../browser.mjs";
 import { startConsole } from "./console.mjs";
 import { withDatabase } from "./sql-database.mjs";
@@ -169,50 +168,8 @@ test("a search that no index helps waits on a large table, and one by an index d
   await cell(page, 0, 4).getByText("ring twice").waitFor();
 });
 
-test("a CSV file is added whole, or not at all, and an error names its line", async () => {
-  await database.run("CREATE TABLE people (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text NOT NULL, born date, paid numeric, note text)");
-  const page = await console.open(path("people"));
-  const dialog = page.getByRole("dialog", { name: "Import CSV" });
-  const add = async (text, encoding = "utf8") => {
-    await choose(dialog, "people.csv", Buffer.from(text, encoding));
-    await dialog.getByRole("status").waitFor();
-    await dialog.getByRole("button", { name: "Import" }).click();
-  };
-  await page.getByRole("button", { name: "Import CSV" }).click();
-  const rows = [`Zoë;2000-02-29;1.234,50;"a ""b"";\n'c' \\"`, `"";;;`, "Jörg;31.12.1999;1.000;", "Ana;01.02.2003;0,5;"];
-  await add(["Customers of 2026", "Name;BORN;paid;note;shoe", ...rows, "Eva;2001-02-29;;"].join("\r\n"));
-  await dialog.getByText(/^Line 8, born: date\/time field value out of range/).waitFor();
-  await dialog.getByText("Left out: shoe").waitFor();
-  assert.deepEqual(await database.run("SELECT count(*) FROM people"), [["0"]]);
-  await add(["Name;BORN;paid;note", ...rows, ""].join("\r\n"), "latin1");
-  await page.getByText("4 rows were added").waitFor();
-  const wanted = [["Zoë", "2000-02-29", "1234.50", `a "b";\n'c' \\`], ["", null, null, null], ["Jörg", "1999-12-31", "1000", null], ["Ana", "2003-02-01", "0.5", null]];
-  assert.deepEqual(await database.run("SELECT name, born, paid, note FROM people ORDER BY id"), wanted);
-});
-
 /** Gives a dialog a file. */
 const choose = (dialog, name, buffer) => dialog.locator("input[type=file]").setInputFiles({ name, mimeType: "text/plain", buffer });
-
-test("a CSV file becomes a table, and what can mean two things is asked", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "Orders 2026.csv.gz", gzipSync("id;Ordered at;Sum;Zip code\n1;01.02.2026;1.500;01067\n2;03.02.2026;2.000;10115\n"));
-  const press = () => dialog.getByRole("button", { name: "Import", exact: true }).click();
-  await dialog.getByLabel("1.500 means").waitFor();
-  await press();
-  assert.deepEqual(await database.run("SELECT to_regclass('orders_2026')"), [[null]]);
-  await dialog.getByLabel("1.500 means").selectOption("1500");
-  await dialog.getByLabel("01.02.2026 means").selectOption("1 Feb 2026");
-  assert.deepEqual(await faults(page), []);
-  await press();
-  await page.getByRole("heading", { name: "orders_2026" }).waitFor();
-  assert.deepEqual(await database.run("SELECT id, ordered_at, sum, zip_code FROM orders_2026 ORDER BY id"), [["1", "2026-02-01", "1500", "01067"], ["2", "2026-02-03", "2000", "10115"]]);
-  await page.getByText("2 rows were added").waitFor();
-  await page.getByRole("button", { name: "Revert" }).waitFor();
-  // Its rows can be changed: `id` has become the key.
-  await page.getByRole("button", { name: "Add row" }).waitFor();
-});
 
 const DUMP = `-- PostgreSQL database dump
 \\restrict abc
@@ -245,45 +202,6 @@ test("a dump is run whole, without the owners that are not known here, or not at
   await page.keyboard.press("Escape");
   await page.getByRole("link", { name: "dumped" }).waitFor();
   assert.deepEqual(await database.run("SELECT * FROM dumped ORDER BY id"), [["1", "Jörg"], ["2", "a\tb"], ["4", "it's;"]]);
-});
-
-test("ids of a file are kept, the next rows get others, and only rows that are there are counted", async () => {
-  await database.run(`CREATE TABLE parts (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name text, twice int GENERATED ALWAYS AS (id * 2) STORED);
-    CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN CASE WHEN new.name = 'no' THEN NULL ELSE new END; END $$;
-    CREATE TRIGGER keep BEFORE INSERT ON parts FOR EACH ROW EXECUTE FUNCTION keep()`);
-  const page = await console.open(path("parts"));
-  await page.getByRole("button", { name: "Import CSV" }).click();
-  const dialog = page.getByRole("dialog", { name: "Import CSV" });
-  await choose(dialog, "parts.csv", Buffer.from("id,name,twice\n7,nut,14\n5,bolt\n9,no,18\n"));
-  await dialog.getByRole("button", { name: "Import" }).click();
-  // What ends early is confirmed first.
-  await dialog.getByText("1 row, the first in line 3, ends before the others do").click();
-  await dialog.getByRole("button", { name: "Import" }).click();
-  await page.getByText("2 rows were added, and 1 left out by a trigger").waitFor();
-  await database.run("INSERT INTO parts (name) VALUES ('new')");
-  assert.deepEqual(await database.run("SELECT id, name FROM parts ORDER BY id"), [["5", "bolt"], ["7", "nut"], ["8", "new"]]);
-});
-
-test("the line with the names can be chosen, and what looks like a number can stay text", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "people_by_year.csv", Buffer.from("country,2020,2021\nFrance,67,68\nItaly,59,58\n"));
-  await dialog.getByText("No line names the columns.").waitFor();
-  await dialog.getByText(/^Read as/).click();
-  await dialog.getByLabel("Header row").selectOption("Line 1: country, 2020, 2021");
-  await dialog.getByLabel("Type of _2021").selectOption("text");
-  assert.deepEqual(await faults(page), []);
-  await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  await page.getByRole("heading", { name: "people_by_year" }).waitFor();
-  assert.deepEqual(await database.run("SELECT country, _2020 + 1, _2021 || '!' FROM people_by_year"), [["France", "68", "68!"], ["Italy", "60", "58!"]]);
-  await page.goto(`${console.url}/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  // Its letters can be chosen where none fit.
-  await choose(dialog, "letters.csv", Buffer.concat([Buffer.from("name\nZoë\n"), Buffer.from("Jörg\n", "latin1")]));
-  await dialog.getByText("Line 3 has a character that is not UTF-8").waitFor();
-  await dialog.getByRole("combobox", { name: "Encoding" }).selectOption("macintosh");
-  await dialog.getByText("2 rows").waitFor();
 });
 
 test("what a dump has dropped and replaced can be taken back, and it holds no locks for long", async () => {
@@ -339,7 +257,7 @@ test("when the end of an import is not heard, it does not say that nothing was i
   const page = await console.open(`/projects/${database.project}/tables`);
   await page.getByRole("button", { name: "Import", exact: true }).click();
   const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "unheard.csv", Buffer.from("name\nZoë\n"));
+  await choose(dialog, "unheard.sql", Buffer.from("CREATE TABLE unheard AS SELECT text 'Zoë' AS name;"));
   // The control plane gets it, and its answer is lost.
   await page.route("**/run", async (route) => {
     const isLast = route.request().postDataJSON().sql.endsWith("COMMIT");

@@ -86,12 +86,13 @@ type Sent = { response: Response; problem?: undefined } | { response?: undefined
 async function send(method: string, path: string, body: unknown, options: Options): Promise<Sent> {
   const limit = AbortSignal.timeout(options.limitMs ?? LIMIT_MS);
   const headers: Record<string, string> = { "x-ogel-console": "1" };
-  if (body !== undefined) headers["content-type"] = "application/json";
+  const isBinary = body instanceof ArrayBuffer;
+  if (body !== undefined) headers["content-type"] = isBinary ? "application/octet-stream" : "application/json";
   try {
     const response = await fetch(path, {
       method,
       headers,
-      body: body === undefined ? undefined : JSON.stringify(body),
+      body: body === undefined || isBinary ? body : JSON.stringify(body),
       signal: options.signal ? AbortSignal.any([limit, options.signal]) : limit,
     });
     if (response.ok) return { response };

@@ -98,6 +98,56 @@ export interface components {
             project?: components["schemas"]["Project"];
             roles: components["schemas"]["Role"][];
         };
+        CsvChoice: {
+            label: string;
+            setting: components["schemas"]["CsvSetting"];
+        };
+        CsvColumn: {
+            name: string;
+            type: string;
+        };
+        CsvEvent: {
+            progress: number;
+        } | {
+            report: components["schemas"]["CsvReport"];
+        } | {
+            loaded: components["schemas"]["CsvLoaded"];
+        } | {
+            failed: string;
+        };
+        CsvLoaded: {
+            discarded: number;
+            rows: number;
+        };
+        CsvOption: "encoding" | "delimiter" | "backslashes" | "header" | "decimal" | "date-order" | "years-from" | "null" | "type" | "empty-rows" | "short-rows" | "total-rows" | "repeated-headers" | "extra-columns";
+        CsvQuestion: {
+            answer?: number;
+            choices: components["schemas"]["CsvChoice"][];
+            label: string;
+            reason?: string;
+        };
+        CsvReport: {
+            columns: components["schemas"]["CsvColumn"][];
+            creates_table: boolean;
+            error?: string;
+            format: components["schemas"]["CsvQuestion"][];
+            notes: string[];
+            questions: components["schemas"]["CsvQuestion"][];
+            rows: number;
+            sample: (string | null)[][];
+            types: string[];
+        };
+        CsvRequest: {
+            create?: boolean;
+            load?: boolean;
+            settings?: components["schemas"]["CsvSetting"][];
+            table?: string;
+        };
+        CsvSetting: {
+            column?: string;
+            option: components["schemas"]["CsvOption"];
+            value: string;
+        };
         Database: {
             branch_id: string;
             created_at: string;

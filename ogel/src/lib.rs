@@ -67,6 +67,8 @@ enum Command {
     Psql(commands::psql::Args),
     /// Run pg_dump, pgbench or another program on a branch
     Exec(commands::exec::Args),
+    /// Import a CSV file into a table
+    Import(Box<commands::import::Args>),
     /// Export a branch as a data directory or a standby for stock PostgreSQL
     Export(commands::export::Args),
     /// Open the web console in a browser, or print its URL
@@ -276,6 +278,7 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Snapshot(args) => commands::snapshot::run(&layout, &args, json).await,
             Command::Replica(args) => commands::replica::run(&layout, &args, json).await,
             Command::Upgrade(args) => commands::upgrade::run(&layout, &args, json).await,
+            Command::Import(args) => commands::import::run(&layout, &args, json).await,
             Command::Export(args) => commands::export::run(&layout, &args, json).await,
             Command::Project(args) => commands::project::run(&layout, &args, json).await,
             Command::Use(args) => commands::use_project::run(&layout, &args, json).await,

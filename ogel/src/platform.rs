@@ -164,12 +164,22 @@ impl Api {
 
     /// Asks for something that lasts as long as the answer is held. The first line of that is returned, too.
     pub async fn hold(&self, path: &str, body: &Value) -> anyhow::Result<(Value, Held)> {
-        let request = self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD);
-        let (mut answer, mut line) = (self.send(request).await?, Vec::new());
+        let (mut answer, mut line) = (self.stream(path, body).await?, Vec::new());
         while !line.contains(&b'\n') {
             line.extend(answer.chunk().await?.context(NOT_UNDERSTOOD)?);
         }
         Ok((self.read(&line)?, answer))
+    }
+
+    /// Sends a POST whose response may take any time, and returns that response unread.
+    pub async fn stream(&self, path: &str, body: &Value) -> anyhow::Result<Held> {
+        self.send(self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD)).await
+    }
+
+    /// Sends a PUT with a binary body.
+    pub async fn put_bytes(&self, path: &str, body: Vec<u8>) -> anyhow::Result<()> {
+        self.send(self.request(Method::PUT, path, None).body(body)).await?.bytes().await?;
+        Ok(())
     }
 
     fn read(&self, text: &[u8]) -> anyhow::Result<Value> {

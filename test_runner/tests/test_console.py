@@ -2,25 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 
 import pytest
 
-from harness.cluster import ROOT, pg_bin
-
-CONSOLE = ROOT / "console"
-CHROMIUM = os.environ.get("OGEL_CHROMIUM", "/usr/bin/chromium")
-MISSING = [
-    what
-    for what, is_there in {
-        "node": shutil.which("node"),
-        "console/node_modules (`npm ci` in console/)": (CONSOLE / "node_modules/playwright-core").exists(),
-        f"Chromium at {CHROMIUM} (OGEL_CHROMIUM names another place)": shutil.which(CHROMIUM),
-    }.items()
-    if not is_there
-]
+from harness.cluster import pg_bin
+from harness.console import CONSOLE, MISSING
 
 
 @pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")

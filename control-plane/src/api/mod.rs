@@ -8,6 +8,7 @@
 
 mod account;
 mod branches;
+mod csv;
 mod deleted;
 mod diagnostics;
 mod endpoints;
@@ -65,6 +66,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(endpoints::routes());
     let ours = own::routes()
         .merge(branches::own_routes())
+        .merge(csv::routes())
         .merge(deleted::own_routes())
         .merge(diagnostics::routes())
         .merge(overview::routes())

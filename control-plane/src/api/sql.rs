@@ -34,7 +34,7 @@ use crate::{
 const MOST_ROWS: u64 = 1000;
 /// Longest text: a dump belongs into psql.
 const LONGEST_SQL: usize = 16 << 20;
-const NDJSON: &str = "application/x-ndjson";
+pub(super) const NDJSON: &str = "application/x-ndjson";
 
 pub fn routes() -> Routes {
     let open = "Opens an SQL session and wakes the compute. After one idle minute outside a transaction, the session \
@@ -107,7 +107,7 @@ async fn open_session(
 }
 
 /// A session, if whoever asks could have opened it.
-fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
+pub(super) fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
     let session = parts.sql.find(id)?;
     access::check_project(&session.target.project)?;
     if session.target.needs_write {
@@ -150,7 +150,7 @@ struct SqlRun {
 }
 
 /// The lines of an answer, sent as they come.
-struct Lines(mpsc::Receiver<Bytes>);
+pub(super) struct Lines(pub mpsc::Receiver<Bytes>);
 
 impl IntoResponse for Lines {
     fn into_response(self) -> Response {

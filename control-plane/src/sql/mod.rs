@@ -3,10 +3,13 @@
 //! - [`target`]: where a session leads.
 //! - [`session`]: its connection, and what it runs.
 //! - [`answer`]: what PostgreSQL says, as lines of JSON.
+//! - [`csv`]: CSV import, from the file in [`upload`].
 
 mod answer;
+mod csv;
 mod session;
 mod target;
+mod upload;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -21,6 +24,7 @@ use crate::{
     store::asker,
 };
 
+pub use csv::CsvImport;
 pub use session::{Run, Session};
 pub use target::{SqlTargets, Wanted, database_and_role};
 

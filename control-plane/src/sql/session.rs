@@ -24,6 +24,7 @@ use super::Sessions;
 use super::{
     answer::{Answer, Next, State, Types},
     target::{Target, password_needed},
+    upload::Upload,
 };
 use crate::{problem::Problem, store::asker};
 
@@ -31,7 +32,7 @@ use crate::{problem::Problem, store::asker};
 const APPLICATION: &str = "ogel console";
 /// A transaction in which nothing is run is rolled back after this.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Nobody comes back to a session after this. One that looks at the past has a compute of its own.
+/// Nobody comes back to a session after this. The shorter time applies if it holds a compute or a file.
 const FORGOTTEN_AFTER: [Duration; 2] = [Duration::from_secs(12 * 3600), Duration::from_secs(15 * 60)];
 /// The longest row that is shown, in bytes.
 const LONGEST_ROW: usize = 32 << 20;
@@ -104,6 +105,8 @@ pub struct Session {
     timer: Mutex<Option<AbortHandle>>,
     is_closed: AtomicBool,
     version: Mutex<String>,
+    /// The file to import. An import holds the lock while it reads the file.
+    pub(super) upload: Arc<tokio::sync::Mutex<Option<Upload>>>,
 }
 
 impl Session {
@@ -126,6 +129,7 @@ impl Session {
             timer: Mutex::default(),
             is_closed: AtomicBool::new(false),
             version: Mutex::default(),
+            upload: Arc::default(),
         }
     }
 
@@ -276,7 +280,8 @@ impl Session {
                 false => line.client = None,
             }
             drop(line);
-            sleep(FORGOTTEN_AFTER[usize::from(session.target.past.is_some())]).await;
+            let has_upload = session.upload.lock().await.is_some();
+            sleep(FORGOTTEN_AFTER[usize::from(session.target.past.is_some() || has_upload)]).await;
             // Another task closes the session, because closing it ends this one.
             tokio::spawn(async move {
                 if let Err(problem) = sessions.close(&session.id).await {

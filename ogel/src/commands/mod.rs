@@ -21,6 +21,8 @@ pub mod export;
 pub mod extension;
 pub mod generate;
 mod ignored_settings;
+pub mod import;
+mod import_csv;
 pub mod install;
 pub mod login;
 pub mod logs;

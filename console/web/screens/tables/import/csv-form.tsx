@@ -1,163 +1,131 @@
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useMemo, useState } from "preact/hooks";
 import type { Problem } from "../../../api";
-import { Field, Select } from "../../../parts/field";
-import { exactDay } from "../../../parts/time";
-import { type Clear, type Meant, clear } from "./columns";
-import { type Row, SEPARATORS } from "./csv";
-import { ENCODINGS } from "./encodings";
-import { unreadable } from "./load";
-import { type Found, type Said, look } from "./read";
-import type { Target } from "./targets";
-import { datesOf, plainNumber } from "./values";
+import type { Database } from "../../../parts/database";
+import { sentence } from "../../../parts/failure";
+import { Field } from "../../../parts/field";
+import type { CsvQuestion, CsvReport, CsvSetting } from "../../../types";
+import { type CsvProgress, CsvUpload } from "./csv-upload";
 
-/** What is known of a CSV file, and what somebody says of it. */
+/** Changing one of these options invalidates those after it, and all answers about rows and columns. */
+const FORMAT_OPTIONS: CsvSetting["option"][] = ["encoding", "delimiter", "backslashes", "header"];
+const NO_SETTINGS: CsvSetting[] = [];
+
+/** A CSV file, and the user's answers about it. */
 export interface CsvFile {
-  found?: Found;
+  upload?: CsvUpload;
+  /** The latest report, which remains visible while another is computed. */
+  report?: CsvReport;
   problem?: Problem;
-  /** How much of it was looked at, from 0 to 1. */
-  part: number;
-  said: Said;
-  say: (said: Said) => void;
-  unclear: Clear;
-  /** Complete as soon as nothing can mean two things. */
-  meant: Partial<Meant>;
-  mean: (meant: Partial<Meant>) => void;
-  /** Has a column of a new table be text, or what it looks like. */
-  keepText: (at: number, isText: boolean) => void;
+  progress?: CsvProgress;
+  settings: CsvSetting[];
+  /** Applies a setting in place of the alternatives to it. */
+  choose: (setting: CsvSetting, alternatives?: CsvSetting[]) => void;
+  /** The report is current, and has no error and no open question. */
+  isReady: boolean;
 }
 
-/** Looks at a file as soon as there is one, and again when somebody says something else of it. */
-export function useCsv(file: File | undefined, targets: readonly Target[] | undefined): CsvFile {
-  const [said, say] = useState<Said>({});
-  const [chosen, mean] = useState<Partial<Meant>>({});
-  const [texts, setTexts] = useState<readonly number[]>([]);
-  const [state, setState] = useState<Pick<CsvFile, "found" | "problem" | "part">>({ part: 0 });
+interface Inspection extends Pick<CsvFile, "report" | "problem" | "progress"> {
+  /** The settings for which the report was computed. */
+  settings?: CsvSetting[];
+}
+
+const isSameOption = (a: CsvSetting, b: CsvSetting) => a.option === b.option && a.column === b.column;
+
+function withSetting(settings: CsvSetting[], setting: CsvSetting, alternatives: CsvSetting[]): CsvSetting[] {
+  const rank = FORMAT_OPTIONS.indexOf(setting.option);
+  const isReplaced = (old: CsvSetting) =>
+    rank >= 0
+      ? !FORMAT_OPTIONS.slice(0, rank).includes(old.option)
+      : // A column can have several NULL values.
+        [setting, ...alternatives].some(
+          (one) => isSameOption(one, old) && (old.option !== "null" || old.value === one.value),
+        );
+  return [...settings.filter((old) => !isReplaced(old)), setting];
+}
+
+/** Uploads a file, and inspects it again after each answer. `table` is the quoted name of an existing table. */
+export function useCsv(database: Database, file: File | undefined, table: string | undefined): CsvFile {
+  const upload = useMemo(() => file && new CsvUpload(database, file), [database, file]);
+  useEffect(() => () => upload?.close(), [upload]);
+  // Answers and reports apply only to the file and table for which they were given.
+  const subject = useMemo(() => ({ upload, table }), [upload, table]);
+  const [answers, setAnswers] = useState({ subject, settings: NO_SETTINGS });
+  const [latest, setLatest] = useState<Inspection & { subject?: unknown }>({});
+  const settings = answers.subject === subject ? answers.settings : NO_SETTINGS;
+  const inspection: Inspection = latest.subject === subject ? latest : {};
   useEffect(() => {
-    setState({ part: 0 });
-    mean({});
-    setTexts([]);
-    if (!file) return;
+    if (!upload) return;
     const leaving = new AbortController();
-    const tell = (values: Pick<CsvFile, "found" | "problem" | "part">) => !leaving.signal.aborted && setState(values);
-    look(file, said, targets, (part) => tell({ part }), leaving.signal).then(
-      (found) => tell({ found, part: 1, problem: whyNot(found, targets !== undefined) }),
-      (error) => tell({ part: 1, problem: unreadable(error) }),
-    );
+    const onProgress = (progress: CsvProgress) => {
+      if (!leaving.signal.aborted) setLatest((old) => ({ ...(old.subject === subject && old), subject, progress }));
+    };
+    void upload.inspect({ table, settings }, leaving.signal, onProgress).then(({ value: report, problem }) => {
+      if (!leaving.signal.aborted) setLatest({ subject, settings, report, problem });
+    });
     return () => leaving.abort();
-  }, [file, said, targets]);
-  const { found: read } = state;
-  const found = read && { ...read, columns: read.columns.map((column) => (texts.includes(column.at) ? column.asText() : column)) };
-  const unclear = found ? clear(found.columns, found.separator) : {};
-  const meant = {
-    decimal: unclear.decimal ?? chosen.decimal ?? (unclear.unclearNumber ? undefined : "point"),
-    first: unclear.first ?? chosen.first ?? (unclear.unclearDate ? undefined : "day"),
-  } as const;
-  const keepText = (at: number, isText: boolean) => setTexts(isText ? [...texts, at] : texts.filter((other) => other !== at));
-  return { ...state, found, said, say, unclear, meant, mean: (more) => mean({ ...chosen, ...more }), keepText };
+  }, [subject, settings]);
+  const { report, progress } = inspection;
+  const problem = report?.error === undefined ? inspection.problem : { status: 0, code: "", message: report.error };
+  const isAnswered = report && [...report.format, ...report.questions].every(({ answer }) => answer !== undefined);
+  const choose: CsvFile["choose"] = (setting, alternatives = []) =>
+    setAnswers({ subject, settings: withSetting(settings, setting, alternatives) });
+  const isReady = isAnswered === true && !problem && inspection.settings === settings;
+  return { upload, report, problem, progress, settings, choose, isReady };
 }
 
-function whyNot({ columns, rows, head, left }: Found, hasTable: boolean): Problem | undefined {
-  const problem = (message: string) => ({ status: 0, code: "", message });
-  if (columns.length === 0 && head) return problem(hasTable ? `the table has no column that line ${head.line} names: ${left.slice(0, 8).join(", ")}` : "it has no value");
-  if (columns.length === 0 && rows > 0) return problem("no line names the columns: say below whether the values go into them in their order");
-  if (rows === 0) return problem(head ? `there is no row below line ${head.line}, which names the columns` : "it is empty");
-  return undefined;
-}
-
-const number = (value: number) => value.toLocaleString("en");
-const nameOf = (all: readonly { value: string; name: string }[], value: string) => all.find((one) => one.value === value)?.name ?? value;
-
-const rowsOf = (count: number) => `${number(count)} ${count === 1 ? "row" : "rows"}`;
-
-/** Shows how a file was read, and asks what it does not tell. */
-export function CsvForm({ csv, hasTable }: { csv: CsvFile; hasTable: boolean }) {
-  const { found, said, say, unclear, mean, problem } = csv;
-  if (!found) return problem ? <How csv={csv} hasTable={hasTable} /> : <Bar part={csv.part}>Reading the file</Bar>;
-  const { columns, rows, head, left, total, short, empty, skipsEmpty, unclearSign } = found;
+/** Shows how a file will be read, and asks about everything that is ambiguous. */
+export function CsvForm({ csv: { report, problem, progress, choose } }: { csv: CsvFile }) {
+  const bar = <Bar part={progress?.part ?? 0}>{progress?.step ?? "Uploading the file"}</Bar>;
+  if (!report) return problem ? null : bar;
+  const ask = (question: CsvQuestion, position: number) => (
+    <Question key={`${position} ${question.label}`} question={question} choose={choose} />
+  );
   return (
     <>
-      {!problem && (
-        <p role="status">
-          {rowsOf(rows)}
-          {head && head.line > 1 && ` below line ${head.line}, which names the columns`}.{!head && !hasTable && " No line names the columns."}
-          {left.length > 0 && ` Left out: ${left.join(", ")}.`}
-          {total && ` Line ${total.line} begins with “${total.fields.find(Boolean)}”: delete it in the file if it is no row.`}
-        </p>
+      <div class="import-format">{report.format.map(ask)}</div>
+      {report.questions.map(ask)}
+      {progress && bar}
+      {report.columns.length > 0 && (
+        <>
+          <p role="status">
+            {report.rows.toLocaleString("en")} {report.rows === 1 ? "row" : "rows"}.{" "}
+            {report.notes.map(sentence).join(" ")}
+          </p>
+          <Sample report={report} choose={choose} />
+        </>
       )}
-      {columns.length > 0 && rows > 0 && <Sample csv={csv} found={found} hasTable={hasTable} />}
-      {unclearSign && (
-        <Meaning
-          label={`The backslash in ${unclearSign.slice(0, 60)} is`}
-          options={[["copied", "an escape character, as COPY writes line breaks and tabs"], ["plain", "a backslash"]]}
-          choose={(how) => say({ ...said, isCopied: how === "copied" })}
-        />
-      )}
-      {unclear.unclearNumber && (
-        <Meaning label={`${unclear.unclearNumber} means`} options={(["point", "comma"] as const).map((value) => [value, plainNumber(unclear.unclearNumber!, value)])} choose={(decimal) => mean({ decimal })} />
-      )}
-      {unclear.unclearDate && (
-        <Meaning label={`${unclear.unclearDate} means`} options={datesOf(unclear.unclearDate).map(([first, date]) => [first, exactDay(`${date}T12:00`)])} choose={(first) => mean({ first })} />
-      )}
-      {empty > 0 && (
-        <label class="row">
-          <input type="checkbox" checked={skipsEmpty} onChange={(event) => say({ ...said, skipsEmpty: event.currentTarget.checked })} /> Leave out {rowsOf(empty)} without any value
-        </label>
-      )}
-      {short && (
-        <label class="row" style={{ flexWrap: "nowrap" }}>
-          <input type="checkbox" required /> {rowsOf(short.rows)}, the first in line {short.line}, {short.rows === 1 ? "ends" : "end"} before the others do: what is missing becomes NULL
-        </label>
-      )}
-      <How csv={csv} hasTable={hasTable} />
     </>
   );
 }
 
-const MOST_NAMES = 60;
-const lineOf = ({ line, fields }: Row) => ({ value: String(line), name: `Line ${line}: ${fields.join(", ").slice(0, MOST_NAMES)}` });
-
-/** How the file is read, to be changed. */
-function How({ csv: { found, said, say, problem }, hasTable }: { csv: CsvFile; hasTable: boolean }) {
-  const { encoding = "utf-8" } = found?.source ?? said;
-  const { separator = ",", isCopied = false } = found ?? said;
-  const head = said.head ?? found?.head?.line ?? "";
-  const unknown = { value: "", name: found ? "Not found" : "Detect automatically" };
-  const lines = found?.first.map(lineOf) ?? (typeof head === "number" ? [{ value: String(head), name: `Line ${head}` }] : []);
-  const heads = [...(head === "" || !found ? [unknown] : []), ...lines, { value: "none", name: "No header row" }];
+function Question({ question, choose }: { question: CsvQuestion; choose: CsvFile["choose"] }) {
+  const { label, reason, choices, answer } = question;
+  const settings = choices.map(({ setting }) => setting);
+  const explanation = reason && sentence(reason);
+  const isOpen = answer === undefined;
+  // The selection is shown at once, although the report that confirms it arrives later.
+  const [selected, select] = useState<{ question: CsvQuestion; position: number }>();
+  const change = (position: number) => {
+    const setting = settings[position];
+    select({ question, position });
+    if (setting) choose(setting, settings);
+  };
   return (
-    <details class="import-how" open={problem !== undefined}>
-      <summary>
-        Read as {nameOf(ENCODINGS, encoding).replace(/ \(.*/, "")}, with {separator === "\t" ? "tabs" : `${nameOf(SEPARATORS, separator).toLowerCase()}s`} between the values
-      </summary>
-      <Select label="Encoding" value={encoding} options={ENCODINGS.some(({ value }) => value === encoding) ? ENCODINGS : [...ENCODINGS, encoding]} onChange={(encoding) => say({ ...said, encoding })} />
-      <Select label="Delimiter" value={separator} options={SEPARATORS as readonly { value: string; name: string }[]} onChange={(separator) => say({ ...said, separator, head: undefined })} />
-      {separator === "\t" && (
-        <label class="row">
-          <input type="checkbox" checked={isCopied} onChange={(event) => say({ ...said, isCopied: event.currentTarget.checked })} /> Written by COPY: <code>\N</code> is NULL, <code>\t</code> a tab
-        </label>
-      )}
-      <Select label="Header row" value={String(head)} options={heads} onChange={(line) => say({ ...said, head: line === "none" ? line : line === "" ? undefined : Number(line) })} />
-      {said.head === "none" && <p class="muted small">{hasTable ? "The values go into the table's columns in their order." : "The columns get numbers."}</p>}
-    </details>
-  );
-}
-
-interface MeaningProps<T extends string> {
-  label: string;
-  options: [T, string][];
-  choose: (value: T) => void;
-}
-
-/** A value that can mean two things is not guessed. */
-function Meaning<T extends string>({ label, options, choose }: MeaningProps<T>) {
-  return (
-    <Field label={label} hint="All others are read alike.">
-      <select required onChange={(event) => choose(event.currentTarget.value as T)}>
-        <option value="">Choose</option>
-        {options.map(([value, name]) => (
-          <option key={value} value={value}>
-            {name}
+    <Field label={label} hint={!isOpen && explanation} error={isOpen ? explanation : undefined}>
+      <select
+        required
+        value={selected?.question === question ? selected.position : (answer ?? "")}
+        onChange={(event) => change(Number(event.currentTarget.value))}
+      >
+        {isOpen && (
+          <option value="" disabled>
+            Choose
+          </option>
+        )}
+        {choices.map((choice, position) => (
+          <option key={position} value={position}>
+            {choice.label}
           </option>
         ))}
       </select>
@@ -165,45 +133,50 @@ function Meaning<T extends string>({ label, options, choose }: MeaningProps<T>) 
   );
 }
 
-/** The first rows, as the table would get them. */
-function Sample({ csv: { meant, keepText }, found: { columns, sample }, hasTable }: { csv: CsvFile; found: Found; hasTable: boolean }) {
-  const whole: Meant = { decimal: meant.decimal ?? "point", first: meant.first ?? "day" };
+/** The first rows, as they will be stored. */
+function Sample({ report, choose }: { report: CsvReport; choose: CsvFile["choose"] }) {
   return (
-    <div class="import-sample" tabIndex={0} role="region" aria-label="First rows">
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: a keyboard must be able to scroll the region
+    <section class="import-sample" tabIndex={0} aria-label="First rows">
       <table>
         <thead>
           <tr>
-            {columns.map(({ name, at, type, guess = type }) => (
+            {report.columns.map(({ name, type }) => (
               <th key={name} scope="col">
                 <bdi>{name}</bdi>{" "}
-                {hasTable || guess === "text" ? (
-                  <span class="muted small">{type}</span>
-                ) : (
-                  <select class="small" style={{ width: "auto", minHeight: 24, padding: 0 }} aria-label={`Type of ${name}`} value={type} onChange={(event) => keepText(at, event.currentTarget.value === "text")}>
-                    <option>{guess}</option>
-                    <option>text</option>
+                {report.creates_table ? (
+                  <select
+                    class="small"
+                    aria-label={`Type of ${name}`}
+                    value={type}
+                    onChange={(event) => choose({ option: "type", column: name, value: event.currentTarget.value })}
+                  >
+                    {report.types.map((type) => (
+                      <option key={type}>{type}</option>
+                    ))}
                   </select>
+                ) : (
+                  <span class="muted small">{type}</span>
                 )}
               </th>
             ))}
           </tr>
         </thead>
         <tbody>
-          {sample.map((fields, row) => (
+          {report.sample.map((values, row) => (
             <tr key={row}>
-              {columns.map((column) => {
-                const value = column.convert(fields[column.at] ?? null, whole);
-                return <td key={column.name}>{value === null ? <span class="muted">NULL</span> : <bdi>{value.slice(0, 60)}</bdi>}</td>;
-              })}
+              {values.map((value, column) => (
+                <td key={column}>{value === null ? <span class="muted">NULL</span> : <bdi>{value}</bdi>}</td>
+              ))}
             </tr>
           ))}
         </tbody>
       </table>
-    </div>
+    </section>
   );
 }
 
-/** How far something is. */
+/** A progress bar. `part` is from 0 to 1. */
 export function Bar({ part, children }: { part: number; children: ComponentChildren }) {
   return (
     <label class="import-bar">

@@ -1,17 +1,16 @@
-import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { type Problem, consequence } from "../../../api";
 import { refresh } from "../../../data";
 import type { Database } from "../../../parts/database";
 import { Dialog } from "../../../parts/dialog";
 import { Failure, sentence } from "../../../parts/failure";
 import { Field, Select } from "../../../parts/field";
+import { quoteName } from "../../../parts/quote";
 import { toast } from "../../../parts/toast";
-import { useQuery } from "../../../parts/use-query";
-import { type Relation, type Structure, readStructure, structureOf } from "../catalog";
+import type { Relation, Structure } from "../catalog";
 import { type Last, LastChange } from "../last-change";
-import { plainNames } from "./columns";
 import { Bar, CsvForm, useCsv } from "./csv-form";
-import { type LeftOut, type Progress, loadCsv } from "./load";
+import type { LeftOut, Progress } from "./load";
 import { loadSql } from "./load-sql";
 import { STOPPED } from "./transaction";
 
@@ -28,7 +27,7 @@ interface ImportProps {
 
 const NEW = "";
 const isSqlFile = (file?: File) => /\.(sql|dump|pgsql)(\.gz)?$/i.test(file?.name ?? "");
-const nameFrom = (file: File) => plainNames([file.name.replace(/(\.(csv|tsv|txt|tab))?(\.gz)?$/i, "")])[0]!;
+const nameFrom = (file: File) => file.name.replace(/(\.(csv|tsv|txt|tab))?(\.gz)?$/i, "").toLowerCase().match(/[\p{L}\d]+/gu)?.join("_").replace(/^\d/, "_$&") ?? "";
 const number = (value: number) => value.toLocaleString("en");
 const rowsAdded = (rows: number, skipped: number) =>
   `${number(rows)} ${rows === 1 ? "row was" : "rows were"} added${skipped > 0 ? `, and ${number(skipped)} left out by a trigger of the table` : ""}`;
@@ -46,11 +45,8 @@ export function Import({ database, structure, relations = [], done, close }: Imp
   const working = useRef<AbortController>(undefined);
   const isSql = isSqlFile(file);
   const chosen = relations.find((one) => keyOf(one) === into);
-  const read = useQuery(database, chosen && structureOf(chosen.schema, chosen.name), readStructure);
-  const table = structure ?? (chosen && read.value);
-  // The same as long as the table is: the file is looked at anew for another one.
-  const targets = useMemo(() => table?.columns, [table && keyOf(table.relation)]);
-  const csv = useCsv(isSql || (chosen && !table) ? undefined : file, targets);
+  const table = structure?.relation ?? chosen;
+  const csv = useCsv(database, isSql ? undefined : file, table && quoteName(table.schema, table.name));
   const foot = useRef<HTMLElement>(null);
   useEffect(() => () => working.current?.abort(), []);
   // A long form hides why it was not done.
@@ -58,7 +54,6 @@ export function Import({ database, structure, relations = [], done, close }: Imp
 
   const choose = (file?: File) => {
     setFile(file);
-    csv.say({});
     setProblem(undefined);
     if (file) setName(nameFrom(file));
   };
@@ -69,9 +64,9 @@ export function Import({ database, structure, relations = [], done, close }: Imp
     setProgress({ part: 0, rows: 0 });
     const { signal } = (working.current = new AbortController());
     const loading = { project: database.project, wanted: database.wanted, signal, told: setProgress };
-    const { schema, name: known } = table?.relation ?? { schema: "public", name: name.trim() };
-    const meant = csv.meant as Required<typeof csv.meant>;
-    const loaded = await (isSql ? loadSql(loading, file!) : loadCsv(loading, csv.found!, meant, { schema, name: known, isNew: !table }));
+    const { schema, name: known } = table ?? { schema: "public", name: name.trim() };
+    if (!isSql) return importCsv({ schema, name: known }, signal);
+    const loaded = await loadSql(loading, file!);
     working.current = undefined;
     setProgress(undefined);
     setLeft(loaded.left ?? []);
@@ -83,8 +78,15 @@ export function Import({ database, structure, relations = [], done, close }: Imp
     const { rows, skipped, statements, encoding, saved } = loaded;
     const added = rowsAdded(rows, skipped);
     const letters = encoding ? `. The file declares no encoding and was read as ${encoding}` : "";
-    if (isSql) setFinished({ text: `${number(statements)} ${statements === 1 ? "statement was" : "statements were"} run, and ${added}${letters}`, saved });
-    else finish({ schema, name: known }, { text: added, saved });
+    setFinished({ text: `${number(statements)} ${statements === 1 ? "statement was" : "statements were"} run, and ${added}${letters}`, saved });
+  };
+  const importCsv = async (target: Pick<Relation, "schema" | "name">, signal: AbortSignal) => {
+    const request = { table: quoteName(target.schema, target.name), create: !table, settings: csv.settings };
+    const { value, problem } = await csv.upload!.load(request, signal, ({ part }) => setProgress({ part, rows: 0 }));
+    working.current = undefined;
+    setProgress(undefined);
+    if (value) finish(target, { text: rowsAdded(value.rows, value.discarded), saved: value.saved });
+    else setProblem(problem.code === "ABORTED" ? STOPPED : problem);
   };
   const finish: ImportProps["done"] = (table, last) => {
     refresh(JSON.stringify(["sql", database.project]).slice(0, -1));
@@ -96,7 +98,7 @@ export function Import({ database, structure, relations = [], done, close }: Imp
     else close();
   };
   const isTaken = !structure && !chosen && !isSql && relations.some((one) => one.schema === "public" && one.name === name.trim());
-  const isReady = file !== undefined && !isTaken && (isSql ? !structure : csv.found !== undefined && !csv.problem);
+  const isReady = file !== undefined && !isTaken && (isSql ? !structure : csv.isReady);
   const wrong = csv.problem?.message ?? (isSql && structure ? "it is SQL, which is imported from the list of tables" : undefined);
   if (finished) {
     return (
@@ -133,7 +135,7 @@ export function Import({ database, structure, relations = [], done, close }: Imp
               <input value={name} onInput={(event) => setName(event.currentTarget.value)} autocomplete="off" spellcheck={false} required />
             </Field>
           )}
-          {file && !isSql && <CsvForm csv={csv} hasTable={table !== undefined} />}
+          {file && !isSql && <CsvForm csv={csv} />}
           {isSql && !structure && <p class="muted">It is run as one transaction, which you can revert. It may drop and replace tables. Ownership and grants for unknown roles are skipped, and listed at the end.</p>}
         </fieldset>
         {progress && <Bar part={progress.part}>{progress.rows > 0 ? `${number(progress.rows)} rows` : "Importing"}</Bar>}

@@ -4,23 +4,6 @@ import { type Source, Unreadable, WrongEncoding, bytesOf, textOf } from "./text"
 /** What Windows and spreadsheets wrote before UTF-8: every file is a text in it, so it comes last. */
 export const OLD = "windows-1252";
 
-/** What files have, with the countries where that is usual. */
-export const ENCODINGS = [
-  { value: "utf-8", name: "UTF-8" },
-  { value: OLD, name: "Windows-1252, Latin-1 (Western Europe)" },
-  { value: "windows-1250", name: "Windows-1250 (Central Europe)" },
-  { value: "windows-1251", name: "Windows-1251 (Cyrillic)" },
-  { value: "windows-1253", name: "Windows-1253 (Greek)" },
-  { value: "windows-1254", name: "Windows-1254 (Turkish)" },
-  { value: "macintosh", name: "Mac Roman" },
-  { value: "utf-16le", name: "UTF-16" },
-  { value: "utf-16be", name: "UTF-16, big-endian" },
-  { value: "shift_jis", name: "Shift JIS (Japanese)" },
-  { value: "gb18030", name: "GB 18030 (Chinese)" },
-  { value: "big5", name: "Big5 (Chinese)" },
-  { value: "euc-kr", name: "EUC-KR (Korean)" },
-] as const;
-
 /** For a text that is not in the encoding it was taken for: the other one that it has. Of a text that is UTF-8 but for some letters, none is guessed. */
 export async function otherEncoding(source: Source, advice: string): Promise<Source> {
   if (source.encoding !== "utf-8") throw new Unreadable(`it has characters that ${source.encoding} does not have: ${advice}`);

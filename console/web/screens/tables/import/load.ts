@@ -1,11 +1,7 @@
 // Brings a file into a database: all of it, or nothing.
 import type { Problem } from "../../../api";
 import type { Saved } from "../../../parts/database";
-import { quoteName } from "../../../parts/quote";
 import type { SessionWanted } from "../../../sql";
-import type { Meant } from "./columns";
-import { type Found, partsOf } from "./read";
-import { skipTaken } from "./sequences";
 import { Unreadable, WrongEncoding } from "./text";
 import { type Outcome, STOPPED, TOO_LONG, Transaction } from "./transaction";
 
@@ -91,51 +87,3 @@ export const refused = (line: number, why: string): Problem => ({ status: 0, cod
 
 /** Why a request failed, with the line that was too long for one. */
 export const lostAt = (lost: Problem, line: number): Problem => (lost.code === TOO_LONG ? refused(line, lost.message) : lost);
-
-export interface Into {
-  schema: string;
-  name: string;
-  /** It is made first. */
-  isNew: boolean;
-}
-
-/** Adds the rows of a CSV file. */
-export function loadCsv(loading: Loading, found: Found, meant: Meant, { schema, name, isNew }: Into) {
-  const table = quoteName(schema, name);
-  const columns = found.columns.map((column) => quoteName(column.name));
-  return whole(loading, async (into) => {
-    if (isNew) {
-      const types = found.columns.map((column, at) => `${columns[at]} ${column.type}`);
-      const { error, lost } = await into.run(`CREATE TABLE ${table} (${types.join(", ")})`);
-      if (lost || error) return { problem: lost ?? { status: 0, code: error!.code, message: said(error!) } };
-    }
-    let [rows, sent, read]: [number, number, number] = [0, 0, 0];
-    for await (const { text, lines } of partsOf(found, meant, (part) => (read = part))) {
-      const { tags, error, lost } = await into.run(`COPY ${table} (${columns.join(", ")}) FROM STDIN`, [text]);
-      if (lost) return { problem: lostAt(lost, lines.at(-1)!) };
-      if (error) return { problem: { status: 0, code: error.code, message: atLine(error, lines) } };
-      rows += copied(tags);
-      sent += lines.length;
-      loading.told({ part: read, rows });
-    }
-    if (isNew) await nameRows(into, table, found);
-    const { error, lost } = isNew ? {} : await into.run(skipTaken(schema, name, found.columns.map((column) => column.name)));
-    if (lost) return { problem: lost };
-    if (error) return { problem: { status: 0, code: error.code, message: `the next rows would get ids that the file has, as their sequence cannot be set: ${said(error)}` } };
-    return { rows, skipped: sent - rows, statements: 0, left: [] };
-  });
-}
-
-function atLine(error: NonNullable<Outcome["error"]>, lines: readonly number[]): string {
-  const [, place, column] = error.where?.match(PLACE) ?? [];
-  if (!place) return `lines ${lines[0]} to ${lines.at(-1)}: ${said(error)}`;
-  return `line ${lines[Number(place) - 1]}${column ? `, ${column}` : ""}: ${said(error)}`;
-}
-
-/** A column `id` without gaps and repetitions becomes the key, so that rows can be changed here. */
-async function nameRows(into: Transaction, table: string, { columns }: Found): Promise<void> {
-  const id = columns.find(({ name }) => name === "id");
-  if (!id) return;
-  const { error } = await into.run(`SAVEPOINT key; ALTER TABLE ${table} ADD PRIMARY KEY (${quoteName("id")})`);
-  if (error) await into.run("ROLLBACK TO key; RELEASE key");
-}
