@@ -89,7 +89,7 @@ try {
   await doesNotDenyACommitWhoseResponseIsLost();
   await commitsNothingAfterCancel();
 } catch (error) {
-  console.error(await page.locator("body").innerText());
+  console.error(await page.locator("body").textContent());
   throw error;
 } finally {
   await browser.close();

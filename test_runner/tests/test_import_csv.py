@@ -180,7 +180,8 @@ def test_the_console_asks_the_same_questions_and_stores_the_same_rows(shop: Shop
     for name in ("invalid", "unheard", "cancelled"):
         (tmp_path / f"{name}.csv").write_text("name,city\nDora,Rome\n,Oslo\n")
     console = shop.cluster.ogel("console", "--print")["console"].rstrip("/")
-    command = ["node", "test/csv-import.mjs", "--tables", f"{console}/projects/{shop.id}/tables", "--files", tmp_path]
+    tables = f"{console}/projects/{shop.id}/tables"
+    command = ["node", "test/csv-import.mjs", "--tables", tables, "--files", str(tmp_path)]
     done = subprocess.run(command, cwd=CONSOLE, capture_output=True, text=True, timeout=540)
     assert done.returncode == 0, done.stdout + done.stderr
     assert shop.sql("SELECT * FROM ambiguous ORDER BY id") == ANSWERED

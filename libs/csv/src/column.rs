@@ -282,6 +282,8 @@ impl Decider<'_> {
                     choices.push(self.choice(CsvOption::Type, chosen.unwrap_or("numeric"), "Store the number NaN"));
                     answer = answer.or(chosen);
                 } else if stores_nan {
+                    let note = format!("column \"{}\" stores {marker} as a number, not as NULL", self.name);
+                    self.report.notes.extend((!is_null).then_some(note));
                     continue;
                 }
             }

@@ -81,8 +81,10 @@ fn detect(records: &[Record], table: Option<&[TableColumn]>) -> Result<Option<us
     let at = texts().find(has_row_labels).or_else(|| texts().next_back()).unwrap_or(0);
     // A single value above wider records is probably a title, with a header or data below it.
     let is_title = records[at].filled() == 1 && width > 2;
+    // A nearly full line of text above it may be the header, with one column left unnamed.
+    let has_rival = texts().any(|above| above < at && records[above].filled() + 1 >= records[at].filled().max(3));
     match is_header(&records[at], &records[at + 1..]) {
-        Some(true) if !is_title => Ok(Some(at)),
+        Some(true) if !is_title && !has_rival => Ok(Some(at)),
         Some(false) if at == 0 => Ok(None),
         _ => Err(at),
     }

@@ -156,10 +156,11 @@ fn the_header_needs_evidence() {
     asks("Ann,Boston\nBob,Denver\n", "header:1", "header:none", &["Ann|Boston", "Bob|Denver"]);
     asks("Ann,n/a\nBob,3\n", "header:1", "header:1", &["Bob|3"]);
     asks("land,2020,2021\nFrance,67,68\n", "header:1", "header:1", &["France|67|68"]);
+    asks("name,,age\nAnn,x,unknown\nBob,y,3\n", "header:1", "header:1", &["Ann|x|unknown", "Bob|y|3"]);
     imports("First Name,City\nAnn,Boston\n", &["Ann|Boston"]);
     imports("1,Zoë\n2,Jörg\n", &["1|Zoë", "2|Jörg"]);
     imports(",city,country\na,Paris,France\n", &["a|Paris|France"]);
-    imports("Report,,\nDetails,,More,\n\nid,name,born,\n1,Zoë,2000-01-01,", &["1|Zoë|2000-01-01"]);
+    imports("Report,,\nDetails,,,\n\nid,name,born,\n1,Zoë,2000-01-01,", &["1|Zoë|2000-01-01"]);
     let table: &[&str] = &["id serial", "name text", "city text"];
     assert_eq!(read("Ann,Boston\n", "", Some(table)).open(), ["header:1"]);
     assert_eq!(read("Ann,Boston\n", "header:none", Some(table)).report.columns[0].name, "name");
