@@ -67,8 +67,8 @@ enum Command {
     Psql(commands::psql::Args),
     /// Run pg_dump, pgbench or another program on a branch
     Exec(commands::exec::Args),
-    /// Import a dump file or a running PostgreSQL server
-    Import(commands::import::Args),
+    /// Import a dump, a running PostgreSQL server or a CSV file
+    Import(Box<commands::import::Args>),
     /// Export a branch as a data directory or a standby for stock PostgreSQL
     Export(commands::export::Args),
     /// Open the web console in a browser, or print its URL

@@ -15,7 +15,7 @@ use reqwest::{Method, StatusCode, Url};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{confirm, print, say};
+use super::{confirm, import_csv, print, say};
 use crate::{
     layout::Layout,
     platform::{Api, Refused, Unknown},
@@ -25,12 +25,13 @@ use follow::Follower;
 
 const PATH: &str = "/ogel/v1/imports";
 const AFTER_HELP: &str = "\
-If the project does not exist, the import creates it. Otherwise the import creates a branch in the project. \
+A dump or a server is imported into a new project, or into a new branch if the project exists. \
 A failed import deletes what it created. The exit status is 3 if some objects were left out.
 
   ogel import shop.dump -p shop                      import any output of pg_dump or pg_dumpall
   ogel import postgres://me@db.example/shop -p shop  copy and replicate a server; reads PGPASSWORD
-  ogel import cutover -p shop                        make the server read-only, and finish the import";
+  ogel import cutover -p shop                        make the server read-only, and finish the import
+  ogel import people.csv --table people              add the rows of a CSV file to a table";
 
 /// Options of `ogel import`.
 #[derive(clap::Args)]
@@ -43,7 +44,7 @@ pub struct Args {
     /// File, dump directory or postgres:// URL; - reads standard input
     #[arg(required = true)]
     source: Option<String>,
-    /// Name of the new branch [default: import-N]
+    /// Name of the new branch [default: import-N]; for CSV, an existing branch [default: the project's default branch]
     #[arg(long)]
     branch: Option<String>,
     /// Database to import into [default: the first database of the branch]
@@ -51,9 +52,12 @@ pub struct Args {
     database: Option<String>,
     #[command(flatten)]
     dump: DumpArgs,
+    #[command(flatten)]
+    csv: import_csv::CsvArgs,
 }
 
 #[derive(clap::Args)]
+#[group(conflicts_with = "table")]
 struct DumpArgs {
     /// Parent of the new branch [default: the project's default branch]
     #[arg(long, value_name = "BRANCH")]
@@ -144,6 +148,15 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 async fn start(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let source = args.source.as_deref().context("specify a file or a connection string")?;
+    if args.csv.table.is_some() {
+        ensure!(!is_url(source), "--table applies only to CSV files");
+        let (project, branch) = (args.named.project.as_deref(), args.branch.as_deref());
+        let into = import_csv::Destination { project, branch, database: args.database.as_deref() };
+        return import_csv::run(layout, Path::new(source), into, &args.csv, json).await;
+    }
+    let name = source.to_lowercase();
+    let is_csv = !is_url(source) && [".csv", ".tsv"].iter().any(|end| name.trim_end_matches(".gz").ends_with(end));
+    ensure!(!is_csv, "a CSV file needs a target table; hint: specify --table");
     let (url, file) = match is_url(source) {
         true => (Some(with_password(source).await?), None),
         false => (None, Some(upload::Input::open(Path::new(source))?)),
