@@ -148,6 +148,9 @@ test-extensions: postgres ext build-rust ## The own suites of pgvector and PostG
 test-export: postgres-all ext build-rust ## Stock PostgreSQL boots exports of random moments of the regression suite: amcheck, the same dump (MOMENTS=10)
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
+test-import: postgres-all ext build-rust ## All import tests; OGEL_IMPORT_SOURCE_BIN=DIR uses another PostgreSQL as the source (SEED=)
+	$(PYTHON) -m pytest test_runner/tests/test_import.py $(PYTEST_ARGS)
+
 test-changes: postgres-all ext build-rust ## pg_recvlogical, a stock subscriber and Debezium live through sleeps, kills and a move (SLEEPS=100, SEED=); needs Java 17
 	$(PYTHON) -m pytest test_runner/tests/test_publishing.py -m heavy -s $(PYTEST_ARGS)
 

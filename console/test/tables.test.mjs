@@ -168,111 +168,16 @@ test("a search that no index helps waits on a large table, and one by an index d
   await cell(page, 0, 4).getByText("ring twice").waitFor();
 });
 
-/** Gives a dialog a file. */
-const choose = (dialog, name, buffer) => dialog.locator("input[type=file]").setInputFiles({ name, mimeType: "text/plain", buffer });
-
-const DUMP = `-- PostgreSQL database dump
-\\restrict abc
-SET client_encoding = 'LATIN1';
-SELECT pg_catalog.set_config('search_path', '', false);
-CREATE TABLE public.dumped (id integer NOT NULL, name text DEFAULT 'x;''y');
-ALTER TABLE public.dumped OWNER TO bob;
-COPY public.dumped (id, name) FROM stdin;
-1	J\u00f6rg
-2	a\\tb
-\\.
-
-INSERT INTO public.dumped VALUES (4, E'it\\'s;'); -- the end`;
-
-test("a dump is run whole, without the owners that are not known here, or not at all", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  const add = async (text) => {
-    await choose(dialog, "dump.sql", Buffer.from(text, "latin1"));
-    await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  };
-  await add(DUMP.replace("2\t", "two\t"));
-  await dialog.getByText('Line 9: id: invalid input syntax for type integer: "two"').waitFor();
-  await add(`${DUMP}\n;\nSELECT 1;\nINSERT INTO\n public.nowhere VALUES (1)`);
-  await dialog.getByText('Line 16: relation "public.nowhere" does not exist').waitFor();
-  assert.deepEqual(await database.run("SELECT to_regclass('dumped')"), [[null]]);
-  await add(DUMP);
-  await dialog.getByText('Line 6: role "bob" does not exist').waitFor();
-  await page.keyboard.press("Escape");
-  await page.getByRole("link", { name: "dumped" }).waitFor();
-  assert.deepEqual(await database.run("SELECT * FROM dumped ORDER BY id"), [["1", "Jörg"], ["2", "a\tb"], ["4", "it's;"]]);
-});
-
-test("what a dump has dropped and replaced can be taken back, and it holds no locks for long", async () => {
-  await fetch(`${console.url}/api/v2/projects/${database.project}/branches/main`, { method: "PATCH", body: JSON.stringify({ branch: { protected: false } }) });
-  await database.run("CREATE TABLE live AS SELECT 1 AS a");
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import", exact: true });
-  const dump = `SET client_encoding = 'UTF8';
-SET idle_in_transaction_session_timeout = 0;
-DROP TABLE nowhere;
-ALTER TABLE nowhere OWNER TO bob;
-DROP TABLE live;
-CREATE TABLE live AS SELECT current_setting('idle_in_transaction_session_timeout') AS a;`;
-  await choose(dialog, "clean.sql", Buffer.from(`\ufeff${dump}`, "utf16le"));
-  await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  const done = page.getByRole("dialog", { name: "Imported" });
-  await done.getByText("2 statements were left out").waitFor();
-  assert.deepEqual(await database.run("SELECT a FROM live"), [["5min"]]);
-  await done.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog", { name: "Revert this change?" }).getByText("Nothing else was written to it since.").waitFor();
-  assert.deepEqual(await faults(page), []);
-  const sent = page.waitForRequest((request) => request.url().endsWith("/restore"));
-  await page.getByRole("button", { name: "Restore main" }).click();
-  assert.match((await sent).postDataJSON().source_lsn, /^[0-9A-F]+\/[0-9A-F]+$/);
-  await done.getByText(/Its previous state is preserved as the branch main-before-/).waitFor();
-});
-
-test("a row that is too long for the console is named", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "long.csv", Buffer.from(`id,body\n1,short\n2,${"ä".repeat(8_500_000)}\n`));
-  await dialog.getByText("2 rows").waitFor();
-  await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  await dialog.getByText("Line 3: this row or statement is longer than the 16 MB that go at once: psql takes it").waitFor();
-  assert.deepEqual(await database.run("SELECT to_regclass('long')"), [[null]]);
-});
-
-test("an import that is cancelled leaves nothing", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "slow.sql", Buffer.from("CREATE TABLE slow (a int);\nSET work_mem = '1MB';\nSELECT pg_sleep(100);"));
-  await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  await dialog.getByText("Importing: ").waitFor();
-  await dialog.getByRole("button", { name: "Cancel" }).click();
-  await dialog.getByText("Cancelled: nothing was imported").waitFor();
-  assert.deepEqual(await database.run("SELECT to_regclass('slow')"), [[null]]);
-});
-
-test("when the end of an import is not heard, it does not say that nothing was imported", async () => {
-  const page = await console.open(`/projects/${database.project}/tables`);
-  await page.getByRole("button", { name: "Import", exact: true }).click();
-  const dialog = page.getByRole("dialog", { name: "Import" });
-  await choose(dialog, "unheard.sql", Buffer.from("CREATE TABLE unheard AS SELECT text 'Zoë' AS name;"));
+test("when the commit of a change is not heard, it does not say that nothing was saved", async () => {
+  await database.run("CREATE TABLE unheard AS SELECT text 'Zoë' AS name");
+  await database.run("ALTER TABLE unheard ADD PRIMARY KEY (name)");
+  const page = await console.open(path("unheard"));
   // The control plane gets it, and its answer is lost.
   await page.route("**/run", async (route) => {
     const isLast = route.request().postDataJSON().sql.endsWith("COMMIT");
     if (isLast) await route.fetch();
-    // Too late: it is done.
-    if (isLast && (await dialog.isVisible())) await dialog.getByRole("button", { name: "Cancel" }).click();
     await (isLast ? route.abort() : route.continue());
   });
-  await dialog.getByRole("button", { name: "Import", exact: true }).click();
-  await dialog.getByText("The outcome is unknown").waitFor();
-  assert.equal(await page.getByText("nothing was added").count(), 0);
-  assert.deepEqual(await database.run("SELECT name FROM unheard"), [["Zoë"]]);
-  // The same of rows that are changed.
-  await database.run("ALTER TABLE unheard ADD PRIMARY KEY (name)");
-  await page.goto(`${console.url}${path("unheard")}`);
   await change(page, 0, 0, "Zoe");
   await save(page);
   await page.getByRole("dialog").getByText("The outcome is unknown").waitFor();

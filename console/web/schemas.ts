@@ -279,6 +279,52 @@ export interface components {
             trouble?: components["schemas"]["Trouble"];
         }[];
         HostState: "answers" | "silent" | "lost";
+        Import: {
+            began_at: string;
+            branch: string;
+            branch_id: string;
+            id: string;
+            is_new_project: boolean;
+            options: components["schemas"]["ImportOptions"];
+            parent?: string;
+            progress: components["schemas"]["ImportProgress"];
+            project: string;
+            project_name: string;
+            source?: string;
+        };
+        ImportFinding: {
+            count: number;
+            objects: string[];
+            reason: string;
+        };
+        ImportOptions: {
+            check_only: boolean;
+            database: string;
+            exclude_schemas: string[];
+            jobs: number;
+            max_retained_wal_mb: number;
+        };
+        ImportProgress: {
+            databases: string[];
+            done_bytes: number;
+            error: string;
+            lag_bytes: number;
+            left_out: components["schemas"]["ImportFinding"][];
+            mismatches: string[];
+            notes: components["schemas"]["ImportFinding"][];
+            pause_ms: number;
+            replicates: boolean;
+            rows: number;
+            state: components["schemas"]["ImportState"];
+            step: string;
+            tables: number;
+            total_bytes: number;
+            warnings: string[];
+        };
+        Imports: {
+            imports: components["schemas"]["Import"][];
+        };
+        ImportState: "uploading" | "running" | "ready" | "cutting_over" | "verifying" | "interrupted" | "aborting" | "completed" | "checked" | "failed" | "aborted";
         IndexToRebuild: {
             database: string;
             file_number?: number;

@@ -49,9 +49,8 @@ export function open(project: string, wanted: SessionWanted, options?: Options):
   return post<SqlSession>(url`/ogel/v1/projects/${project}/sql`, wanted, { limitMs: OPEN_LIMIT_MS, ...options });
 }
 
-/** `copy`: what `COPY … FROM STDIN` reads, one text for each. */
-export function run(session: string, sql: string, maxRows?: number, options?: Options, copy?: string[]): AsyncGenerator<Line> {
-  return stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows, copy }, options);
+export function run(session: string, sql: string, maxRows?: number, options?: Options): AsyncGenerator<Line> {
+  return stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows }, options);
 }
 
 export const cancel = (session: string) => post<void>(url`/ogel/v1/sql/${session}/cancel`);

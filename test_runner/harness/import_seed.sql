@@ -7,7 +7,7 @@ GRANT "Report Readers" TO app_rw;
 GRANT pg_monitor, pg_read_server_files TO admin;
 ALTER ROLE app_rw SET work_mem = '5MB';
 COMMENT ON ROLE app_rw IS 'the application';
-CREATE DATABASE shop OWNER app_owner TEMPLATE template0 LOCALE 'C';
+CREATE DATABASE shop OWNER app_owner TEMPLATE template0 LC_COLLATE 'C' LC_CTYPE 'C';
 ALTER DATABASE shop SET statement_timeout = '5min';
 \connect shop
 CREATE EXTENSION pg_trgm;

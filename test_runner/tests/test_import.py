@@ -18,6 +18,7 @@ import pytest
 from harness import runbooks
 from harness.api import Api, Refused
 from harness.cluster import RELEASE, Cluster, pg_bin, wait_until
+from harness.console import CONSOLE, MISSING
 from harness.imports import OWNER, PASSWORD, Source, as_role, differences, job_pid, left_out, run_import, sql
 
 SUPERUSER_OBJECTS = ["superuser_trigger", "superuser_wrapper"]
@@ -225,7 +226,12 @@ def test_a_file_that_exceeds_the_disk_limit_is_refused(make_cluster, monkeypatch
 def test_data_is_added_to_a_new_branch_of_an_existing_project(ogel: Cluster, source: Source, tmp_path: Path):
     schema = written(tmp_path / "schema", dump(source, "--schema-only"))
     assert run_import(ogel, schema, "-p", "existing")[0] == 3
-    status, result = run_import(ogel, written(tmp_path / "data", dump(source, "-a", "--disable-triggers", "--exclude-table-data=sales.customer")), "-p", "existing")
+    status, result = run_import(
+        ogel,
+        written(tmp_path / "data", dump(source, "-a", "--disable-triggers", "--exclude-table-data=sales.customer")),
+        "-p",
+        "existing",
+    )
     assert (status, result["branch"]) == (0, "import-1"), result
     count, main = "SELECT count(*) FROM sales.orders", ogel.ogel("url", "-p", "existing")["connection_string"]
     assert (sql(result["connection_string"], count), sql(main, count)) == ([(1000,)], [(0,)])
@@ -266,7 +272,9 @@ def test_abort_leaves_nothing_on_the_source(ogel: Cluster, source: Source, datab
     source.sql("CREATE TABLE keyless AS SELECT 1 AS id; CREATE TABLE documents AS SELECT '1'::json AS id", database)
     assert run_import(ogel, source.url(database), "-p", "aborted")[1]["progress"]["state"] == "ready"
     assert len(source.traces(database)) == 3
-    source.sql("UPDATE keyless SET id = 2; UPDATE documents SET id = '2'; ALTER TABLE documents ADD note text", database)
+    source.sql(
+        "UPDATE keyless SET id = 2; UPDATE documents SET id = '2'; ALTER TABLE documents ADD note text", database
+    )
 
     status, result = run_import(ogel, "cutover", "-p", "aborted", "--yes")
     assert (status, "public.documents" in result["progress"]["error"]) == (1, True), result
@@ -320,6 +328,30 @@ def test_a_source_without_replication_is_copied_at_the_cutover(ogel: Cluster, so
 
 
 @slow
+def test_tls_is_used_and_verified_as_sslmode_says(ogel: Cluster):
+    source = Source()
+    try:
+        source.sql("CREATE TABLE t AS SELECT generate_series(1, 50000) AS id", "postgres")
+        url = source.url("postgres")
+        assert run_import(ogel, f"{url}?sslmode=require", "-p", "tls", "--check")[0] == 1
+        key, certificate = source.data / "server.key", source.data / "server.crt"
+        request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=127.0.0.1"]
+        subprocess.run([*request, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+        source.own_settings["ssl"] = "on"
+        source.configure()
+        (source.data / "pg_hba.conf").write_text("local all all trust\nhostssl all all 127.0.0.1/32 md5\n")
+        source.pg_ctl("stop")
+        source.start()
+        assert run_import(ogel, f"{url}?sslmode=verify-full", "-p", "tls", "--check")[0] == 1
+        assert run_import(ogel, f"{url}?sslmode=require", "-p", "tls")[0] == 0
+        status, result = run_import(ogel, "cutover", "-p", "tls", "--source-stopped")
+        assert (status, result["progress"]["rows"]) == (0, 50000), result
+        source.sql("DELETE FROM t", "postgres")
+    finally:
+        source.remove()
+
+
+@slow
 def test_the_way_back_keeps_the_source_current(ogel: Cluster, source: Source, database: str):
     source.sql("CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE keyless AS SELECT 1 AS id", database)
     run_import(ogel, source.url(database), "-p", "back")
@@ -335,7 +367,11 @@ def test_the_way_back_keeps_the_source_current(ogel: Cluster, source: Source, da
 @slow
 def test_the_manual_s_examples(ogel: Cluster, source: Source, database: str, tmp_path: Path):
     source.sql("CREATE TABLE t AS SELECT 1 AS id", database)
-    env = os.environ | {"OGEL_DIR": str(ogel.dir), "PGPASSWORD": PASSWORD, "SOURCE": source.url(database).replace(f":{PASSWORD}", "")}
+    env = os.environ | {
+        "OGEL_DIR": str(ogel.dir),
+        "PGPASSWORD": PASSWORD,
+        "SOURCE": source.url(database).replace(f":{PASSWORD}", ""),
+    }
     # The seed's roles have attributes that are left out, which the exit status reports.
     wrapper = written(tmp_path / "ogel", f'#!/bin/sh\n{RELEASE}/ogel "$@" || test $? = 3\n')
     wrapper.chmod(0o755)
@@ -343,6 +379,25 @@ def test_the_manual_s_examples(ogel: Cluster, source: Source, database: str, tmp
     for name, project in [("import-file", "shop"), ("import-server", "store")]:
         runbooks.execute(name, env, tmp_path)
         assert sql(ogel.ogel("url", "-p", project)["connection_string"], "TABLE t") == [(1,)]
+
+
+@slow
+@pytest.mark.skipif(bool(MISSING), reason=f"missing: {', '.join(MISSING)}")
+def test_the_console_imports_a_dump_and_a_server(
+    ogel: Cluster, api: Api, source: Source, database: str, tmp_path: Path
+):
+    source.sql("CREATE TABLE live AS SELECT 1 AS id", database)
+    written(tmp_path / "shop.dump", dump(source, "--format=custom"))
+    written(tmp_path / "truncated.sql", cut_plain(source))
+    console = ogel.ogel("console", "--print")["console"].rstrip("/")
+    pages = [f"{console}/projects/{api.create(name)['project']['id']}/tables" for name in ("filled", "followed")]
+    command = ["node", "test/database-import.mjs", *pages, str(tmp_path), source.url(database)]
+    done = subprocess.run(command, cwd=CONSOLE, capture_output=True, text=True, timeout=280)
+    assert done.returncode == 0, done.stdout + done.stderr
+    filled, followed = (ogel.ogel("url", "-p", name)["connection_string"] for name in ("filled", "followed"))
+    assert sql(filled, "SELECT count(*) FROM sales.orders") == [(1000,)]
+    assert sql(followed, "TABLE live") == [(1,)]
+    assert source.traces(database) == []
 
 
 def progress(api: Api, started: dict[str, Any]) -> dict[str, Any]:
@@ -457,7 +512,12 @@ def migrate_under_load(ogel: Cluster, api: Api, source: Source, victims: list[st
     for victim in victims:
         pid = ogel.node(victim)["process"]["pid"]
         os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: ogel.node(victim)["process"]["pid"] not in (pid, None) and ogel.run("api", "/projects").returncode == 0, "restart")  # noqa: B023
+        wait_until(
+            lambda: (
+                ogel.node(victim)["process"]["pid"] not in (pid, None) and ogel.run("api", "/projects").returncode == 0
+            ),
+            "restart",
+        )  # noqa: B023
     commits = workload.commits
     reach("ready again", lambda now: now["state"] == "ready" and workload.commits > commits + 20)
     assert workload.error is None

@@ -20,7 +20,7 @@ use crate::{
 const MIN_RANGE_PAGES: u64 = 4096;
 const RANGES_PER_JOB: u64 = 4;
 /// Earlier versions scan the whole table for each range.
-const FIRST_MAJOR_WITH_RANGE_SCANS: u64 = 14;
+const FIRST_MAJOR_WITH_RANGE_SCANS: u32 = 14;
 /// The state is written as a whole, so it is not saved after each of many small tables.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,7 +51,7 @@ fn ranges(table: &Table, jobs: u64) -> Vec<String> {
 pub fn tables(migration: &mut Migration<'_>, tables: &[Table], snapshot: Option<&str>) -> anyhow::Result<()> {
     let (source, target, database) = (migration.source, migration.target, migration.state.database.clone());
     let jobs = target.job.order.options.jobs;
-    let major = migration.control.number("SELECT current_setting('server_version_num')::int / 10000")?;
+    let major = migration.control.major();
     let range_jobs = if major >= FIRST_MAJOR_WITH_RANGE_SCANS { jobs.into() } else { 1 };
     let all_ranges: Vec<_> = tables.iter().map(|table| ranges(table, range_jobs)).collect();
     let counters: Vec<_> = all_ranges.iter().map(|ranges| AtomicUsize::new(ranges.len())).collect();

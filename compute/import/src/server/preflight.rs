@@ -9,8 +9,7 @@ use crate::{
     wire::{self, Connection},
 };
 
-const OLDEST_MAJOR: u64 = 12;
-const MAJOR: &str = "SELECT current_setting('server_version_num')::int / 10000";
+const OLDEST_MAJOR: u32 = 12;
 /// Queries for objects of the source, each with what the user must know about them.
 const NOTES: [(&str, &str); 5] = [
     (
@@ -39,7 +38,7 @@ pub fn can_read_passwords(control: &mut Connection) -> anyhow::Result<bool> {
 pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -> anyhow::Result<State> {
     let report = target.report;
     report.step("checking the source", 0);
-    let (major, target_major) = (control.number(MAJOR)?, target.supervisor().number(MAJOR)?);
+    let (major, target_major) = (control.major(), target.supervisor().major());
     ensure!(major >= OLDEST_MAJOR, "the source runs PostgreSQL {major}, which is too old; hint: import a dump file");
     ensure!(
         major <= target_major,

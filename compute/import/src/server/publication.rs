@@ -28,7 +28,7 @@ const ATTEMPTS: u32 = 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// A lock timeout, a deadlock, and a slot that is in use.
 const BUSY: [&str; 3] = ["55P03", "40P01", "55006"];
-const FIRST_MAJOR_WITH_SNAPSHOT_OPTION: u64 = 15;
+const FIRST_MAJOR_WITH_SNAPSHOT_OPTION: u32 = 15;
 
 /// The publication's comment.
 #[derive(Default, Serialize, Deserialize)]
@@ -94,7 +94,7 @@ pub fn create(
 /// Returns the name of the slot's snapshot, which is valid while the connection is open and idle.
 pub fn create_slot(source: &Source<'_>) -> anyhow::Result<(Connection, String)> {
     let mut connection = source.connect_for_replication()?;
-    let major = connection.number("SELECT current_setting('server_version_num')::int / 10000")?;
+    let major = connection.major();
     let export = if major >= FIRST_MAJOR_WITH_SNAPSHOT_OPTION { "(SNAPSHOT 'export')" } else { "EXPORT_SNAPSHOT" };
     let command = format!("CREATE_REPLICATION_SLOT {} LOGICAL pgoutput {export}", object_name(source.job));
     let [_, _, snapshot, _] = connection.row(&command).context("could not create the replication slot")?;

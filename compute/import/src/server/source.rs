@@ -28,6 +28,7 @@ const SETTINGS: &str = "
     SET standard_conforming_strings = on; SET extra_float_digits = 3; SET client_min_messages = error;
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('statement_timeout', 'lock_timeout',
         'transaction_timeout', 'idle_session_timeout', 'idle_in_transaction_session_timeout')";
+const FIRST_MAJOR_WITH_TRANSACTION_TIMEOUT: u32 = 17;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Source<'a> {
@@ -42,10 +43,9 @@ fn conninfo_value(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-pub fn connect(job: &Job, endpoint: &Endpoint, database: &str, extra: &[(&str, &str)]) -> anyhow::Result<Connection> {
+pub fn connect(job: &Job, endpoint: &Endpoint, database: &str) -> anyhow::Result<Connection> {
     let name = object_name(job);
-    let parameters = [&[("application_name", name.as_str()), ("client_encoding", "UTF8")], extra].concat();
-    let mut connection = endpoint.connect(database, &parameters)?;
+    let mut connection = endpoint.connect(database, &[("application_name", &name), ("client_encoding", "UTF8")])?;
     connection.execute(SETTINGS)?;
     Ok(connection)
 }
@@ -75,11 +75,21 @@ impl<'a> Source<'a> {
     }
 
     pub fn connect(&self) -> anyhow::Result<Connection> {
-        connect(self.job, &self.endpoint, &self.url.database, &[])
+        connect(self.job, &self.endpoint, &self.url.database)
     }
 
+    /// Older servers parse only simple statements on such a connection.
     pub fn connect_for_replication(&self) -> anyhow::Result<Connection> {
-        connect(self.job, &self.endpoint, &self.url.database, &[("replication", "database")])
+        let name = object_name(self.job);
+        let mut connection =
+            self.endpoint.connect(&self.url.database, &[("application_name", &name), ("replication", "database")])?;
+        let newer = (connection.major() >= FIRST_MAJOR_WITH_TRANSACTION_TIMEOUT).then_some("transaction_timeout");
+        for timeout in
+            ["statement_timeout", "lock_timeout", "idle_in_transaction_session_timeout"].into_iter().chain(newer)
+        {
+            connection.execute(format!("SET {timeout} TO 0"))?;
+        }
+        Ok(connection)
     }
 
     /// A libpq connection string.
@@ -95,7 +105,8 @@ impl<'a> Source<'a> {
         let password = if with_password { format!(" password={password}") } else { String::new() };
         format!(
             "host={host} hostaddr={} port={port} user={user} dbname={database} sslmode={ssl} sslcertmode=disable \
-             require_auth=!none connect_timeout=20 keepalives_idle=20 keepalives_interval=5 application_name={}{password}",
+             require_auth=!none connect_timeout=20 keepalives_idle=20 keepalives_interval=5 \
+             options='-c statement_timeout=0' application_name={}{password}",
             self.address,
             object_name(self.job)
         )

@@ -69,7 +69,7 @@ pub fn check_slot(job: &Job, control: &mut Connection, report: &Report) -> anyho
 /// Runs [`check_slot`] periodically, whatever the other threads are waiting for.
 pub fn guard_slot(job: Job, endpoint: Endpoint, database: String, report: Report) {
     let watch = move || -> anyhow::Result<()> {
-        let mut control = source::connect(&job, &endpoint, &database, &[])?;
+        let mut control = source::connect(&job, &endpoint, &database)?;
         loop {
             check_slot(&job, &mut control, &report)?;
             thread::sleep(GUARD_INTERVAL);

@@ -103,6 +103,12 @@ impl Connection {
         self.parameters.get(name).map_or("", String::as_str)
     }
 
+    /// The server's major version; 0 if it reports none.
+    pub fn major(&self) -> u32 {
+        let mut numbers = self.parameter("server_version").split(|one: char| !one.is_ascii_digit());
+        numbers.next().and_then(|major| major.parse().ok()).unwrap_or(0)
+    }
+
     pub fn is_in_transaction(&self) -> bool {
         self.is_in_transaction
     }

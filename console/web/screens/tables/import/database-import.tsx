@@ -1,6 +1,6 @@
 // Imports a dump or a running server into a new branch. The cluster does the work, as it does for `ogel import`.
 import { useEffect, useState } from "preact/hooks";
-import { type Answer, type Problem, consequence, post, put, url } from "../../../api";
+import { type Answer, consequence, type Problem, post, put, url } from "../../../api";
 import { refresh, useGet } from "../../../data";
 import type { Database } from "../../../parts/database";
 import { Dialog } from "../../../parts/dialog";
@@ -105,12 +105,18 @@ export function DatabaseImport({ database: { project, wanted }, file, applied, c
         {failure}
         <footer>
           {button("Close", close)}
-          {current && !isFinal(current) && state !== "verifying" && state !== "aborting" && button("Abort import", () => run(act(id!, "abort")))}
+          {current &&
+            !isFinal(current) &&
+            state !== "verifying" &&
+            state !== "aborting" &&
+            button("Abort import", () => run(act(id!, "abort")))}
           {state === "interrupted" && button("Retry now", () => run(act(id!, "resume")))}
           {state === "checked" && button("Back", () => setId(undefined))}
           {state === "ready" && button("Cut over, writers are stopped", cutOver(true))}
           {state === "ready" && button("Make the source read-only and cut over", cutOver(false), "primary")}
-          {state === "completed" && current?.parent && button(`Reset ${current.parent} to this branch`, () => apply(current), "primary")}
+          {state === "completed" &&
+            current?.parent &&
+            button(`Reset ${current.parent} to this branch`, () => apply(current), "primary")}
         </footer>
       </div>
     </Dialog>
@@ -137,7 +143,13 @@ function ServerForm({ isBusy, create, close, children }: ServerFormProps) {
         label="Connection string"
         hint="postgres://USER:PASSWORD@HOST:PORT/DATABASE. The database is copied into a new branch, and replicated until you cut over."
       >
-        <input type="password" value={source} onInput={(event) => setSource(event.currentTarget.value)} autocomplete="off" required />
+        <input
+          type="password"
+          value={source}
+          onInput={(event) => setSource(event.currentTarget.value)}
+          autocomplete="off"
+          required
+        />
       </Field>
       {children}
       <footer>

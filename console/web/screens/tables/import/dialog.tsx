@@ -6,13 +6,10 @@ import { Dialog } from "../../../parts/dialog";
 import { Failure, sentence } from "../../../parts/failure";
 import { Field, Select } from "../../../parts/field";
 import { quoteName } from "../../../parts/quote";
-import { toast } from "../../../parts/toast";
 import type { Relation, Structure } from "../catalog";
-import { type Last, LastChange } from "../last-change";
+import type { Last } from "../last-change";
 import { Bar, CsvForm, useCsv } from "./csv-form";
-import type { LeftOut, Progress } from "./load";
-import { loadSql } from "./load-sql";
-import { STOPPED } from "./transaction";
+import { DatabaseImport } from "./database-import";
 
 interface ImportProps {
   database: Database;
@@ -26,7 +23,8 @@ interface ImportProps {
 }
 
 const NEW = "";
-const isSqlFile = (file?: File) => /\.(sql|dump|pgsql)(\.gz)?$/i.test(file?.name ?? "");
+const STOPPED: Problem = { status: 0, code: "ABORTED", message: "the import was cancelled" };
+const isSqlFile = (file?: File) => /\.(sql|dump|pgsql|backup|tar)(\.gz|\.zst)?$/i.test(file?.name ?? "");
 const nameFrom = (file: File) => file.name.replace(/(\.(csv|tsv|txt|tab))?(\.gz)?$/i, "").toLowerCase().match(/[\p{L}\d]+/gu)?.join("_").replace(/^\d/, "_$&") ?? "";
 const number = (value: number) => value.toLocaleString("en");
 const rowsAdded = (rows: number, skipped: number) =>
@@ -37,11 +35,9 @@ export function Import({ database, structure, relations = [], done, close }: Imp
   const [file, setFile] = useState<File>();
   const [into, setInto] = useState(NEW);
   const [name, setName] = useState("");
-  const [progress, setProgress] = useState<Progress>();
+  const [progress, setProgress] = useState<{ part: number }>();
   const [problem, setProblem] = useState<Problem>();
-  const [left, setLeft] = useState<LeftOut[]>([]);
-  /** A dump may have dropped and replaced tables: what came of it stands here until it was read. */
-  const [finished, setFinished] = useState<Last>();
+  const [databaseFrom, setDatabaseFrom] = useState<"file" | "server">();
   const working = useRef<AbortController>(undefined);
   const isSql = isSqlFile(file);
   const chosen = relations.find((one) => keyOf(one) === into);
@@ -60,29 +56,15 @@ export function Import({ database, structure, relations = [], done, close }: Imp
   const submit = async (event: Event) => {
     event.preventDefault();
     setProblem(undefined);
-    setLeft([]);
-    setProgress({ part: 0, rows: 0 });
+    if (isSql) return setDatabaseFrom("file");
+    setProgress({ part: 0 });
     const { signal } = (working.current = new AbortController());
-    const loading = { project: database.project, wanted: database.wanted, signal, told: setProgress };
     const { schema, name: known } = table ?? { schema: "public", name: name.trim() };
-    if (!isSql) return importCsv({ schema, name: known }, signal);
-    const loaded = await loadSql(loading, file!);
-    working.current = undefined;
-    setProgress(undefined);
-    setLeft(loaded.left ?? []);
-    if (loaded.problem) {
-      setProblem(loaded.problem);
-      if (loaded.problem === STOPPED) toast("The import was cancelled, and nothing was added");
-      return;
-    }
-    const { rows, skipped, statements, encoding, saved } = loaded;
-    const added = rowsAdded(rows, skipped);
-    const letters = encoding ? `. The file declares no encoding and was read as ${encoding}` : "";
-    setFinished({ text: `${number(statements)} ${statements === 1 ? "statement was" : "statements were"} run, and ${added}${letters}`, saved });
+    return importCsv({ schema, name: known }, signal);
   };
   const importCsv = async (target: Pick<Relation, "schema" | "name">, signal: AbortSignal) => {
     const request = { table: quoteName(target.schema, target.name), create: !table, settings: csv.settings };
-    const { value, problem } = await csv.upload!.load(request, signal, ({ part }) => setProgress({ part, rows: 0 }));
+    const { value, problem } = await csv.upload!.load(request, signal, ({ part }) => setProgress({ part }));
     working.current = undefined;
     setProgress(undefined);
     if (value) finish(target, { text: rowsAdded(value.rows, value.discarded), saved: value.saved });
@@ -94,33 +76,20 @@ export function Import({ database, structure, relations = [], done, close }: Imp
   };
   const leave = () => {
     working.current?.abort();
-    if (finished) finish();
-    else close();
+    close();
   };
   const isTaken = !structure && !chosen && !isSql && relations.some((one) => one.schema === "public" && one.name === name.trim());
   const isReady = file !== undefined && !isTaken && (isSql ? !structure : csv.isReady);
   const wrong = csv.problem?.message ?? (isSql && structure ? "it is SQL, which is imported from the list of tables" : undefined);
-  if (finished) {
-    return (
-      <Dialog title="Imported" close={leave}>
-        <div>
-          <LastChange database={database} last={finished} change={setFinished} />
-          <Left all={left} />
-          <footer>
-            <button type="button" class="button primary" autofocus onClick={leave}>
-              Close
-            </button>
-          </footer>
-        </div>
-      </Dialog>
-    );
+  if (databaseFrom) {
+    return <DatabaseImport database={database} file={databaseFrom === "file" ? file : undefined} applied={() => finish()} close={close} />;
   }
   return (
     <Dialog title={structure ? "Import CSV" : "Import"} close={leave}>
       <form class="import" onSubmit={submit}>
         <fieldset hidden={progress !== undefined}>
-          <Field label="File" hint={structure ? "CSV, optionally compressed with gzip. An empty value is NULL, unless it has quotes." : "CSV for a table, or a dump as SQL; optionally compressed with gzip."} error={wrong && sentence(wrong)}>
-            <input type="file" accept={`.csv,.tsv,.tab,.txt,.gz,text/csv${structure ? "" : ",.sql,.dump,.pgsql"}`} required onChange={(event) => choose(event.currentTarget.files?.[0])} />
+          <Field label="File" hint={structure ? "CSV, optionally compressed with gzip. An empty value is NULL, unless it has quotes." : "CSV for a table, or a dump (.sql, .dump or .tar); optionally compressed with gzip."} error={wrong && sentence(wrong)}>
+            <input type="file" accept={`.csv,.tsv,.tab,.txt,.gz,text/csv${structure ? "" : ",.sql,.dump,.pgsql,.backup,.tar,.zst"}`} required onChange={(event) => choose(event.currentTarget.files?.[0])} />
           </Field>
           {file && !isSql && !structure && (
             <Select
@@ -136,12 +105,16 @@ export function Import({ database, structure, relations = [], done, close }: Imp
             </Field>
           )}
           {file && !isSql && <CsvForm csv={csv} />}
-          {isSql && !structure && <p class="muted">It is run as one transaction, which you can revert. It may drop and replace tables. Ownership and grants for unknown roles are skipped, and listed at the end.</p>}
+          {isSql && !structure && <p class="muted">The dump is imported into a new branch, with its roles and privileges. You can then reset this branch to it.</p>}
         </fieldset>
-        {progress && <Bar part={progress.part}>{progress.rows > 0 ? `${number(progress.rows)} rows` : "Importing"}</Bar>}
+        {progress && <Bar part={progress.part}>Importing</Bar>}
         {problem && <Failure what={problem === STOPPED ? "Cancelled: nothing was imported" : consequence(problem, "Nothing was imported")} problem={problem} />}
-        {problem && <Left all={left} />}
         <footer ref={foot}>
+          {!structure && !file && (
+            <button type="button" class="button" onClick={() => setDatabaseFrom("server")}>
+              From a running server
+            </button>
+          )}
           <button type="button" class="button" onClick={() => (progress ? working.current?.abort() : close())}>
             Cancel
           </button>
@@ -156,25 +129,3 @@ export function Import({ database, structure, relations = [], done, close }: Imp
 
 const keyOf = ({ schema, name }: Pick<Relation, "schema" | "name">) => JSON.stringify([schema, name]);
 const titleOf = ({ schema, name }: Relation) => (schema === "public" ? name : `${schema}.${name}`);
-
-const MOST_SHOWN = 100;
-
-/** What a dump has of the server that it comes from. */
-function Left({ all }: { all: LeftOut[] }) {
-  if (all.length === 0) return null;
-  return (
-    <div>
-      <p>{all.length === 1 ? "1 statement was left out" : `${number(all.length)} statements were left out`}, concerning ownership, grants or settings:</p>
-      <div class="import-left" tabIndex={0} role="region" aria-label="Left out">
-        <ul>
-          {all.slice(0, MOST_SHOWN).map(({ line, why }) => (
-            <li key={line}>
-              Line {line}: {why}
-            </li>
-          ))}
-          {all.length > MOST_SHOWN && <li>and {number(all.length - MOST_SHOWN)} more</li>}
-        </ul>
-      </div>
-    </div>
-  );
-}

@@ -7,7 +7,8 @@ type Findings = Import["progress"]["notes"];
 
 const number = (value = 0) => value.toLocaleString("en");
 
-export const isFinal = ({ progress }: Import) => ["completed", "checked", "failed", "aborted"].includes(progress.state ?? "");
+export const isFinal = ({ progress }: Import) =>
+  ["completed", "checked", "failed", "aborted"].includes(progress.state ?? "");
 
 function summary({ branch, parent, progress }: Import): string {
   switch (progress.state) {

@@ -1,1 +1,0 @@
-import{s,v as o,w as r,x as i}from"./chunk-C76BGNPG.js";var g=6e4;function a(e,t,n){return s(r`/ogel/v1/projects/${e}/sql`,t,{limitMs:g,...n})}function m(e,t,n,l,p){return i(r`/ogel/v1/sql/${e}/run`,{sql:t,max_rows:n,copy:p},l)}var u=e=>s(r`/ogel/v1/sql/${e}/cancel`),S=e=>o(r`/ogel/v1/sql/${e}`);export{a,m as b,u as c,S as d};
