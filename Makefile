@@ -148,6 +148,9 @@ test-extensions: postgres ext build-rust ## The own suites of pgvector and PostG
 test-export: postgres-all ext build-rust ## Stock PostgreSQL boots exports of random moments of the regression suite: amcheck, the same dump (MOMENTS=10)
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
+test-import: postgres-all ext build-rust ## All import tests; OGEL_IMPORT_SOURCE_BIN=DIR uses another PostgreSQL as the source (SEED=)
+	$(PYTHON) -m pytest test_runner/tests/test_import.py $(PYTEST_ARGS)
+
 test-changes: postgres-all ext build-rust ## pg_recvlogical, a stock subscriber and Debezium live through sleeps, kills and a move (SLEEPS=100, SEED=); needs Java 17
 	$(PYTHON) -m pytest test_runner/tests/test_publishing.py -m heavy -s $(PYTEST_ARGS)
 
@@ -266,6 +269,9 @@ bench-upgrade: ext build-rust ## The pause of an upgrade from PostgreSQL 17 to 1
 
 bench-export: postgres-all ext build-rust ## ogel export beside stock's pg_basebackup of the same data
 	$(MODULE) bench.export
+
+bench-import: postgres-all ext build-rust ## ogel import of a 5 GB server, compared with pg_dump | pg_restore and pgcopydb
+	$(MODULE) bench.import_server $(BENCH_ARGS)
 
 bench-reads: postgres-all ext build-rust ## Blocking waits and pages fetched by single statements on cold caches, with 1 ms to the pageserver; options as for bench-scale
 	$(MODULE) bench.scale --statements --caches small --network-ms 1 $(BENCH_ARGS)

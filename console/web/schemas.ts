@@ -98,6 +98,56 @@ export interface components {
             project?: components["schemas"]["Project"];
             roles: components["schemas"]["Role"][];
         };
+        CsvChoice: {
+            label: string;
+            setting: components["schemas"]["CsvSetting"];
+        };
+        CsvColumn: {
+            name: string;
+            type: string;
+        };
+        CsvEvent: {
+            progress: number;
+        } | {
+            report: components["schemas"]["CsvReport"];
+        } | {
+            loaded: components["schemas"]["CsvLoaded"];
+        } | {
+            failed: string;
+        };
+        CsvLoaded: {
+            discarded: number;
+            rows: number;
+        };
+        CsvOption: "encoding" | "delimiter" | "backslashes" | "header" | "decimal" | "date-order" | "years-from" | "null" | "type" | "empty-rows" | "short-rows" | "total-rows" | "repeated-headers" | "extra-columns";
+        CsvQuestion: {
+            answer?: number;
+            choices: components["schemas"]["CsvChoice"][];
+            label: string;
+            reason?: string;
+        };
+        CsvReport: {
+            columns: components["schemas"]["CsvColumn"][];
+            creates_table: boolean;
+            error?: string;
+            format: components["schemas"]["CsvQuestion"][];
+            notes: string[];
+            questions: components["schemas"]["CsvQuestion"][];
+            rows: number;
+            sample: (string | null)[][];
+            types: string[];
+        };
+        CsvRequest: {
+            create?: boolean;
+            load?: boolean;
+            settings?: components["schemas"]["CsvSetting"][];
+            table?: string;
+        };
+        CsvSetting: {
+            column?: string;
+            option: components["schemas"]["CsvOption"];
+            value: string;
+        };
         Database: {
             branch_id: string;
             created_at: string;
@@ -229,6 +279,52 @@ export interface components {
             trouble?: components["schemas"]["Trouble"];
         }[];
         HostState: "answers" | "silent" | "lost";
+        Import: {
+            began_at: string;
+            branch: string;
+            branch_id: string;
+            id: string;
+            is_new_project: boolean;
+            options: components["schemas"]["ImportOptions"];
+            parent?: string;
+            progress: components["schemas"]["ImportProgress"];
+            project: string;
+            project_name: string;
+            source?: string;
+        };
+        ImportFinding: {
+            count: number;
+            objects: string[];
+            reason: string;
+        };
+        ImportOptions: {
+            check_only: boolean;
+            database: string;
+            exclude_schemas: string[];
+            jobs: number;
+            max_retained_wal_mb: number;
+        };
+        ImportProgress: {
+            databases: string[];
+            done_bytes: number;
+            error: string;
+            lag_bytes: number;
+            left_out: components["schemas"]["ImportFinding"][];
+            mismatches: string[];
+            notes: components["schemas"]["ImportFinding"][];
+            pause_ms: number;
+            replicates: boolean;
+            rows: number;
+            state: components["schemas"]["ImportState"];
+            step: string;
+            tables: number;
+            total_bytes: number;
+            warnings: string[];
+        };
+        Imports: {
+            imports: components["schemas"]["Import"][];
+        };
+        ImportState: "uploading" | "running" | "ready" | "cutting_over" | "verifying" | "interrupted" | "aborting" | "completed" | "checked" | "failed" | "aborted";
         IndexToRebuild: {
             database: string;
             file_number?: number;

@@ -8,11 +8,13 @@
 
 mod account;
 mod branches;
+mod csv;
 mod deleted;
 mod diagnostics;
 mod endpoints;
 mod follower;
 mod gate;
+mod imports;
 mod overview;
 mod own;
 mod pageservers;
@@ -65,8 +67,10 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(endpoints::routes());
     let ours = own::routes()
         .merge(branches::own_routes())
+        .merge(csv::routes())
         .merge(deleted::own_routes())
         .merge(diagnostics::routes())
+        .merge(imports::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(replicas::routes())
