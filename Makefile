@@ -145,6 +145,9 @@ test-restore: postgres ext build-rust ## Clusters from a bucket alone: killed re
 test-extensions: postgres ext build-rust ## The own suites of pgvector and PostGIS on a compute, their indexes after kills, on branches, after updates
 	$(PYTHON) -m pytest test_runner/tests/test_extension_suites.py -m heavy $(PYTEST_ARGS)
 
+test-row-history: postgres-all ext build-rust ## 1,000 random diffs and 300 undos and merges against full copies, and kills during an undo (N=25 seeds, SEED=)
+	N=$(if $(filter file,$(origin N)),25,$(N)) $(PYTHON) -m pytest test_runner/tests/test_row_history_random.py test_runner/tests/test_row_history_faults.py -m heavy -s $(PYTEST_ARGS)
+
 test-export: postgres-all ext build-rust ## Stock PostgreSQL boots exports of random moments of the regression suite: amcheck, the same dump (MOMENTS=10)
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
@@ -257,6 +260,9 @@ bench-pageserver: postgres-all ## Page reads beside a bare echo server, ingest b
 
 bench-catalog: postgres-all ext build-rust ## The control plane with 10,000 projects: start, memory, time of each request
 	$(MODULE) bench.catalog
+
+bench-undo: postgres ext build-rust ## Pages and latency of a small diff in a large table; time and memory of an undo (UNDO_ARGS="--table-mb 10240 --rows 5000000")
+	$(MODULE) bench.undo $(UNDO_ARGS)
 
 bench-branch: postgres ext build-rust ## Branch creation, on a small and on a larger database
 	$(MODULE) bench.branch

@@ -68,11 +68,29 @@ async function openMain() {
   assert.equal(await psql(ofBranch, "SELECT note FROM notes"), "remember the milk");
   await psql(ofBranch, "ALTER TABLE notes ADD COLUMN done boolean");
   await open("Branches");
-  await details.getByRole("button", { name: "Schema diff" }).click();
+  await details.getByRole("button", { name: "Compare and merge" }).click();
   await page.getByText("+    done boolean").waitFor(SLOW);
   assert.deepEqual(await page.locator(".schema-diff summary").allTextContents(), ["Changed table notes in public"]);
   await page.keyboard.press("Escape");
   await open("Connect");
+}
+
+/** A later change of the same table is kept, and a deletion that was rolled back is not listed. */
+async function undoMassUpdate(connection) {
+  await psql(connection, "CREATE TABLE prices AS SELECT id, id AS cents, 0 AS stock FROM generate_series(1, 2000) AS id; ALTER TABLE prices ADD PRIMARY KEY (id)");
+  await psql(connection, "UPDATE prices SET cents = 0");
+  await psql(connection, "UPDATE prices SET stock = 7 WHERE id = 5");
+  await psql(connection, "BEGIN; DELETE FROM prices; ROLLBACK");
+  const transactions = page.getByRole("grid", { name: "Transactions" });
+  await open("Restore");
+  await transactions.getByRole("row", { name: /prices: 2,000 updated/ }).getByRole("button", { name: /^Undo/ }).click(SLOW);
+  assert.equal(await transactions.getByText("2,000 deleted").count(), 0);
+  await page.getByRole("dialog").getByText("2,000 updated").waitFor(SLOW);
+  assert.deepEqual(await faults(page), []);
+  await page.getByRole("dialog").getByRole("button", { name: "Undo transaction" }).click();
+  await page.getByText(/was undone by transaction \d+/).waitFor(SLOW);
+  assert.equal(await psql(connection, "SELECT count(*) FILTER (WHERE cents = id), sum(stock) FROM prices"), "2000|7");
+  await psql(connection, "DROP TABLE prices");
 }
 
 /** From the screen Connect of a branch of main. */
@@ -175,12 +193,14 @@ try {
   await run("DELETE FROM goods WHERE id = 2");
   await results.getByText("DELETE 1").waitFor();
   await results.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog").getByText(/Nothing else was written|Also reverted/).waitFor();
-  await page.getByRole("dialog").getByRole("button", { name: "Restore main" }).click();
-  await results.getByText("Its previous state is preserved as the branch").waitFor(SLOW);
+  await page.getByRole("dialog").getByRole("button", { name: "Undo transaction" }).click(SLOW);
+  await results.getByText(/Reverted by transaction \d+/).waitFor(SLOW);
   await run("SELECT count(*) || ' again' FROM goods");
   await results.getByRole("gridcell", { name: "3 again" }).waitFor(SLOW);
   step("a row that was deleted is back");
+  await undoMassUpdate(connection);
+  step("a mass UPDATE was undone in three clicks");
+  await open("SQL");
   await run("DELETE FROM goods");
   await page.getByRole("dialog", { name: "Change every row?" }).getByRole("button", { name: "Run it" }).click();
   await results.getByText("DELETE 3").waitFor();

@@ -116,11 +116,11 @@ test("what would change every row is asked about, unless it can be rolled back",
   assert.deepEqual(await database.run("SELECT a FROM precious"), [["4"]]);
 });
 
-test("what was deleted is taken back to the moment right before it, with what else was written since", async () => {
+test("a destructive statement is reverted by undoing its transaction", async () => {
   await database.run("CREATE TABLE parcels AS SELECT n FROM generate_series(1, 3) n");
   const page = await console.open(path());
   const sent = [];
-  page.on("request", (request) => request.url().endsWith("/restore") && request.method() === "POST" && sent.push(request.postDataJSON()));
+  page.on("request", (request) => request.url().endsWith("/undo") && sent.push(request.postDataJSON()));
   const button = page.getByRole("button", { name: "Revert" });
   await run(page, "DELETE FROM parcels WHERE n > 5");
   await shown(page).getByText("DELETE 0").waitFor();
@@ -129,30 +129,17 @@ test("what was deleted is taken back to the moment right before it, with what el
   await shown(page).getByText("DELETE 1").waitFor();
   assert.equal(await shown(page).getByRole("grid").count(), 0, "what the console asks is not shown");
   await button.click();
-  await page.getByRole("dialog").getByText("main is protected").waitFor();
-  await page.keyboard.press("Escape");
-  const body = JSON.stringify({ branch: { protected: false } });
-  await fetch(`${console.url}/api/v2/projects/${database.project}/branches/main`, { method: "PATCH", body });
-  await page.reload();
-  await run(page, "INSERT INTO parcels VALUES (4); DELETE FROM parcels WHERE n = 2 -- and no more");
-  await button.click();
-  const [[after]] = await database.run("SELECT pg_current_wal_insert_lsn()");
   const dialog = page.getByRole("dialog", { name: "Revert this change?" });
-  await dialog.getByText("Nothing else was written to it since.").waitFor();
-  await page.keyboard.press("Escape");
-  await database.run("INSERT INTO parcels VALUES (5)");
-  await database.run("INSERT INTO parcels VALUES (6)");
-  await button.click();
-  await dialog.getByText("There were 2 transactions").waitFor();
+  await dialog.getByText("1,234 updated").waitFor();
   assert.deepEqual(await faults(page), []);
-  await dialog.getByRole("button", { name: "Restore main" }).click();
-  await page.getByRole("status").getByText(/Its previous state is preserved as the branch main-before-/).waitFor();
-  const [[isBefore]] = await database.run(`SELECT '${sent[0].source_lsn}'::pg_lsn < '${after}'::pg_lsn`);
-  assert.equal(isBefore, "t");
-  await page.getByRole("button", { name: "Undo" }).click();
-  await page.getByRole("status").getByText(/main-undone-/).waitFor();
-  assert.equal(sent[1].source_branch_id, sent[0].preserve_under_name);
-  // Now the branch has another history than the one in which a later mark would lie.
+  await dialog.getByRole("button", { name: "Undo transaction" }).click();
+  await page.getByRole("status").getByText("Reverted by transaction 900001.").waitFor();
+  const [[xmin]] = await database.run("SELECT xmin FROM parcels WHERE n = 4");
+  assert.deepEqual(sent.map(({ xid, dry_run }) => [xid, dry_run]), [[Number(xmin), true], [Number(xmin), false]]);
+  await page.getByRole("button", { name: "Undo the revert" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Undo transaction" }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  assert.equal(sent.at(-1).xid, 900001);
   await run(page, "TRUNCATE parcels; SELECT 'and more'");
   await shown(page).getByRole("gridcell", { name: "and more" }).waitFor();
   await button.waitFor();
@@ -180,12 +167,10 @@ test("what was run on one branch is taken back there, and read there, whatever i
   await page.locator('[data-at="0,0"]').dblclick();
   await page.getByText("text, 2,000 characters").waitFor();
   await page.keyboard.press("Escape");
+  const sent = page.waitForRequest((request) => request.url().endsWith("/undo"));
   await page.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog").getByText("Nothing else was written to it since.").waitFor();
-  assert.deepEqual(asked, ["main"], "only the branch that it was run on is asked");
-  const sent = page.waitForRequest((request) => request.url().endsWith("/restore"));
-  await page.getByRole("button", { name: "Restore main" }).click();
-  assert.ok((await sent).url().includes(branches.find((branch) => branch.is_default).id));
+  assert.ok((await sent).url().endsWith("/branches/main/undo"));
+  assert.deepEqual(asked, [], "the branch that is selected now is not asked");
 });
 
 test("what relies on settings that are gone with their connection is not run before that was read", async () => {

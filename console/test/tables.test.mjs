@@ -105,11 +105,8 @@ test("what was saved can be taken back", async () => {
   await save(page);
   await page.getByText("1 row was saved").waitFor();
   await page.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog").getByText("Nothing else was written to it since.").waitFor();
-  const sent = page.waitForRequest((request) => request.url().endsWith("/restore"));
-  await page.getByRole("button", { name: "Restore main" }).click();
-  assert.match((await sent).postDataJSON().source_lsn, /^[0-9A-F]+\/[0-9A-F]+$/);
-  await page.getByText(/Its previous state is preserved as the branch main-before-/).waitFor();
+  await page.getByRole("button", { name: "Undo transaction" }).click();
+  await page.getByText(/Reverted by transaction \d+/).waitFor();
   assert.deepEqual(await faults(page), []);
 });
 
@@ -304,12 +301,10 @@ CREATE TABLE live AS SELECT current_setting('idle_in_transaction_session_timeout
   await done.getByText("2 statements were left out").waitFor();
   assert.deepEqual(await database.run("SELECT a FROM live"), [["5min"]]);
   await done.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog", { name: "Revert this change?" }).getByText("Nothing else was written to it since.").waitFor();
+  await page.getByRole("dialog", { name: "Revert this change?" }).getByText("1,234 updated").waitFor();
   assert.deepEqual(await faults(page), []);
-  const sent = page.waitForRequest((request) => request.url().endsWith("/restore"));
-  await page.getByRole("button", { name: "Restore main" }).click();
-  assert.match((await sent).postDataJSON().source_lsn, /^[0-9A-F]+\/[0-9A-F]+$/);
-  await done.getByText(/Its previous state is preserved as the branch main-before-/).waitFor();
+  await page.getByRole("button", { name: "Undo transaction" }).click();
+  await done.getByText(/Reverted by transaction \d+/).waitFor();
 });
 
 test("a row that is too long for the console is named", async () => {

@@ -13,6 +13,23 @@ export interface components {
             deleted: components["schemas"]["Deleted"][];
             keep_s: number;
         };
+        ApplyOutcome: "applied" | "ready" | "conflicts" | "no_changes";
+        ApplyReport: {
+            already_equal: string[];
+            already_equal_count: number;
+            conflict_count: number;
+            conflicts: components["schemas"]["RowConflict"][];
+            dropped: string[];
+            locked: string[];
+            not_compared: string[];
+            outcome: components["schemas"]["ApplyOutcome"];
+            restored: string[];
+            source_lsn: components["schemas"]["Lsn"];
+            tables: components["schemas"]["TableChanges"][];
+            target: string;
+            warnings: string[];
+            xid?: number;
+        };
         BareNames: "default" | "single";
         BegunStep: {
             ms?: number;
@@ -60,6 +77,15 @@ export interface components {
             stage: components["schemas"]["BudgetStage"];
         };
         BudgetStage: "none" | "within" | "near" | "beyond" | "stopped";
+        CommittedTransaction: {
+            before_lsn: components["schemas"]["Lsn"];
+            changes_catalog: boolean;
+            changes_large_objects: boolean;
+            committed_at: string;
+            lsn: components["schemas"]["Lsn"];
+            tables: components["schemas"]["TableOperations"][];
+            xid: number;
+        };
         ComparedStatement: {
             new: components["schemas"]["Trial"];
             old: components["schemas"]["Trial"];
@@ -117,6 +143,14 @@ export interface components {
             size_bytes?: number;
         };
         DeletedKind: "project" | "branch" | "snapshot";
+        DiffReport: {
+            from_lsn: components["schemas"]["Lsn"];
+            large_objects_changed: boolean;
+            lsn: components["schemas"]["Lsn"];
+            not_compared: string[];
+            schema: string;
+            tables: components["schemas"]["TableChanges"][];
+        };
         Drill: {
             at: string;
             began_at: string;
@@ -228,6 +262,23 @@ export interface components {
             sleeps_after_s?: number;
             trouble?: components["schemas"]["Trouble"];
         }[];
+        HistoryError: {
+            code: string;
+            message: string;
+        };
+        HistoryLine: {
+            progress: string;
+        } | {
+            table: components["schemas"]["TableColumns"];
+        } | {
+            row: components["schemas"]["RowChange"];
+        } | {
+            diff: components["schemas"]["DiffReport"];
+        } | {
+            apply: components["schemas"]["ApplyReport"];
+        } | {
+            error: components["schemas"]["HistoryError"];
+        };
         HostState: "answers" | "silent" | "lost";
         IndexToRebuild: {
             database: string;
@@ -293,6 +344,7 @@ export interface components {
             project: string;
             project_name?: string;
         };
+        Lsn: string;
         Mark: {
             at: string;
             text: string;
@@ -312,6 +364,7 @@ export interface components {
             projects?: string[];
             right: components["schemas"]["Right"];
         };
+        OnConflict: "stop" | "keep" | "overwrite";
         Operation: {
             action: string;
             branch_id?: string;
@@ -427,6 +480,16 @@ export interface components {
             protected: boolean;
             updated_at: string;
         };
+        RowChange: {
+            new?: (string | null)[];
+            old?: (string | null)[];
+        };
+        RowConflict: {
+            can_override: boolean;
+            key: string;
+            message: string;
+            table: string;
+        };
         Series: {
             from: string;
             marks: components["schemas"]["Mark"][];
@@ -481,9 +544,34 @@ export interface components {
             query: string;
             role: string;
         };
+        TableChanges: {
+            deleted: number;
+            inserted: number;
+            table: string;
+            updated: number;
+        };
+        TableColumns: {
+            columns: string[];
+            key: string[];
+            table: string;
+        };
+        TableEvent: "truncated" | "dropped" | "rewritten";
+        TableOperations: {
+            deleted: number;
+            event?: components["schemas"]["TableEvent"];
+            inserted: number;
+            schema: string;
+            table: string;
+            updated: number;
+        };
         Timed: {
             ms: number;
             step: string;
+        };
+        TransactionPage: {
+            is_incomplete: boolean;
+            next?: components["schemas"]["Lsn"];
+            transactions: components["schemas"]["CommittedTransaction"][];
         };
         Trial: {
             error?: string;

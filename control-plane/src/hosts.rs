@@ -1,5 +1,6 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+mod comparison;
 mod doors;
 mod paused_jobs;
 mod readers;

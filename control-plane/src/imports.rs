@@ -7,10 +7,11 @@ use std::{
 };
 
 /// The modules of the crate. Each imports only those of later lines.
-const LAYERS: [&[&str]; 11] = [
+const LAYERS: [&[&str]; 12] = [
     &["api", "duties", "restore", "standby", "teach"],
     &["console"],
     &["parts"],
+    &["history"],
     &["sql", "series"],
     &["databases"],
     &["config"],

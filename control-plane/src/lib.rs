@@ -26,6 +26,7 @@ mod config;
 mod console;
 mod databases;
 mod duties;
+mod history;
 mod hosts;
 mod hours;
 #[cfg(test)]

@@ -45,6 +45,7 @@ use crate::{
         wake::Waker,
         watches::Watches,
     },
+    history::RowHistory,
     hosts::Hosts,
     metrics::Metrics,
     pageservers::{self, Pageservers},
@@ -112,6 +113,7 @@ pub struct Parts {
     pub drills: Arc<RestoreDrills>,
     pub upgrades: Arc<Upgrades>,
     pub sql: Arc<Sessions>,
+    pub history: Arc<RowHistory>,
     pub gauges: Arc<Gauges>,
 }
 
@@ -150,7 +152,7 @@ impl Parts {
         let (looks, state_changes) = (Arc::<Looks>::default(), Arc::<StateChanges>::default());
         let (pauses, under_way) = (Arc::new(Pauses::new(&state_changes)), Arc::<UnderWay>::default());
         let main_database = Arc::new(MainDatabase::new(&config));
-        let series = Arc::new(Series::open(&config, &store, &hosts, &pageservers)?);
+        let series = Arc::new(Series::open(&config, &store, &hosts, &storage)?);
         let keys = part!(FirstKeys: config, store);
         let host_list = part!(HostList: store, hosts);
         let making = Arc::new(InTheMaking::new(&store));
@@ -190,14 +192,15 @@ impl Parts {
         let upgrades = part!(Upgrades: config, store, vault, storage, hosts, metrics, turns, state_changes, pauses,
             making, lives, budgets, watches, direct_ports, known_roles, starter, waker, branches, under_way);
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, moments);
-        let sql = Arc::new(Sessions::new(&config, &hosts, &watches, &waker, &targets));
+        let sql = Arc::new(Sessions::new(&config, &watches, &targets));
+        let history = part!(RowHistory: store, storage, hosts, watches, moments, targets);
         let gauges = Arc::new(Gauges::new(&store, &series, &replicas));
         Ok(
             part!(Self: config, store, zone, prices, vault, storage, hosts, metrics, turns, state_changes, main_database,
             series, keys, host_list, making, lives, meters, budgets, watches, maintenance, slots, direct_ports,
             known_roles, troubles, followers, starter, stopper, waker, states, logins, tiers, roles, endpoints, deletions,
             branches, restorer, projects, publishing, moments, snapshots, replicas, drills, upgrades, pauses, sql,
-            gauges, pageservers),
+            gauges, pageservers, history),
         )
     }
 }

@@ -26,7 +26,10 @@ use ogel_api::{
     },
 };
 use ogel_ids::{Lsn, TenantId, TimelineId};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use tokio::time::sleep;
 
 pub use self::log_end::LogEnd;
@@ -36,6 +39,7 @@ use crate::{pageservers::Pageservers, problem::Problem};
 const SETTLED_IN: Duration = Duration::from_secs(2);
 /// A safekeeper that takes longer to answer is left out where a majority is enough.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 const SETTLE_STEP: Duration = Duration::from_millis(50);
 
 pub struct Storage {
@@ -119,6 +123,17 @@ impl Storage {
     /// A GET of the tenant's pageserver.
     pub async fn get<T: DeserializeOwned>(&self, tenant: TenantId, path: &str) -> Result<T, Problem> {
         self.pageservers.ask(tenant, |at| async move { self.http.get(&at, path).await }).await
+    }
+
+    /// A POST below a timeline of the pageserver that may have to read much WAL.
+    pub async fn scan<T: DeserializeOwned>(
+        &self,
+        (tenant, timeline): (TenantId, TimelineId),
+        route: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, Problem> {
+        let (path, http) = (&format!("{}/{route}", path(tenant, timeline)), &self.http.within(SCAN_TIMEOUT));
+        self.pageservers.ask(tenant, |at| async move { http.post(&at, path, body).await }).await
     }
 
     async fn find(&self, tenant: TenantId, timeline: TimelineId) -> Result<Option<pageserver::Timeline>, Problem> {

@@ -73,7 +73,7 @@ enum Command {
     Console(commands::console::Args),
     /// Print the connection string of a branch
     Url(commands::psql::UrlArgs),
-    /// Create, list, reset, rename and delete branches
+    /// Create, list, reset, merge, rename and delete branches
     Branch(commands::branch::Args),
     /// The same as `ogel branch list`
     #[command(hide = true)]
@@ -87,6 +87,12 @@ enum Command {
         #[arg(short, long)]
         yes: bool,
     },
+    /// List the transactions of a branch with the rows that each changed, or show one transaction
+    History(commands::history::list::Args),
+    /// Compare the rows and the schema of two branches or points in time
+    Diff(commands::history::diff::Args),
+    /// Reverse one committed transaction, and keep all later changes
+    Undo(commands::history::apply::UndoArgs),
     /// Create, list, restore and delete named snapshots of branches
     Snapshot(commands::snapshot::Args),
     /// Create, list and delete read replicas
@@ -271,6 +277,9 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Rm { name, yes } => {
                 commands::branch::run(&layout, &commands::branch::Args::delete(name, yes), json).await
             }
+            Command::History(args) => commands::history::list::run(&layout, &args, json).await,
+            Command::Diff(args) => commands::history::diff::run(&layout, &args, json).await,
+            Command::Undo(args) => commands::history::apply::undo(&layout, &args, json).await,
             Command::Console(args) => commands::console::run(&layout, &args, json).await,
             Command::Exec(args) => commands::exec::run(&layout, &args).await,
             Command::Snapshot(args) => commands::snapshot::run(&layout, &args, json).await,

@@ -162,10 +162,14 @@ impl Api {
         self.read(&answer.bytes().await?)
     }
 
+    /// A POST whose response is read as it arrives, without a time limit.
+    pub async fn stream(&self, path: &str, body: &Value) -> anyhow::Result<Held> {
+        self.send(self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD)).await
+    }
+
     /// Asks for something that lasts as long as the answer is held. The first line of that is returned, too.
     pub async fn hold(&self, path: &str, body: &Value) -> anyhow::Result<(Value, Held)> {
-        let request = self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD);
-        let (mut answer, mut line) = (self.send(request).await?, Vec::new());
+        let (mut answer, mut line) = (self.stream(path, body).await?, Vec::new());
         while !line.contains(&b'\n') {
             line.extend(answer.chunk().await?.context(NOT_UNDERSTOOD)?);
         }

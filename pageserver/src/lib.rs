@@ -14,6 +14,7 @@ pub mod branch;
 pub mod config;
 mod doorkeeper;
 pub mod failpoints;
+pub mod history;
 pub mod keyspace;
 pub mod layer;
 pub mod manifest;

@@ -7,13 +7,15 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-ENTRIES = dict(re.findall(r"^### (H\d+)\. .*\n((?:(?!##).*\n)+)", (ROOT / "docs/hazards.md").read_text() + "\n", re.M))
+ENTRIES = dict(re.findall(r"^### ([HR]\d+)\. .*\n((?:(?!##).*\n)+)", (ROOT / "docs/hazards.md").read_text() + "\n", re.M))
 
 
 def test_every_number_is_explained():
     found = subprocess.run(["git", "grep", "-hIoP", r"\bH[1-9][0-9]{0,2}\b"], cwd=ROOT, capture_output=True, text=True, check=True)
     assert set(found.stdout.split()) - set(ENTRIES) == set()
-    assert list(ENTRIES) == [f"H{number}" for number in range(1, len(ENTRIES) + 1)]
+    for series in "HR":
+        numbers = [int(name[1:]) for name in ENTRIES if name[0] == series]
+        assert numbers == list(range(1, len(numbers) + 1))
 
 
 def test_every_rule_is_kept_and_proven():

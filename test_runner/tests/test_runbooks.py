@@ -258,8 +258,6 @@ def test_one_table_back(cluster: Cluster, tmp_path: Path):
     at = a_moment_ago(cluster)
     cluster.sql("INSERT INTO other VALUES (1)")
     cluster.sql("DELETE FROM precious WHERE a > 3")
-    follow("some-rows", cluster, tmp_path, AT=at, TABLE="precious", ROWS="a > 8")
-    assert cluster.sql("SELECT array_agg(a ORDER BY a) FROM precious") == [([1, 2, 3, 9, 10],)]
     follow("one-table", cluster, tmp_path, AT=at, TABLE="precious")
     assert cluster.sql("SELECT count(*) FROM precious") == [(10,)]
     cluster.sql("DROP TABLE precious")

@@ -1,4 +1,4 @@
-"""The tutorial prints the output that it shows, and the recipe for a mistaken UPDATE works."""
+"""The tutorial prints the output that it shows."""
 
 import os
 import re
@@ -11,7 +11,7 @@ from harness import runbooks
 from harness.cluster import RELEASE, ROOT, Cluster
 
 PAGE = ROOT / "docs/tutorial.md"
-STEPS = ["tutorial-load", "tutorial-branch", "tutorial-mistake", "tutorial-query", "tutorial-recover"]
+STEPS = ["tutorial-load", "tutorial-branch", "tutorial-undo", "tutorial-mistake", "tutorial-query", "tutorial-recover"]
 
 
 @pytest.fixture(scope="module")
@@ -28,16 +28,3 @@ def test_each_step_prints_what_the_tutorial_shows(shell: dict[str, str], tmp_pat
     expected = re.findall(r"```text\n(.*?)```", PAGE.read_text(), re.DOTALL)
     for printed, shown in zip(done.stdout.split("\0"), expected, strict=True):
         assert f"\n{printed}".endswith(f"\n{shown}")
-
-
-def test_undoing_an_update_keeps_later_writes(module_cluster: Cluster, shell: dict[str, str], tmp_path: Path):
-    sql = module_cluster.sql
-    sql("CREATE TABLE customer (id int PRIMARY KEY, email text, visits int)")
-    sql("CREATE TABLE rental (customer int REFERENCES customer)")
-    sql("INSERT INTO customer VALUES (1, 'first', 0), (2, NULL, 0)")
-    at = sql("SELECT pg_current_wal_flush_lsn()::text")[0][0]
-    sql("UPDATE customer SET email = 'mistake'")
-    sql("UPDATE customer SET visits = 5 WHERE id = 1")
-    sql("INSERT INTO customer VALUES (3, 'later', 0)")
-    runbooks.execute("one-column", shell | {"AT": at, "TABLE": "customer", "KEY": "id", "COLUMN": "email"}, tmp_path)
-    assert sql("SELECT * FROM customer ORDER BY id") == [(1, "first", 5), (2, None, 0), (3, "later", 0)]

@@ -13,16 +13,16 @@ use tokio::{
 use super::{installations::Installation, socket::Socket};
 
 /// For a schema.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+pub const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// Guards a schema that `psql` reads against commands in it. The same each time, so that equal schemas are equal texts.
-const RESTRICT_KEY: &str = "--restrict-key=ogel";
+pub const RESTRICT_KEY: &str = "--restrict-key=ogel";
 
 /// `pg_dump` of a database of a compute that runs here. It is of the compute's own version: a newer one may write
 /// what that cannot read back.
-fn pg_dump(installation: &Installation, socket: &Socket, database: &str) -> Command {
+pub fn pg_dump(installation: &Installation, socket: &Socket, database: &str) -> Command {
     let mut dump = Command::new(installation.program("pg_dump"));
-    dump.args([RESTRICT_KEY, "--no-password", "--host", &socket.directory()])
+    dump.args(["--no-password", "--host", &socket.directory()])
         .args(["--port", &socket.port.to_string(), "--username", SUPERVISOR, "--dbname"])
         .arg(format!("dbname='{}'", database.replace('\\', "\\\\").replace('\'', "\\'")))
         .env_clear()
@@ -40,7 +40,7 @@ pub async fn schema(
     owner: &str,
 ) -> anyhow::Result<String> {
     let mut dump = pg_dump(installation, socket, database);
-    let dump = dump.args(["--schema-only", "--role", owner]).output();
+    let dump = dump.args([RESTRICT_KEY, "--schema-only", "--role", owner]).output();
     let output = timeout(TIME_LIMIT, dump).await.context("pg_dump timed out")?.context("could not run pg_dump")?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
@@ -52,7 +52,12 @@ pub async fn schema(
 /// nobody else can connect to.
 pub async fn size(installation: &Installation, socket: &Socket, database: &str) -> anyhow::Result<u64> {
     let mut dump = pg_dump(installation, socket, database);
-    let mut dump = dump.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("could not run pg_dump")?;
+    let mut dump = dump
+        .arg(RESTRICT_KEY)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .context("could not run pg_dump")?;
     let mut rows = dump.stdout.take().context("could not open the standard output of pg_dump")?;
     let mut said = dump.stderr.take().context("could not open the standard error of pg_dump")?;
     let (mut nowhere, mut complaint) = (sink(), Vec::new());

@@ -82,6 +82,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/used", get("Returns the cumulative resource usage of a compute.", used))
         .at("/v1/computes/{id}/log", get("Returns the last lines of a compute's log.", log))
         .merge(pageserver_http::routes())
+        .merge(super::comparison::routes())
         .merge(super::paused_jobs::routes())
         .merge(super::server_log::routes())
         .merge(super::slots::routes())

@@ -21,6 +21,7 @@
 
 mod bounds;
 mod clients;
+mod comparison;
 mod computes;
 pub mod config;
 pub mod control_group;
@@ -42,6 +43,7 @@ mod program;
 mod reach;
 mod readiness;
 mod registration;
+mod schema_entries;
 mod server_log;
 mod settings;
 mod shared_memory;

@@ -17,7 +17,7 @@ export function OnBranch({ project, children }: OnBranchProps) {
   return (
     <Loaded got={got} what="The branches">
       {() => {
-        const branch = wanted ? branches.find((one) => one.id === wanted) : branches[0];
+        const branch = wanted ? branches.find((one) => one.id === wanted || one.name === wanted) : branches[0];
         // Another one in its place could be changed by mistake.
         if (!branch) return <Gone />;
         return children(branch);

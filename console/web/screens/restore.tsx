@@ -1,3 +1,4 @@
+import { Fragment } from "preact";
 import { useEffect } from "preact/hooks";
 import { url } from "../api";
 import { useAnswer, useGet } from "../data";
@@ -7,6 +8,7 @@ import { OnBranch } from "../parts/on-branch";
 import type { Project, StoredBranch } from "../types";
 import { type History, loadHistory } from "./restore/history";
 import { Moment } from "./restore/moment";
+import { Transactions } from "./restore/transactions";
 
 const OLD_MS = 60_000;
 
@@ -16,12 +18,17 @@ export default function Restore({ project }: Params) {
     <div class="stack">
       <header>
         <h1>Point-in-time restore</h1>
-        <p class="muted">Select a time, preview the data, and restore it. The current state is preserved as a branch.</p>
+        <p class="muted">Undo one transaction, or restore the whole branch to an earlier time. Both can be reversed.</p>
       </header>
       <Loaded got={got} what="The project">
         {({ project: { created_at } }) => (
           <OnBranch project={project}>
-            {(branch) => <OfBranch key={branch.id} project={project} branch={branch} since={new Date(created_at).getTime()} />}
+            {(branch) => (
+              <Fragment key={branch.id}>
+                <OfBranch project={project} branch={branch} since={new Date(created_at).getTime()} />
+                <Transactions project={project} branch={branch.id} />
+              </Fragment>
+            )}
           </OnBranch>
         )}
       </Loaded>

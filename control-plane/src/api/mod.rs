@@ -13,6 +13,7 @@ mod diagnostics;
 mod endpoints;
 mod follower;
 mod gate;
+mod history;
 mod overview;
 mod own;
 mod pageservers;
@@ -67,6 +68,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(branches::own_routes())
         .merge(deleted::own_routes())
         .merge(diagnostics::routes())
+        .merge(history::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(replicas::routes())

@@ -150,7 +150,7 @@ struct SqlRun {
 }
 
 /// The lines of an answer, sent as they come.
-struct Lines(mpsc::Receiver<Bytes>);
+pub(super) struct Lines(pub mpsc::Receiver<Bytes>);
 
 impl IntoResponse for Lines {
     fn into_response(self) -> Response {

@@ -1,7 +1,7 @@
 //! Which moments people may want back: those before much was deleted. Pure.
 
 /// The smallest loss that is marked. A smaller one is no accident, or is found without a mark.
-const LEAST_ROWS: u64 = 1000;
+pub const LEAST_ROWS: u64 = 1000;
 const LEAST_BYTES: u64 = 1 << 20;
 /// A loss has so many times the usual number of deleted rows, because some databases delete all the time.
 const TIMES_USUAL: f64 = 10.0;

@@ -4,9 +4,11 @@
 //! - [`minutes`]: what is kept.
 //! - [`sample`]: what a compute says.
 //! - [`losses`]: what people may want back.
+//! - [`committed`]: whether such a deletion has committed.
 //! - [`hosts`]: where computes run.
 //! - [`gauges`]: what `/metrics` tells of the catalog.
 
+mod committed;
 pub mod gauges;
 mod hosts;
 mod losses;
@@ -23,17 +25,18 @@ use futures::{StreamExt, future::ready, stream};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::series;
 use parking_lot::Mutex;
+use tokio::time::timeout;
 
 use self::{
-    losses::Usual,
+    losses::{LEAST_ROWS, Usual},
     minutes::{Minutes, Seen},
     sample::{Counters, Sample},
 };
 use crate::{
     config::Config,
     hosts::Hosts,
-    pageservers::Pageservers,
     problem::Problem,
+    storage::Storage,
     store::{Branch, Endpoint, Record, Store},
 };
 
@@ -43,6 +46,8 @@ pub use sample::start_phases;
 
 /// What a compute did before it was first looked at counts for so long at most.
 const FIRST_LOOK: SignedDuration = SignedDuration::from_mins(1);
+/// A suspected loss stays marked if it cannot be checked within this time.
+const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Whoever looks at a chart has the compute asked again after this time.
 const FRESH: Duration = Duration::from_secs(5);
 
@@ -58,7 +63,7 @@ struct Before {
 pub struct Series {
     store: Store,
     hosts: Arc<Hosts>,
-    pageservers: Arc<Pageservers>,
+    storage: Arc<Storage>,
     minutes: Minutes,
     pub places: Places,
     /// The last sample of each branch, asleep or not.
@@ -66,15 +71,10 @@ pub struct Series {
 }
 
 impl Series {
-    pub fn open(
-        config: &Config,
-        store: &Store,
-        hosts: &Arc<Hosts>,
-        pageservers: &Arc<Pageservers>,
-    ) -> anyhow::Result<Self> {
+    pub fn open(config: &Config, store: &Store, hosts: &Arc<Hosts>, storage: &Arc<Storage>) -> anyhow::Result<Self> {
         let (minutes, places) = (Minutes::open(&config.data_dir.join("series.sqlite"))?, Places::new(config)?);
-        let (store, hosts, pageservers) = (store.clone(), hosts.clone(), pageservers.clone());
-        Ok(Self { store, hosts, pageservers, minutes, places, before: Mutex::default() })
+        let (store, hosts, storage) = (store.clone(), hosts.clone(), storage.clone());
+        Ok(Self { store, hosts, storage, minutes, places, before: Mutex::default() })
     }
 
     /// The last minutes of a branch.
@@ -127,7 +127,7 @@ impl Series {
         running.extend(doors.map(|(compute, (host, root))| Place { host, compute, root }));
         running.retain(|place| awake.contains_key(&place.compute));
         // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
-        let goes_on = |_: &Place| ready(only.is_some() || !self.pageservers.is_in_takeover());
+        let goes_on = |_: &Place| ready(only.is_some() || !self.storage.pageservers.is_in_takeover());
         let read = places.metrics(stream::iter(running).take_while(goes_on).boxed()).await;
         let seen = read.iter().filter_map(|(id, at, text)| {
             let Endpoint { branch, since: woken_at, .. } = awake.get(id)?;
@@ -150,7 +150,14 @@ impl Series {
             let loss = loss.map(|text| (last.max(*woken_at), text));
             Some(Seen { branch: branch.clone(), at, awake_ms, counted, sample, loss })
         });
-        let seen: Vec<Seen> = seen.collect();
+        let mut seen: Vec<Seen> = seen.collect();
+        for one in seen.iter_mut().filter(|one| one.counted.is_some_and(|counted| counted.deleted_rows >= LEAST_ROWS)) {
+            let Some((since, _)) = one.loss else { continue };
+            let check = committed::may_have_deleted(&self.store, &self.storage, &one.branch, since);
+            if matches!(timeout(LOSS_CHECK_TIMEOUT, check).await, Ok(Ok(false))) {
+                one.loss = None;
+            }
+        }
         self.minutes.add(seen).await?;
         Ok(read.into_iter().map(|(id, _, text)| (id, text)).collect())
     }

@@ -12,17 +12,10 @@ use std::{collections::HashMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::{
-    config::Config,
-    databases::{wake::Waker, watches::Watches},
-    hosts::Hosts,
-    problem::Problem,
-    secrets,
-    store::asker,
-};
+use crate::{config::Config, databases::watches::Watches, problem::Problem, secrets, store::asker};
 
 pub use session::{Run, Session};
-pub use target::{SqlTargets, Wanted, database_and_role};
+pub use target::{SqlTargets, Wanted, database_and_role, login_failure, login_options};
 
 /// The most sessions of one project. Beyond that, the one that was used longest ago makes room.
 const MOST_SESSIONS: usize = 50;
@@ -31,29 +24,14 @@ const SPARE_LOOKS: usize = 2;
 
 pub struct Sessions {
     config: Arc<Config>,
-    hosts: Arc<Hosts>,
     watches: Arc<Watches>,
-    waker: Arc<Waker>,
     targets: Arc<SqlTargets>,
     open: Mutex<HashMap<String, Arc<Session>>>,
 }
 
 impl Sessions {
-    pub fn new(
-        config: &Arc<Config>,
-        hosts: &Arc<Hosts>,
-        watches: &Arc<Watches>,
-        waker: &Arc<Waker>,
-        targets: &Arc<SqlTargets>,
-    ) -> Self {
-        Self {
-            config: config.clone(),
-            hosts: hosts.clone(),
-            watches: watches.clone(),
-            waker: waker.clone(),
-            targets: targets.clone(),
-            open: Mutex::default(),
-        }
+    pub fn new(config: &Arc<Config>, watches: &Arc<Watches>, targets: &Arc<SqlTargets>) -> Self {
+        Self { config: config.clone(), watches: watches.clone(), targets: targets.clone(), open: Mutex::default() }
     }
 
     pub fn find(&self, id: &str) -> Result<Arc<Session>, Problem> {

@@ -12,7 +12,7 @@ use std::{
 
 use axum::{body::Bytes, http::StatusCode};
 use ogel_api::proxy::Use;
-use ogel_pgwire::{Address, Client, ConnectOptions, Endpoint, WireError, sqlstate};
+use ogel_pgwire::{Client, ConnectOptions, WireError};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, OwnedMutexGuard, mpsc},
@@ -23,7 +23,7 @@ use tokio::{
 use super::Sessions;
 use super::{
     answer::{Answer, Next, State, Types},
-    target::{Target, password_needed},
+    target::Target,
 };
 use crate::{problem::Problem, store::asker};
 
@@ -172,43 +172,11 @@ impl Session {
 
     /// Wakes the database, and logs in there.
     async fn connect(&self, sessions: &Arc<Sessions>) -> Result<Client, Problem> {
-        let address = match &self.target.past {
-            Some(past) => past.look.address.clone(),
-            None => {
-                let (waker, endpoint) = (sessions.waker.clone(), self.target.endpoint.clone());
-                // Whoever gives up waiting leaves nothing half awake.
-                let woken = tokio::spawn(async move { waker.wake(&endpoint).await }).await;
-                woken.unwrap_or_else(|error| Err(Problem::internal(error)))?.address
-            }
-        };
-        let connect = async |server: Endpoint| {
-            let mut options = ConnectOptions::new(server)
-                .parameter("user", &self.target.role)
-                .parameter("database", &self.target.database)
-                .parameter("application_name", APPLICATION)
-                .parameter("client_encoding", "UTF8");
+        let configure = |mut options: ConnectOptions| {
             options.max_frame_bytes = LONGEST_ROW;
-            Client::connect(&options).await
+            options.parameter("application_name", APPLICATION)
         };
-        let address = Address::Tcp(address);
-        // A door asks for no password, unless the cluster was started with OGEL_AUTH.
-        let without = match sessions.hosts.is_door(&self.target.endpoint) {
-            true => Some(connect(address.clone().into()).await),
-            false => None,
-        };
-        let connected = match without {
-            None | Some(Err(WireError::Authentication(_))) => {
-                connect(Endpoint::with_keys(address, sessions.targets.keys(&self.target).await?)).await
-            }
-            Some(connected) => connected,
-        };
-        let client = connected.map_err(|error| match error {
-            WireError::Server(refusal) if refusal.sqlstate == sqlstate::INVALID_PASSWORD => {
-                password_needed(refusal.message)
-            }
-            WireError::Server(refusal) => Problem::rule(format!("the database refused the connection: {refusal}")),
-            other => Problem::not_now(format!("could not connect to the database: {other}; hint: try again")),
-        })?;
+        let client = sessions.targets.connect(&self.target, configure).await?;
         *self.version.lock() = client.parameter("server_version").unwrap_or_default().to_owned();
         Ok(client)
     }

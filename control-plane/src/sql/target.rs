@@ -5,7 +5,11 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use jiff::Timestamp;
 use ogel_api::{proxy::Login, v2::Right};
-use ogel_pgwire::scram::{Keys, Verifier};
+use ogel_pgwire::{
+    Address, Client, ConnectOptions, WireError,
+    scram::{Keys, Verifier},
+    sqlstate,
+};
 use rusqlite::Transaction;
 
 use crate::{
@@ -63,8 +67,23 @@ pub struct SqlTargets {
 }
 
 /// The refusal of a role whose password is not known, or is another one.
-pub fn password_needed(message: String) -> Problem {
+fn password_needed(message: String) -> Problem {
     Problem { status: StatusCode::FORBIDDEN, code: "PASSWORD_NEEDED", message }
+}
+
+pub fn login_options(server: ogel_pgwire::Endpoint, database: &str, role: &str) -> ConnectOptions {
+    let options = ConnectOptions::new(server).parameter("user", role).parameter("database", database);
+    options.parameter("client_encoding", "UTF8")
+}
+
+pub fn login_failure(error: WireError) -> Problem {
+    match error {
+        WireError::Server(refusal) if refusal.sqlstate == sqlstate::INVALID_PASSWORD => {
+            password_needed(refusal.message)
+        }
+        WireError::Server(refusal) => Problem::rule(format!("the database refused the connection: {refusal}")),
+        other => Problem::not_now(format!("could not connect to the database: {other}; hint: try again")),
+    }
 }
 
 /// The compute of a branch, one that takes writes if there is one.
@@ -102,7 +121,7 @@ pub fn database_and_role(
 
 impl SqlTargets {
     /// Finds what is asked for. Nothing is woken for it, but for the past and for doors.
-    pub(super) async fn find(&self, project: &str, wanted: Wanted) -> Result<Target, Problem> {
+    pub async fn find(&self, project: &str, wanted: Wanted) -> Result<Target, Problem> {
         let (asked, named) = (project.to_owned(), wanted.branch.clone());
         if let Some(at) = wanted.at {
             let find = move |tx: &Transaction<'_>| match named {
@@ -169,8 +188,40 @@ impl SqlTargets {
         Ok(Target { project, branch, endpoint, database, role, password, past, needs_write })
     }
 
+    /// Wakes the target's compute, and logs in there.
+    pub async fn connect(
+        &self,
+        target: &Target,
+        configure: impl Fn(ConnectOptions) -> ConnectOptions + Sync,
+    ) -> Result<Client, Problem> {
+        let address = match &target.past {
+            Some(past) => past.look.address.clone(),
+            None => {
+                let (waker, endpoint) = (self.waker.clone(), target.endpoint.clone());
+                // Whoever gives up waiting leaves nothing half awake.
+                let woken = tokio::spawn(async move { waker.wake(&endpoint).await }).await;
+                woken.unwrap_or_else(|error| Err(Problem::internal(error)))?.address
+            }
+        };
+        let options = |server: ogel_pgwire::Endpoint| configure(login_options(server, &target.database, &target.role));
+        let address = Address::Tcp(address);
+        // A door asks for no password, unless the cluster was started with OGEL_AUTH.
+        let without = match self.hosts.is_door(&target.endpoint) {
+            true => Some(Client::connect(&options(address.clone().into())).await),
+            false => None,
+        };
+        let connected = match without {
+            None | Some(Err(WireError::Authentication(_))) => {
+                let server = ogel_pgwire::Endpoint::with_keys(address, self.keys(target).await?);
+                Client::connect(&options(server)).await
+            }
+            Some(connected) => connected,
+        };
+        connected.map_err(login_failure)
+    }
+
     /// What proves that somebody knows the password, as it is stored now.
-    pub(super) async fn keys(&self, target: &Target) -> Result<Keys, Problem> {
+    async fn keys(&self, target: &Target) -> Result<Keys, Problem> {
         let Target { endpoint, database, role, password, .. } = target;
         if let Some(past) = &target.past {
             let verifier: Result<Verifier, _> = past.verifier.parse();

@@ -4,6 +4,7 @@
 //! - [`busy`]: what keeps a compute from falling asleep.
 //! - [`copies`]: how copies of a branch are isolated from other systems.
 //! - [`deleted`]: what can still be taken back.
+//! - [`history`]: diff, undo and merge of rows.
 //! - [`host`]: computes on a host.
 //! - [`ignored_settings`]: stored settings with which a compute cannot start.
 //! - [`doors`]: those of the machine's own branches.
@@ -38,6 +39,7 @@ pub mod copies;
 pub mod deleted;
 pub mod doors;
 pub mod endpoint_cache;
+pub mod history;
 pub mod host;
 pub mod ignored_settings;
 pub mod metrics;

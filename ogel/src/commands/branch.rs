@@ -13,7 +13,9 @@ use super::{
     ask_to_the_end, branch_policy,
     branch_verb::{Verb, read},
     clock_skew::{LeftOut, TimeTarget},
-    confirm, print, project_branch, say, to_the_end,
+    confirm,
+    history::apply::{self, MergeArgs},
+    print, project_branch, say, to_the_end,
 };
 use crate::{
     client::Client,
@@ -32,24 +34,37 @@ pub struct Args {
     #[command(flatten)]
     named: Named,
     #[command(subcommand)]
-    verb: Verb,
+    command: BranchCommand,
+}
+
+#[derive(clap::Subcommand)]
+enum BranchCommand {
+    #[command(flatten)]
+    Manage(Verb),
+    /// Apply the row changes of a branch to its parent, after a preview
+    Merge(MergeArgs),
 }
 
 impl Args {
     /// `ogel branch list`
     pub fn list() -> Args {
-        Args { named: Named::default(), verb: Verb::List { deleted: false } }
+        Args { named: Named::default(), command: BranchCommand::Manage(Verb::List { deleted: false }) }
     }
 
     /// `ogel branch delete`
     pub fn delete(name: String, yes: bool) -> Args {
-        Args { named: Named::default(), verb: Verb::Delete { name, yes, with_kept: false, for_good: false } }
+        let verb = Verb::Delete { name, yes, with_kept: false, for_good: false };
+        Args { named: Named::default(), command: BranchCommand::Manage(verb) }
     }
 }
 
 /// Carries out `ogel branch`.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
-    let (target, verb) = (Target::find(layout, args.named.project.as_deref()).await?, &args.verb);
+    let verb = match &args.command {
+        BranchCommand::Manage(verb) => verb,
+        BranchCommand::Merge(merge) => return apply::merge(layout, &args.named, merge, json).await,
+    };
+    let target = Target::find(layout, args.named.project.as_deref()).await?;
     if args.named.project.is_none() && !confirm::can_ask() {
         refuse_old_scripts(&target, verb)?;
     }

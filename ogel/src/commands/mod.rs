@@ -20,6 +20,7 @@ pub mod exec;
 pub mod export;
 pub mod extension;
 pub mod generate;
+pub mod history;
 mod ignored_settings;
 pub mod install;
 pub mod login;

@@ -12,4 +12,5 @@ pub mod quorum_position;
 mod wal_prefix;
 
 pub use crate::keyspace::{Timestamp, TimestampError};
+pub(crate) use wal_prefix::wal_of;
 pub use wal_prefix::wal_prefix;

@@ -63,7 +63,7 @@ async fn copy(ancestor: &Ancestor, safekeepers: &[Endpoint], position: usize) ->
 }
 
 /// Position and bytes of an XLogData; keepalives are nothing.
-fn wal_of(mut message: Bytes) -> Option<(u64, Bytes)> {
+pub(crate) fn wal_of(mut message: Bytes) -> Option<(u64, Bytes)> {
     if message.first() != Some(&b'w') || message.len() < 25 {
         return None;
     }

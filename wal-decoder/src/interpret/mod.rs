@@ -13,6 +13,7 @@ mod blocks;
 mod error;
 mod heap;
 mod multixact;
+pub mod row_changes;
 mod slru;
 mod storage;
 mod xact;

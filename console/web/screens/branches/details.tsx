@@ -96,7 +96,7 @@ export function Details({ project, branch, branches, close }: DetailsProps) {
             Make default
           </button>
         )}
-        {parent && opens("compare", "Schema diff")}
+        {parent && opens("compare", "Compare and merge")}
         {parent && !owner && opens("reset", "Reset to parent")}
         {isChangeable && opens("delete", "Delete branch", "danger")}
       </div>

@@ -198,7 +198,7 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
           <p>This has no WHERE, so it changes or deletes all rows of its table, and is committed at once:</p>
           <pre class="sql-asked">{changesAll(asked.running.parts!)}</pre>
           <p>
-            Run <code>BEGIN;</code> first to review the result before you commit. After the commit, <em>Revert</em> can restore the branch.
+            Run <code>BEGIN;</code> first to review the result before you commit. After the commit, <em>Revert</em> can undo the transaction.
           </p>
         </Confirm>
       )}

@@ -4,6 +4,7 @@
 
 #![warn(missing_docs)]
 
+pub mod history;
 pub mod ownership;
 pub mod pageserver;
 pub mod restore;

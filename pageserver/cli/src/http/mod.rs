@@ -6,8 +6,10 @@
 //! - `tenants`: tenants and memory budgets.
 //! - `ownership`: which pageserver serves a tenant.
 //! - `branches`: branches and time.
+//! - `history`: changed blocks and committed transactions.
 
 mod branches;
+mod history;
 mod layers;
 mod ownership;
 mod pages;
@@ -44,6 +46,7 @@ pub fn routes(base: described::Routes, pageserver: Arc<Pageserver>) -> Router {
         .merge(timelines::routes())
         .merge(layers::routes())
         .merge(pages::routes())
+        .merge(history::routes())
         .merge(branches::routes());
     base.merge(own.with_state(pageserver)).into_router("OgelBase pageserver")
 }

@@ -1,7 +1,7 @@
 // One transaction that takes many requests. It is there whole at its end, or nothing of it is.
 import { type Answer, type Problem, UNSURE } from "../../../api";
 import { type Saved, leave, openSession } from "../../../parts/database";
-import { ASK_MARK, PASS_SAVEPOINTS, readMark } from "../../../parts/mark";
+import { ASK_MARK, readMark } from "../../../parts/mark";
 import { type Cell, type SessionWanted, type SqlError, cancel, close, run } from "../../../sql";
 
 /** What came of something that was run. */
@@ -70,9 +70,7 @@ export class Transaction {
 
   /** Keeps all that was done. */
   async commit(): Promise<Answer<Saved>> {
-    const passed = await this.run(PASS_SAVEPOINTS);
-    if (passed.lost) return this.#end(), { problem: passed.lost };
-    const { tags, row, error, lost } = passed.error ? passed : await this.run(`${ASK_MARK}; COMMIT`);
+    const { tags, row, error, lost } = await this.run(`${ASK_MARK}; COMMIT`);
     this.#end();
     if (error) return { problem: { status: 0, code: error.code, message: error.message } };
     if (lost === STOPPED) return { problem: lost };

@@ -1,0 +1,151 @@
+//! Opens the states that a request compares, and the branch that it changes. All SQL logs in as the requested role
+//! (R9).
+
+use std::sync::Arc;
+
+use ogel_api::{
+    history::ApplyRequest,
+    proxy::Use,
+    storage::history::{CommittedTransaction, TransactionPage, TransactionsRequest},
+};
+use ogel_ids::TenantId;
+use ogel_pgwire::{Address, Client, Endpoint, scram::Verifier};
+use row_history::{
+    catalog::Catalog,
+    ledger::{self, Entry, Operation},
+};
+
+use super::{
+    RowHistory,
+    connection::{APPLICATION, Connection, Failure, configure},
+};
+use crate::{
+    databases::{looks::Look, rows::find},
+    problem::Problem,
+    sql::{Wanted, login_failure, login_options},
+    store::{
+        Branch,
+        asker::{self, ASKER},
+    },
+};
+
+/// A diff, undo or merge on one database.
+pub struct Request {
+    pub(super) parts: Arc<RowHistory>,
+    pub(super) tenant: TenantId,
+    pub(super) branch: Branch,
+    pub(super) database: String,
+    pub(super) role: Option<String>,
+    pub(super) tables: Vec<String>,
+    pub(super) is_full: bool,
+}
+
+/// A session on a temporary compute.
+pub(super) struct Session {
+    pub connection: Connection,
+    pub role: String,
+    pub look: Look,
+}
+
+/// A point in a branch's history.
+pub(super) struct State {
+    pub session: Session,
+    pub catalog: Catalog,
+}
+
+/// The branch that an undo or merge changes.
+pub(super) enum Target {
+    /// A temporary copy, so that a preview takes no locks on the branch.
+    Preview(Box<Session>),
+    /// It connects for each use, because the compute may be suspended while the states are compared.
+    Branch { branch: Box<Branch>, password: Option<String>, connection: Option<Box<Connection>> },
+}
+
+impl Request {
+    async fn session(&self, branch: &Branch, at: Option<String>) -> Result<Session, Problem> {
+        let (moments, of) = (self.parts.moments.clone(), branch.clone());
+        // The start runs to its end even if the request is cancelled, and the compute is then removed.
+        let started = tokio::spawn(ASKER.scope(asker::key(), async move { moments.look_at(&of, at).await }));
+        let look = started.await.map_err(Problem::internal)??;
+        self.parts.hosts.prepare_comparison(&look.compute, &self.database).await?;
+        let role = match &self.role {
+            Some(role) => role.clone(),
+            None => {
+                let databases = self.parts.hosts.catalog(&look.compute).await?.databases;
+                let database = databases.into_iter().find(|database| database.name == self.database);
+                database.ok_or_else(|| Problem::not_found("database at that time", &self.database))?.owner
+            }
+        };
+        let (password, verifier) = self.parts.moments.allow_login(&branch.project, &look, &role).await?;
+        let keys = verifier.parse::<Verifier>().ok().and_then(|verifier| verifier.keys_of(&password));
+        let keys = keys.ok_or_else(|| Problem::internal("could not derive SCRAM keys from a generated password"))?;
+        let server = Endpoint::with_keys(Address::Tcp(look.address.clone()), keys);
+        let client = Client::connect(&configure(login_options(server, &self.database, &role))).await;
+        Ok(Session { connection: Connection::new(client.map_err(login_failure)?), role, look })
+    }
+
+    /// `at` is a time or an LSN; `None` means now.
+    pub(super) async fn state(&self, branch: &Branch, at: Option<String>) -> Result<State, Problem> {
+        let mut session = self.session(branch, at).await?;
+        let catalog = session.connection.json(&Catalog::query()).await?;
+        Ok(State { session, catalog })
+    }
+
+    pub(super) async fn target(&self, branch: &Branch, request: &ApplyRequest) -> Result<Target, Problem> {
+        Ok(match request.dry_run {
+            true => Target::Preview(Box::new(self.session(branch, None).await?)),
+            false => Target::Branch {
+                branch: Box::new(branch.clone()),
+                password: request.password.clone(),
+                connection: None,
+            },
+        })
+    }
+
+    pub(super) async fn connect<'a>(&self, target: &'a mut Target) -> Result<&'a mut Connection, Problem> {
+        let (branch, password, connection) = match target {
+            Target::Preview(session) => return Ok(&mut session.connection),
+            Target::Branch { branch, password, connection } => (branch, password.clone(), connection),
+        };
+        let (database, role) = (Some(self.database.clone()), self.role.clone());
+        let wanted = Wanted { branch: Some(branch.id.clone()), database, role, password, at: None };
+        let found = self.parts.targets.find(&branch.project, wanted).await?;
+        let client = self.parts.targets.connect(&found, configure).await?;
+        self.parts.watches.note_use([Use {
+            endpoint: found.endpoint,
+            application: APPLICATION.to_owned(),
+            statements: 1,
+        }]);
+        let (project, id) = (branch.project.clone(), branch.id.clone());
+        if self.parts.store.with(move |tx| find::branch(tx, &project, &id)).await?.timeline != branch.timeline {
+            return Err(Problem::rule(format!(
+                "branch {} was reset or upgraded in the meantime, so nothing was changed; hint: try again",
+                branch.name
+            )));
+        }
+        Ok(connection.insert(Box::new(Connection::new(client))))
+    }
+
+    pub(super) async fn transaction(&self, xid: u64) -> Result<CommittedTransaction, Problem> {
+        let request = TransactionsRequest { database: self.database.clone(), xid: Some(xid), ..Default::default() };
+        let mut page: TransactionPage =
+            self.parts.storage.scan((self.tenant, self.branch.timeline), "transactions", &request).await?;
+        let mut transaction = page.transactions.pop().ok_or_else(|| {
+            Problem::rule(format!(
+                "transaction {xid} did not commit on {} within its retained history; hint: `ogel history` lists the \
+                 transactions",
+                self.branch.name
+            ))
+        })?;
+        // Its earlier records are lost, so they may have changed anything.
+        transaction.changes_catalog |= page.is_incomplete;
+        Ok(transaction)
+    }
+}
+
+pub(super) async fn ledger_entries(connection: &mut Connection, operation: Operation) -> Result<Vec<Entry>, Failure> {
+    match connection.has_row(&ledger::exists()).await? {
+        true => connection.json(&operation.entries()).await,
+        false => Ok(Vec::new()),
+    }
+}

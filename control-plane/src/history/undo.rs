@@ -1,0 +1,116 @@
+//! Reverses a transaction: applies the difference between the states after and before its commit record.
+
+use futures::try_join;
+use ogel_api::{
+    history::{ApplyRequest, HistoryLine},
+    storage::history::CommittedTransaction,
+};
+use row_history::{
+    catalog::Table,
+    ledger::{Entry, Operation},
+    output::short_name,
+    pairing::Purpose,
+    schema::{SchemaChange, altered},
+};
+
+use super::{
+    apply::{Change, large_objects},
+    compare::{Compare, Differences},
+    output::Output,
+    states::{Request, State, ledger_entries},
+};
+use crate::problem::Problem;
+
+fn already_undone(xid: u64, entry: &Entry) -> Problem {
+    let message = format!("transaction {xid} was already undone by transaction {}", entry.xid);
+    Problem { code: "ALREADY_UNDONE", ..Problem::rule(message) }
+}
+
+/// With `--table`, only rows are restored, so the named tables must have the same definition before and after.
+fn check_unaltered(xid: u64, differences: &Differences) -> Result<(), Problem> {
+    let shape = |table: &Table| {
+        let columns = table.columns.iter().map(|column| (column.number, column.name.clone(), column.type_name.clone()));
+        (table.name.clone(), columns.collect::<Vec<_>>())
+    };
+    for pair in &differences.considered {
+        match pair {
+            [Some(after), Some(before)] if shape(after) != shape(before) => {
+                return Err(altered(xid, &format!("table {}", short_name(&before.name))).into());
+            }
+            [None, Some(table)] | [Some(table), None] => {
+                return Err(Problem::rule(format!(
+                    "cannot undo transaction {xid} for single tables, because it created or dropped {}; hint: omit --table",
+                    short_name(&table.name)
+                )));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+impl Request {
+    async fn undoable(&self, request: &ApplyRequest) -> Result<CommittedTransaction, Problem> {
+        let xid = request.xid.ok_or_else(|| Problem::bad_request("xid is required"))?;
+        let transaction = self.transaction(xid).await?;
+        if request.source_lsn.is_some_and(|lsn| lsn != transaction.lsn) {
+            return Err(Problem::rule(format!(
+                "transaction {xid} is not the one that was previewed, because the branch was reset; hint: preview it again"
+            )));
+        }
+        if transaction.changes_large_objects && self.tables.is_empty() {
+            return Err(large_objects());
+        }
+        if transaction.tables.is_empty() && !transaction.changes_catalog {
+            return Err(Problem::rule(format!(
+                "transaction {xid} changed no logged table in database {}; hint: select another database with --database",
+                self.database
+            )));
+        }
+        Ok(transaction)
+    }
+
+    async fn reverse_schema(&self, xid: u64, [old, new]: [&mut State; 2]) -> Result<SchemaChange, Problem> {
+        let [mut before, mut after] = self.schemas([old, new], [None, None]).await?;
+        if before.entries != after.entries {
+            [before, after] = self.schemas([old, new], [Some(after.entries), Some(before.entries)]).await?;
+        }
+        Ok(SchemaChange::reverse(xid, &before, &after)?)
+    }
+
+    pub async fn undo(self, request: ApplyRequest, output: Output) -> Result<HistoryLine, Problem> {
+        let CommittedTransaction { xid, before_lsn, lsn, changes_catalog, .. } = self.undoable(&request).await?;
+        let operation = Operation::Undo { xid, lsn };
+        output.progress("starting temporary computes".to_owned()).await;
+        let target = async {
+            let mut target = self.target(&self.branch, &request).await?;
+            let entries = ledger_entries(self.connect(&mut target).await?, operation).await?;
+            match entries.iter().find(|entry| entry.relation.is_empty()) {
+                Some(entry) => Err(already_undone(xid, entry)),
+                None => Ok((target, entries)),
+            }
+        };
+        let [before, after] = [before_lsn, lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
+        let (mut before, mut after, (mut target, entries)) = try_join!(before, after, target)?;
+
+        let mut schema = SchemaChange::default();
+        if changes_catalog && self.tables.is_empty() {
+            output.progress("comparing the schemas".to_owned()).await;
+            schema = self.reverse_schema(xid, [&mut before, &mut after]).await?;
+        }
+        let includes = |table: &Table| entries.iter().all(|entry| entry.relation != table.name);
+        let mut differences = Differences::default();
+        let compare = Compare { old: &mut after, new: &mut before, purpose: Purpose::Undo, includes: &includes };
+        self.compare(compare, &mut differences, &output).await?;
+        drop(after);
+        if !self.tables.is_empty() {
+            check_unaltered(xid, &differences)?;
+        }
+        if let Some(entry) = entries.first().filter(|_| differences.tables.is_empty() && schema.is_empty()) {
+            return Err(already_undone(xid, entry));
+        }
+        let change =
+            Change { operation, entries, differences, schema, source_name: "the undo", target_name: &self.branch.name };
+        self.apply(&change, (&mut before, &mut target), &request, &output).await.map(HistoryLine::Apply)
+    }
+}

@@ -1,0 +1,185 @@
+//! `ogel undo` and `ogel branch merge`: a preview, a confirmation, and the change.
+
+use std::process::ExitCode;
+
+use anyhow::{bail, ensure};
+use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, HistoryLine, OnConflict, RowConflict};
+use row_history::output::{printable, short_name, summary};
+use serde_json::json;
+
+use super::{Scope, diff::say_not_compared, response::Response};
+use crate::{
+    commands::{confirm, line, say},
+    layout::Layout,
+    target::{self, Named, Project},
+};
+
+const CONFLICTS_STATUS: u8 = 3;
+
+/// Options of `ogel undo`.
+#[derive(clap::Args)]
+#[command(after_help = "Exits with status 3 if conflicts prevent the undo. Nothing is changed in that case.")]
+pub struct UndoArgs {
+    /// ID of the transaction, from `ogel history`
+    xid: u64,
+    /// Branch [default: the project's default branch]
+    #[arg(long, short, value_name = "BRANCH")]
+    branch: Option<String>,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    named: Named,
+}
+
+/// Options of `ogel branch merge`.
+#[derive(clap::Args)]
+#[command(after_help = "Exits with status 3 if conflicts prevent the merge. Nothing is changed in that case.")]
+pub struct MergeArgs {
+    /// Name of the branch whose changes to apply
+    name: String,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(clap::Args)]
+struct Options {
+    /// Preview the result on a temporary copy, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Apply the changes without a preview or a prompt
+    #[arg(long, short)]
+    yes: bool,
+    /// What to do with a row that the target has changed too
+    #[arg(long, value_name = "ACTION", default_value = "stop")]
+    on_conflict: Action,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Action {
+    /// Change nothing
+    Stop,
+    /// Leave that row as it is, and change the others
+    Keep,
+    /// Change that row anyway
+    Overwrite,
+}
+
+pub async fn undo(layout: &Layout, args: &UndoArgs, json: bool) -> anyhow::Result<ExitCode> {
+    let project = target::project(layout, args.named.project.as_deref()).await?;
+    let branch = project.branch(args.branch.as_deref()).await?;
+    run(&project, (&branch, "undo"), Some(args.xid), &args.options, json).await
+}
+
+pub async fn merge(layout: &Layout, named: &Named, args: &MergeArgs, json: bool) -> anyhow::Result<ExitCode> {
+    let project = target::project(layout, named.project.as_deref()).await?;
+    let branch = project.branch(Some(&args.name)).await?;
+    run(&project, (&branch, "merge"), None, &args.options, json).await
+}
+
+async fn send(project: &Project, (branch, route): (&str, &str), request: &ApplyRequest) -> anyhow::Result<ApplyReport> {
+    match Response::open(project, branch, route, request).await?.next().await? {
+        HistoryLine::Apply(report) => Ok(report),
+        _ => bail!("the control plane returned an unexpected line"),
+    }
+}
+
+async fn run(
+    project: &Project,
+    route: (&str, &str),
+    xid: Option<u64>,
+    options: &Options,
+    json: bool,
+) -> anyhow::Result<ExitCode> {
+    let asks = !options.yes && !options.dry_run;
+    ensure!(
+        !asks || confirm::can_ask(),
+        "this command changes data; hint: preview it with --dry-run, or confirm with --yes"
+    );
+    let on_conflict = match options.on_conflict {
+        Action::Stop => OnConflict::Stop,
+        Action::Keep => OnConflict::Keep,
+        Action::Overwrite => OnConflict::Overwrite,
+    };
+    let (dry_run, scope) = (asks || options.dry_run, options.scope.request());
+    let mut request = ApplyRequest { xid, dry_run, on_conflict, scope, ..ApplyRequest::default() };
+    let mut previewed = None;
+    let report = loop {
+        let report = tokio::select! {
+            report = send(project, route, &request) => report?,
+            _ = tokio::signal::ctrl_c(), if !request.dry_run => {
+                say("cancelled; if the commit had already begun, `ogel history` lists it; repeating the command is safe");
+                return Ok(ExitCode::from(130));
+            }
+        };
+        if !(asks && report.outcome == ApplyOutcome::Ready) {
+            break report;
+        }
+        let details = details(&report);
+        eprintln!("{}", details.join("\n"));
+        ensure!(confirm::is_agreed(&format!("Apply this to {}?", report.target))?, "nothing was changed");
+        (request.dry_run, request.source_lsn, previewed) = (false, Some(report.source_lsn), Some(details));
+    };
+    if json {
+        line(&format!("{:#}", json!(report)));
+    } else {
+        let details = Some(details(&report)).filter(|details| previewed.as_ref() != Some(details));
+        line(
+            &details
+                .into_iter()
+                .flatten()
+                .chain([conclusion(project, &report, options)])
+                .collect::<Vec<_>>()
+                .join("\n"),
+        );
+        say_not_compared(&report.not_compared);
+    }
+    Ok(if report.outcome == ApplyOutcome::Conflicts { ExitCode::from(CONFLICTS_STATUS) } else { ExitCode::SUCCESS })
+}
+
+fn conflict(RowConflict { table, key, message, .. }: &RowConflict) -> String {
+    match (table.is_empty(), key.is_empty()) {
+        (true, _) => format!("conflict: {message}"),
+        (false, true) => format!("conflict: {}: {message}", short_name(table)),
+        (false, false) => format!("conflict: {} ({key}): {message}", short_name(table)),
+    }
+}
+
+fn details(report: &ApplyReport) -> Vec<String> {
+    let more = |count: u64, listed: usize, what: &str| {
+        Some(count.saturating_sub(listed as u64)).filter(|rest| *rest > 0).map(|rest| format!("and {rest} more {what}"))
+    };
+    let labelled =
+        |label: &str, items: &[String]| items.iter().map(|item| format!("{label}{item}")).collect::<Vec<_>>();
+    let mut lines =
+        [labelled("restore ", &report.restored), labelled("drop ", &report.dropped), summary(&report.tables)].concat();
+    lines.extend(report.conflicts.iter().map(conflict));
+    lines.extend(more(report.conflict_count, report.conflicts.len(), "conflicts"));
+    lines.extend(labelled("already equal: ", &report.already_equal));
+    lines.extend(more(report.already_equal_count, report.already_equal.len(), "rows that are already equal"));
+    lines.extend(
+        report.locked.iter().map(|table| format!("other writes to {} wait during the operation", short_name(table))),
+    );
+    lines.extend(labelled("warning: ", &report.warnings));
+    lines.iter().map(|line| printable(line)).collect()
+}
+
+fn conclusion(project: &Project, report: &ApplyReport, options: &Options) -> String {
+    match (report.outcome, report.xid) {
+        (ApplyOutcome::Applied, Some(xid)) => {
+            let database = options.scope.database.as_ref().map(|name| format!(" -d {name}")).unwrap_or_default();
+            let place = format!("-b {}{database}{}", report.target, project.option());
+            format!("Committed as transaction {xid}. To reverse it: ogel undo {xid} {place}")
+        }
+        (ApplyOutcome::Conflicts, _) if report.conflicts.iter().all(|conflict| conflict.can_override) => {
+            "Nothing was changed. Choose --on-conflict keep or overwrite, or edit the rows.".to_owned()
+        }
+        (ApplyOutcome::Conflicts, _) => {
+            "Nothing was changed. --on-conflict cannot resolve all of these conflicts, so edit the rows first."
+                .to_owned()
+        }
+        (ApplyOutcome::NoChanges, _) => "There are no row changes to apply.".to_owned(),
+        _ => format!("This can be applied to {}. Nothing was changed.", report.target),
+    }
+}

@@ -1,0 +1,136 @@
+//! Streams the WAL that leads to a position, from the timeline and its ancestors.
+
+use std::{ops::Range, time::Duration};
+
+use anyhow::Context;
+use ogel_ids::Lsn;
+use ogel_pgwire::{ConnectOptions, Endpoint, WireError};
+use tokio::time::{Instant, timeout_at};
+use wal_decoder::{
+    interpret::row_changes::{RowEvent, classify, is_relevant},
+    record::ParsedRecord,
+    stream::StreamDecoder,
+};
+
+use super::HistoryError;
+use crate::{
+    branch::wal_of,
+    nearest,
+    timeline::{InUse, Timeline},
+};
+
+/// The next safekeeper is asked if one sends no WAL for this long.
+const SILENCE: Duration = Duration::from_secs(15);
+
+/// Receives each event with the extent of its record.
+pub type Visitor<'a> = &'a mut (dyn FnMut(Range<Lsn>, RowEvent) + Send);
+
+/// The timelines whose WAL leads to `lsn`, newest first, each with the end of its part.
+pub fn lineage(timeline: &InUse, lsn: Lsn) -> Vec<(InUse, Lsn)> {
+    let parent = |(timeline, lsn): &(InUse, Lsn)| {
+        timeline.ancestor.as_ref().map(|ancestor| (ancestor.timeline.clone(), ancestor.lsn.min(*lsn)))
+    };
+    std::iter::successors(Some((timeline.clone(), lsn)), parent).collect()
+}
+
+/// Visits the records in `range` in order. Both of its ends must be ends of records.
+pub async fn scan(
+    safekeepers: &[Endpoint],
+    timeline: &InUse,
+    range: Range<Lsn>,
+    visit: Visitor<'_>,
+) -> Result<(), HistoryError> {
+    for (timeline, end) in lineage(timeline, range.end).into_iter().rev() {
+        let start = range.start.max(timeline.start_lsn);
+        if start < end {
+            scan_own(safekeepers, &timeline, start..end, visit).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Scans WAL of one timeline, which is decoded with that timeline's version of PostgreSQL (R8).
+async fn scan_own(
+    safekeepers: &[Endpoint],
+    timeline: &Timeline,
+    range: Range<Lsn>,
+    visit: Visitor<'_>,
+) -> Result<(), HistoryError> {
+    let system_id = Some(timeline.system_identifier);
+    let decoder = StreamDecoder::new(timeline.pg_version, range.start, timeline.wal_segment_size, system_id);
+    let mut stream = Stream { timeline, decoder: decoder.context("could not decode the WAL")?, end: range.end, visit };
+    let mut failures = Vec::new();
+    for position in 0..safekeepers.len() {
+        match stream.read(safekeepers, position).await? {
+            Ok(()) => return Ok(()),
+            Err(error) => failures.push(error),
+        }
+    }
+    let reasons = failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let is_expired = stream.decoder.fed_until() < timeline.cutoff() || timeline.is_retired();
+    if is_expired && failures.iter().any(|error| matches!(error, WireError::Server(_))) {
+        tracing::debug!(timeline = %timeline.id, reasons, "the safekeepers no longer have the WAL for row history");
+        return Err(HistoryError::MissingWal);
+    }
+    Err(HistoryError::Safekeepers(reasons))
+}
+
+struct Stream<'a> {
+    timeline: &'a Timeline,
+    decoder: StreamDecoder,
+    end: Lsn,
+    visit: Visitor<'a>,
+}
+
+impl Stream<'_> {
+    /// Continues from one safekeeper. After the inner error, another safekeeper can take over.
+    async fn read(&mut self, safekeepers: &[Endpoint], position: usize) -> anyhow::Result<Result<(), WireError>> {
+        let options = |safekeeper: &Endpoint| {
+            ConnectOptions::new(safekeeper.clone())
+                .parameter("replication", "true")
+                .parameter("application_name", "row history")
+                .setting("ogel.tenant", self.timeline.tenant)
+                .setting("ogel.timeline", self.timeline.id)
+        };
+        let command = format!("START_REPLICATION PHYSICAL {} TIMELINE 1", self.decoder.fed_until());
+        let opened = match nearest::connect(safekeepers, position, options).await {
+            Ok((_, client)) => client.copy_both(&command).await,
+            Err(error) => Err(error),
+        };
+        let (mut reader, _writer) = match opened {
+            Ok(halves) => halves,
+            Err(error) => return Ok(Err(error)),
+        };
+        let mut deadline = Instant::now() + SILENCE;
+        while self.decoder.fed_until() < self.end {
+            let message = match timeout_at(deadline, reader.receive()).await {
+                Ok(Ok(Some(message))) => message,
+                Ok(Ok(None)) => return Ok(Err(WireError::Closed)),
+                Ok(Err(error)) => return Ok(Err(error)),
+                Err(_) => return Ok(Err(WireError::TimedOut("waiting for WAL"))),
+            };
+            let Some((start, mut wal)) = wal_of(message) else { continue };
+            if Lsn(start) != self.decoder.fed_until() {
+                return Ok(Err(WireError::Malformed("the WAL stream has a gap")));
+            }
+            wal.truncate(usize::try_from(self.end.0 - start).unwrap_or(usize::MAX));
+            self.decoder.feed(wal);
+            self.decode().context("could not decode the WAL")?;
+            // Ingest and page requests share this thread.
+            tokio::task::yield_now().await;
+            deadline = Instant::now() + SILENCE;
+        }
+        Ok(Ok(()))
+    }
+
+    fn decode(&mut self) -> anyhow::Result<()> {
+        while let Some(record) = self.decoder.next_record()? {
+            if is_relevant(record.rmid())
+                && let Some(event) = classify(self.timeline.pg_version, &ParsedRecord::parse(&record.bytes)?)?
+            {
+                (self.visit)(record.start..record.end, event);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,160 @@
+//! The tables of one database state, as its system catalogs describe them.
+
+use std::collections::{BTreeSet, HashMap};
+
+use ogel_api::storage::history::{BlockChanges, LEDGER_SCHEMA};
+use serde::Deserialize;
+
+use crate::{Refusal, quote::identifier};
+
+/// Selects one row per [`Table`]. Further conditions on `pg_class c` can be appended.
+pub(crate) const TABLES: &str = include_str!("tables.sql");
+/// Returns one JSON array of [`EnumLabel`].
+pub const ENUM_LABELS: &str = "
+    SELECT coalesce(json_agg(json_build_object(
+        'oid', oid::int8, 'type_name', enumtypid::regtype, 'label', enumlabel)), '[]') FROM pg_enum";
+pub const DATABASE_SIZE: &str = "SELECT pg_size_pretty(pg_database_size(current_database()))";
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Column {
+    pub name: String,
+    pub number: i16,
+    pub type_name: String,
+    pub has_user_type: bool,
+    pub is_generated: bool,
+    /// The value of rows that are older than the column.
+    pub missing: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct KeyColumn {
+    pub name: String,
+    /// The equality operator of the index.
+    pub operator: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Table {
+    pub oid: u32,
+    /// Qualified, and quoted for SQL.
+    pub name: String,
+    /// The schema and the table, unquoted.
+    pub path: [String; 2],
+    pub file: u32,
+    pub tablespace: u32,
+    /// `relkind`.
+    pub kind: char,
+    pub is_heap: bool,
+    pub is_logged: bool,
+    pub columns: Vec<Column>,
+    pub key: Vec<KeyColumn>,
+    /// The partitioned tables that contain it.
+    pub ancestors: Vec<[String; 2]>,
+}
+
+impl Table {
+    pub fn is_comparable(&self) -> bool {
+        self.kind == 'r' && self.is_logged
+    }
+
+    pub fn is_ledger(&self) -> bool {
+        self.path[0] == LEDGER_SCHEMA
+    }
+
+    pub fn writable_columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| !column.is_generated)
+    }
+
+    pub fn key_names(&self) -> Vec<&str> {
+        self.key.iter().map(|column| column.name.as_str()).collect()
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct EnumLabel {
+    oid: u32,
+    type_name: String,
+    label: String,
+}
+
+/// The name of an enum type in which a label was renamed between two states.
+pub fn renamed_enum<'a>(one: &'a [EnumLabel], other: &[EnumLabel]) -> Option<&'a str> {
+    let labels: HashMap<_, _> = other.iter().map(|label| ((label.oid, &label.type_name), &label.label)).collect();
+    let is_renamed =
+        |label: &&EnumLabel| labels.get(&(label.oid, &label.type_name)).is_some_and(|now| **now != label.label);
+    one.iter().find(is_renamed).map(|label| label.type_name.as_str())
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub struct Catalog {
+    /// OID of the database.
+    pub database: u32,
+    pub major_version: u32,
+    pub tables: Vec<Table>,
+    pub enum_labels: Vec<EnumLabel>,
+    /// The files of the catalogs that define the schema.
+    schema_files: Vec<u32>,
+    large_object_files: Vec<u32>,
+}
+
+impl Catalog {
+    /// Returns one JSON value.
+    pub fn query() -> String {
+        format!(
+            "SELECT json_build_object(
+                'database', (SELECT oid::int8 FROM pg_database WHERE datname = current_database()),
+                'major_version', current_setting('server_version_num')::int / 10000,
+                'tables', (SELECT coalesce(json_agg(t ORDER BY t.name COLLATE \"C\"), '[]') FROM ({TABLES}) t),
+                'enum_labels', ({ENUM_LABELS}),
+                'schema_files', ARRAY(SELECT pg_relation_filenode(oid)::int8 FROM pg_class
+                    WHERE oid < 16384 AND relkind = 'r' AND NOT relisshared
+                    AND relname !~ '^pg_(statistic(_ext_data)?$|largeobject)'),
+                'large_object_files', ARRAY(SELECT pg_relation_filenode(oid)::int8 FROM pg_class
+                    WHERE relname IN ('pg_largeobject', 'pg_largeobject_metadata') AND oid < 16384))"
+        )
+    }
+
+    pub fn may_differ_in_schema(&self, other: &Self, changes: Option<&BlockChanges>) -> bool {
+        let is_touched = |changes: &BlockChanges| changes.files.iter().any(|one| self.schema_files.contains(&one.file));
+        self.major_version != other.major_version || changes.is_none_or(is_touched)
+    }
+
+    /// Whether the WAL contains row operations on large objects.
+    pub fn differs_in_large_objects(&self, other: &Self, changes: Option<&BlockChanges>) -> bool {
+        let files = changes.into_iter().flat_map(|changes| &changes.files).filter(|one| !one.blocks.is_empty());
+        files.map(|one| one.file).any(|file| [self, other].iter().any(|side| side.large_object_files.contains(&file)))
+    }
+}
+
+/// The tables that a user has named.
+#[derive(Debug, Clone, Default)]
+pub struct Selection(Option<BTreeSet<[String; 2]>>);
+
+impl Selection {
+    /// An unqualified name means the table in `public`, or else the only one of that name. No names select all tables.
+    pub fn resolve(names: &[String], catalogs: [&Catalog; 2]) -> Result<Self, Refusal> {
+        let tables = || catalogs.iter().flat_map(|catalog| &catalog.tables).filter(|table| !table.is_ledger());
+        let resolve = |name: &String| {
+            let is_meant = |table: &&Table| {
+                let [schema, own] = &table.path;
+                [own, &table.name, &identifier(own), &format!("{schema}.{own}")].contains(&name)
+            };
+            let paths: BTreeSet<_> = tables().filter(is_meant).map(|table| &table.path).collect();
+            match (paths.iter().find(|path| path[0] == "public" || paths.len() == 1), paths.len()) {
+                (Some(path), _) => Ok((*path).clone()),
+                (None, 0) => Err(Refusal(format!("table {name:?} does not exist in either state"))),
+                (None, _) => Err(Refusal(format!("several schemas have a table {name:?}; hint: write SCHEMA.TABLE"))),
+            }
+        };
+        let paths = names.iter().map(resolve).collect::<Result<_, _>>()?;
+        Ok(Self((!names.is_empty()).then_some(paths)))
+    }
+
+    pub fn is_all(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub fn contains(&self, table: &Table) -> bool {
+        self.0.as_ref().is_none_or(|paths| table.ancestors.iter().chain([&table.path]).any(|path| paths.contains(path)))
+    }
+}

@@ -1,0 +1,59 @@
+//! The SQL, the decisions and the output of diff, undo and merge. Pure: `control-plane/src/history/` runs the SQL.
+//!
+//! The pageserver names the blocks in which two states can differ. Two temporary computes read those blocks, so
+//! PostgreSQL handles visibility, TOAST and types. The result is a set of pairs `(old_row, new_row)` per table, each
+//! row a `text[]`. Undo and merge apply such pairs to a branch, three-way and in one transaction.
+//!
+//! - [`catalog`]: the tables of one state.
+//! - [`pairing`]: which tables of two states to compare, and how.
+//! - [`compare`]: the SQL that produces the pairs.
+//! - [`plan`]: the SQL that applies the pairs of one table. [`foreign_keys`] and [`sequences`] complete it.
+//! - [`schema`]: the DDL that reverses `DROP` and `CREATE`.
+//! - [`ledger`]: the record of undos and merges, and the base of a merge.
+//! - [`output`]: text and SQL for users.
+//!
+//! The numbers R1 to R18 refer to `docs/hazards.md`.
+
+pub mod catalog;
+pub mod compare;
+pub mod foreign_keys;
+pub mod ledger;
+pub mod output;
+pub mod pairing;
+pub mod plan;
+mod quote;
+pub mod schema;
+pub mod sequences;
+
+/// Why an operation is not possible. Nothing has been changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Refusal(pub String);
+
+/// The settings of every session. They make the text of a value exact and the same on all sides (R7), turn row-level
+/// security into an error (R9), and override what users have set for their roles and databases.
+pub const SETTINGS: [(&str, &str); 22] = [
+    ("search_path", "pg_catalog,pg_temp"),
+    ("row_security", "off"),
+    ("DateStyle", "ISO"),
+    ("IntervalStyle", "postgres"),
+    ("TimeZone", "UTC"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+    ("lc_monetary", "C"),
+    ("array_nulls", "on"),
+    ("xmloption", "content"),
+    ("standard_conforming_strings", "on"),
+    ("quote_all_identifiers", "off"),
+    ("default_transaction_read_only", "off"),
+    ("default_transaction_isolation", "read committed"),
+    ("exit_on_error", "off"),
+    ("statement_timeout", "0"),
+    ("transaction_timeout", "0"),
+    ("idle_session_timeout", "0"),
+    ("enable_tidscan", "on"),
+    ("jit", "off"),
+    // These two release the locks if the control plane hangs or disconnects.
+    ("idle_in_transaction_session_timeout", "1min"),
+    ("client_connection_check_interval", "1s"),
+];

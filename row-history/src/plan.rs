@@ -1,0 +1,406 @@
+//! The SQL that applies the pairs of one table to the target, three-way and column by column.
+//!
+//! The array `present` holds the target's row: the compared columns, then its other writable columns, then its
+//! generated columns. `wanted` holds the first two parts, or only the first for a new row.
+
+use std::ops::Range;
+
+use ogel_api::history::{OnConflict, RowConflict, TableChanges};
+use serde::Deserialize;
+
+use crate::{
+    Refusal,
+    catalog::{Column, TABLES, Table},
+    compare::Comparison,
+    foreign_keys::{Check, FOREIGN_KEYS, ForeignKey},
+    output::{short_name, show},
+    quote::{identifier, join, literal, nullable, text_array, text_of},
+};
+
+/// Conflicts and already equal rows that are listed per table.
+const MAX_LISTED: usize = 100;
+
+/// The table on the target.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Target {
+    table: Table,
+    foreign_keys: Vec<ForeignKey>,
+    /// A constraint that replica mode does not enforce, or a trigger or rule that it would run (R10, R11).
+    obstacle: Option<String>,
+    has_always_trigger: bool,
+}
+
+impl Target {
+    /// Returns the target's name for a compared table, or null. An undo follows a later rename by the OID.
+    pub fn find(table: &Table, follows_oid: bool) -> String {
+        let (oid, name) = (if follows_oid { table.oid } else { 0 }, literal(&table.name));
+        format!(
+            "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND oid IN ({oid}, to_regclass({name}))
+             ORDER BY oid <> {oid} LIMIT 1"
+        )
+    }
+
+    /// Returns one JSON value.
+    pub fn query(name: &str) -> String {
+        format!(
+            "SELECT json_build_object('table', t, 'foreign_keys', ARRAY({FOREIGN_KEYS}),
+                 'has_always_trigger', EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t.oid::oid AND tgenabled = 'A'),
+                 'obstacle', (
+                     SELECT 'the deferrable constraint ' || indexrelid::regclass FROM pg_index
+                         WHERE indrelid = t.oid::oid AND NOT indimmediate
+                     UNION ALL SELECT 'the ENABLE REPLICA trigger ' || tgname FROM pg_trigger
+                         WHERE tgrelid = t.oid::oid AND tgenabled = 'R'
+                     UNION ALL SELECT 'the rule ' || rulename FROM pg_rewrite
+                         WHERE ev_class = t.oid::oid AND ev_enabled IN ('R', 'A')
+                     LIMIT 1))
+             FROM ({TABLES} AND c.oid = {}::regclass) t",
+            literal(name)
+        )
+    }
+}
+
+/// What the plan of one table contains.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Summary {
+    pub written: TableChanges,
+    pub conflict_count: u64,
+    /// Conflicts that neither `keep` nor `overwrite` resolves.
+    pub fatal_count: u64,
+    pub equal_count: u64,
+    conflicts: Vec<ListedRow>,
+    equal: Vec<ListedRow>,
+    /// The subscripts of the columns that an update changes.
+    updated_columns: Vec<usize>,
+}
+
+type Row = Option<Vec<Option<String>>>;
+
+#[derive(Debug, Clone, Deserialize)]
+struct ListedRow {
+    old_row: Row,
+    new_row: Row,
+    present: Row,
+}
+
+/// The names of the two sides in messages.
+pub struct Sides<'a> {
+    /// Such as `dev` or `the undo`.
+    pub source: &'a str,
+    pub target: &'a str,
+}
+
+/// A statement, and the number of rows that it must affect.
+pub type Write = (String, u64);
+
+pub struct Plan<'a> {
+    comparison: &'a Comparison,
+    source: &'a TableChanges,
+    target: Target,
+    columns: Vec<Column>,
+    /// The positions in `columns` of the writable columns that were not compared.
+    extra: Range<usize>,
+    /// The condition that finds the row of the pair `c`. `None` for a multiset.
+    lookup: Option<String>,
+}
+
+/// Creates the temporary tables of a comparison on the target. This precedes the transaction, which would otherwise
+/// change system catalogs.
+pub fn create_tables(comparison: &Comparison) -> String {
+    let (number, row) = (comparison.number, r#"text[] COLLATE "C""#);
+    format!(
+        "{};
+         CREATE TABLE pg_temp.plan_{number} (tid tid, is_insertion bool, is_conflict bool, is_equal bool,
+             is_written bool, old_row {row}, new_row {row}, present {row}, wanted {row});
+         CREATE TABLE pg_temp.written_{number} (previous {row}, present {row})",
+        comparison.create_pairs()
+    )
+}
+
+/// Returns the process that has held a lock on a table for the longest time.
+pub fn lock_holder(table: &str) -> String {
+    format!(
+        "SELECT coalesce('process ' || l.pid, 'a prepared transaction')
+         FROM pg_locks l LEFT JOIN pg_stat_activity a USING (pid)
+         WHERE l.relation = to_regclass({}) AND l.granted AND l.mode <> 'AccessShareLock'
+             AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
+             AND l.pid IS DISTINCT FROM pg_backend_pid()
+         ORDER BY a.xact_start LIMIT 1",
+        literal(table)
+    )
+}
+
+impl<'a> Plan<'a> {
+    pub fn new(
+        (comparison, source): (&'a Comparison, &'a TableChanges),
+        target: Target,
+        sides: &Sides<'_>,
+    ) -> Result<Self, Refusal> {
+        let (table, name) = (&target.table, short_name(&target.table.name));
+        let temporal = target.foreign_keys.iter().find(|key| key.is_temporal);
+        let temporal = temporal.map(|key| format!("the temporal foreign key {}", key.name));
+        if let Some(obstacle) = target.obstacle.clone().or(temporal) {
+            return Err(Refusal(format!(
+                "cannot apply changes to {name}, because of {obstacle}; hint: `ogel diff --sql` prints the changes"
+            )));
+        }
+        let counterpart = |column: &Column| {
+            let found =
+                table.writable_columns().find(|own| own.name == column.name && own.type_name == column.type_name);
+            found.cloned().ok_or_else(|| {
+                Refusal(format!(
+                    "{} needs the column {name}.{} of type {}, which {} does not have; hint: migrate {} first",
+                    sides.source, column.name, column.type_name, sides.target, sides.target
+                ))
+            })
+        };
+        let mut columns = comparison.columns.iter().map(counterpart).collect::<Result<Vec<_>, _>>()?;
+        let compared = columns.len();
+        let is_extra = |own: &&Column| comparison.columns.iter().all(|column| column.name != own.name);
+        columns.extend(table.writable_columns().filter(is_extra).cloned());
+        let extra = compared..columns.len();
+        columns.extend(table.columns.iter().filter(|column| column.is_generated).cloned());
+
+        let key = comparison.key.iter().map(|at| columns[*at].name.as_str());
+        let conditions = comparison.key.iter().zip(&table.key).map(|(at, key)| {
+            let (column, type_name) = (identifier(&key.name), &columns[*at].type_name);
+            format!("t.{column} {} (coalesce(c.old_row, c.new_row))[{}]::{type_name}", key.operator, at + 1)
+        });
+        let lookup = (!table.key.is_empty() && key.eq(table.key_names())).then(|| join(conditions, " AND "));
+        Ok(Self { comparison, source, target, columns, extra, lookup })
+    }
+
+    pub fn table(&self) -> &Table {
+        &self.target.table
+    }
+
+    /// R12: rows without a key cannot be locked one by one.
+    pub fn needs_table_lock(&self) -> bool {
+        self.lookup.is_none() && self.source.deleted + self.source.updated > 0
+    }
+
+    fn name(&self) -> String {
+        format!("pg_temp.plan_{}", self.comparison.number)
+    }
+
+    fn written(&self) -> String {
+        format!("pg_temp.written_{}", self.comparison.number)
+    }
+
+    fn present_row(&self) -> String {
+        text_array(self.columns.iter().map(|column| text_of(&column.name)))
+    }
+
+    /// Selects each pair with the target's row, which it locks.
+    fn matched_rows(&self) -> String {
+        let (pairs, table, row) = (self.comparison.pairs(), &self.table().name, self.present_row());
+        match &self.lookup {
+            Some(lookup) => format!(
+                "SELECT c.*, r.* FROM {pairs} c LEFT JOIN LATERAL (
+                     SELECT t.ctid, {row} FROM ONLY {table} t WHERE {lookup} FOR UPDATE) r(tid, present) ON true"
+            ),
+            None if !self.needs_table_lock() => {
+                format!("SELECT *, NULL::tid AS tid, NULL::text[] AS present FROM {pairs}")
+            }
+            // The n-th removal of a value takes its n-th copy.
+            None => format!(
+                "SELECT c.old_row, c.new_row, r.tid, r.present
+                 FROM (SELECT *, row_number() OVER (PARTITION BY old_row) AS copy FROM {pairs}) c
+                 LEFT JOIN (
+                     SELECT s.*, row_number() OVER (PARTITION BY s.present[1:{0}]) AS copy
+                     FROM (SELECT t.ctid, {row} FROM ONLY {table} t OFFSET 0) s(tid, present)
+                     WHERE s.present[1:{0}] IN (SELECT old_row FROM {pairs})
+                 ) r ON r.present[1:{0}] = c.old_row AND r.copy = c.copy",
+                self.extra.start
+            ),
+        }
+    }
+
+    /// Locks the target's rows, and decides under these locks what becomes of each (R12).
+    pub fn decide(&self, on_conflict: OnConflict) -> String {
+        let (plan, Range { start: compared, end: writable }) = (self.name(), self.extra.clone());
+        let (own, extra) = (format!("present[1:{compared}]"), format!("present[{}:{writable}]", compared + 1));
+        let defaults = self.columns[self.extra.clone()].iter().map(|column| nullable(column.missing.as_deref()));
+        let cells = format!("FROM unnest(old_row, new_row, {own}) WITH ORDINALITY u(o, n, p, i)");
+        let mut sql = format!(
+            "INSERT INTO {plan}
+             SELECT tid, old_row IS NULL, is_conflict, is_equal AND NOT is_conflict,
+                 (NOT is_conflict OR {overwrites}) AND wanted IS DISTINCT FROM present[1:{writable}],
+                 CASE WHEN is_conflict OR is_equal THEN old_row END, CASE WHEN is_conflict OR is_equal THEN new_row END,
+                 present, wanted
+             FROM (SELECT *,
+                 CASE WHEN old_row IS NULL THEN coalesce({own} <> new_row, false)
+                     WHEN present IS NULL THEN new_row IS NOT NULL OR {is_multiset}
+                     WHEN new_row IS NULL THEN {own} <> old_row OR {extra} <> {defaults}
+                     WHEN {own} = old_row THEN false
+                     ELSE EXISTS (SELECT {cells}
+                         WHERE o IS DISTINCT FROM n AND p IS DISTINCT FROM o AND p IS DISTINCT FROM n)
+                 END AS is_conflict,
+                 CASE WHEN present IS NULL THEN new_row IS NULL
+                     WHEN old_row IS NULL THEN {own} = new_row
+                     WHEN new_row IS NULL OR {own} = old_row THEN false
+                     ELSE EXISTS (SELECT {cells} WHERE o IS DISTINCT FROM n AND p IS NOT DISTINCT FROM n)
+                 END AS is_equal,
+                 CASE WHEN present IS NULL OR new_row IS NULL THEN new_row
+                     WHEN old_row IS NULL OR {own} = old_row THEN new_row || {extra}
+                     ELSE ARRAY(SELECT CASE WHEN o IS DISTINCT FROM n THEN n ELSE p END {cells} ORDER BY i) || {extra}
+                 END AS wanted
+                 FROM ({matched} OFFSET 0) m OFFSET 0) d;",
+            overwrites = on_conflict == OnConflict::Overwrite,
+            is_multiset = self.lookup.is_none(),
+            defaults = text_array(defaults),
+            matched = self.matched_rows(),
+        );
+        if self.lookup.is_some() && self.source.inserted > 0 && self.source.deleted > 0 {
+            // A key can change its text and stay equal, as 1.0 and 1.00 do. Both pairs then find the same row.
+            sql += &format!(
+                "UPDATE {plan} SET tid = NULL, present = NULL, wanted = wanted[1:{compared}], is_conflict = false,
+                     is_equal = false, is_written = true
+                 WHERE is_insertion AND tid IN (SELECT tid FROM {plan} WHERE is_written AND wanted IS NULL);"
+            );
+        }
+        sql + &format!("ANALYZE {plan} (tid, is_written)")
+    }
+
+    fn referencing_table(&self) -> Option<&str> {
+        self.target.foreign_keys.iter().find(|key| key.is_parent).map(|key| short_name(&key.child))
+    }
+
+    /// Returns the JSON of a [`Summary`].
+    pub fn summarize(&self) -> String {
+        // R16: keeping either of two rows with the same key would give it the children of the other.
+        let is_fatal = match (&self.lookup, self.referencing_table()) {
+            (None, _) => "is_conflict",
+            (Some(_), Some(_)) => "is_conflict AND is_insertion",
+            (Some(_), None) => "false",
+        };
+        let (plan, compared) = (self.name(), self.extra.start);
+        let row = "json_build_object('old_row', old_row, 'new_row', new_row, 'present', present)";
+        let is_update = "is_written AND tid IS NOT NULL AND wanted IS NOT NULL";
+        format!(
+            "SELECT json_build_object(
+                 'written', json_build_object('table', {}, 'inserted', count(*) FILTER (WHERE is_written AND tid IS NULL),
+                     'updated', count(*) FILTER (WHERE {is_update}),
+                     'deleted', count(*) FILTER (WHERE is_written AND wanted IS NULL)),
+                 'conflict_count', count(*) FILTER (WHERE is_conflict), 'fatal_count', count(*) FILTER (WHERE {is_fatal}),
+                 'equal_count', count(*) FILTER (WHERE is_equal),
+                 'conflicts', ARRAY(SELECT {row} FROM {plan} WHERE is_conflict
+                     ORDER BY ({is_fatal}) IS NOT TRUE, tid LIMIT {MAX_LISTED}),
+                 'equal', ARRAY(SELECT {row} FROM {plan} WHERE is_equal LIMIT {MAX_LISTED}),
+                 'updated_columns', ARRAY(SELECT DISTINCT i FROM {plan}, generate_series(1, {compared}) i
+                     WHERE {is_update} AND present[i] IS DISTINCT FROM wanted[i]))
+             FROM {plan}",
+            literal(&self.table().name)
+        )
+    }
+
+    fn key_text(&self, listed: &ListedRow) -> String {
+        let row = listed.old_row.as_ref().or(listed.new_row.as_ref()).map_or(&[][..], Vec::as_slice);
+        let is_shown = |at: &usize| self.comparison.key.is_empty() || self.comparison.key.contains(at);
+        let shown = (0..row.len()).filter(is_shown);
+        join(shown.map(|at| format!("{}={}", self.columns[at].name, show(row[at].as_deref()))), ", ")
+    }
+
+    /// R17: an equal result can hide a lost increment, so these rows are always reported.
+    pub fn equal_rows(&self, summary: &Summary) -> Vec<String> {
+        summary.equal.iter().map(|row| format!("{} ({})", short_name(&self.table().name), self.key_text(row))).collect()
+    }
+
+    pub fn conflicts(&self, summary: &Summary, sides: &Sides<'_>) -> Vec<RowConflict> {
+        let Sides { source, target } = sides;
+        let conflict = |listed: &ListedRow| {
+            let children = self.referencing_table().filter(|_| listed.old_row.is_none());
+            let message = match (&listed.old_row, &listed.new_row, &listed.present, children) {
+                (None, _, _, Some(children)) => format!(
+                    "{source} and {target} have different rows with this key, which {children} references; change one \
+                     of the keys"
+                ),
+                (None, ..) => format!("{source} and {target} have different rows with this key"),
+                (Some(_), _, None, _) if self.lookup.is_none() => format!("{target} no longer has this row"),
+                (Some(_), _, None, _) => format!("{source} updates the row, but {target} has deleted it"),
+                (Some(_), None, ..) => format!("{source} deletes the row, but {target} has changed it"),
+                (Some(old), Some(new), Some(present), _) => {
+                    let is_conflict =
+                        |at: &usize| old[*at] != new[*at] && ![&old[*at], &new[*at]].contains(&&present[*at]);
+                    let cells = (0..old.len()).filter(is_conflict).map(|at| {
+                        let [old, new, present] = [old, new, present].map(|row| show(row[at].as_deref()));
+                        format!(
+                            "column {}: was {old}, {source} has {new}, {target} has {present}",
+                            self.columns[at].name
+                        )
+                    });
+                    join(cells, "; ")
+                }
+            };
+            let can_override = self.lookup.is_some() && children.is_none();
+            RowConflict { table: self.table().name.clone(), key: self.key_text(listed), message, can_override }
+        };
+        summary.conflicts.iter().map(conflict).collect()
+    }
+
+    fn value(&self, subscript: usize) -> String {
+        format!("p.wanted[{subscript}]::{}", self.columns[subscript - 1].type_name)
+    }
+
+    /// Records the written rows if a later check needs them.
+    fn recorded(&self, statement: &str, previous: &str) -> String {
+        if !self.target.has_always_trigger && !self.target.foreign_keys.iter().any(|key| key.is_child) {
+            return statement.to_owned();
+        }
+        let (row, written) = (self.present_row(), self.written());
+        format!("WITH w(previous, present) AS ({statement} RETURNING {previous}, {row}) INSERT INTO {written} TABLE w")
+    }
+
+    fn insert(&self, column_count: usize, condition: &str) -> String {
+        let names = join(self.columns[..column_count].iter().map(|column| identifier(&column.name)), ", ");
+        let statement = format!(
+            "INSERT INTO {} AS t {} OVERRIDING SYSTEM VALUE SELECT {} FROM {} p
+             WHERE p.is_written AND p.wanted IS NOT NULL AND {condition}",
+            self.table().name,
+            if names.is_empty() { names } else { format!("({names})") },
+            join((1..=column_count).map(|subscript| self.value(subscript)), ", "),
+            self.name()
+        );
+        self.recorded(&statement, "NULL::text[]")
+    }
+
+    /// The statements that carry out the plan. With `reinserts`, updated rows are deleted and inserted again, which
+    /// lets them exchange unique values. That needs a table lock: an `UPDATE` that waits for a deleted row skips it
+    /// (R12).
+    pub fn writes(&self, summary: &Summary, reinserts: bool) -> Vec<Write> {
+        let (table, plan) = (&self.table().name, self.name());
+        let TableChanges { inserted, updated, deleted, .. } = summary.written;
+        let delete = format!("DELETE FROM ONLY {table} t USING {plan} p WHERE t.ctid = p.tid AND p.is_written");
+        let mut writes = if reinserts {
+            vec![(delete, deleted + updated), (self.insert(self.extra.end, "p.tid IS NOT NULL"), updated)]
+        } else {
+            let set = |at: &usize| format!("{} = {}", identifier(&self.columns[at - 1].name), self.value(*at));
+            let update = format!(
+                "UPDATE ONLY {table} t SET {} FROM {plan} p WHERE t.ctid = p.tid AND p.is_written AND p.wanted IS NOT NULL",
+                join(summary.updated_columns.iter().map(set), ", ")
+            );
+            vec![(delete + " AND p.wanted IS NULL", deleted), (self.recorded(&update, "p.present"), updated)]
+        };
+        writes.push((self.insert(self.extra.start, "p.tid IS NULL"), inserted));
+        writes.retain(|(_, rows)| *rows > 0);
+        writes
+    }
+
+    /// Returns a row if an `ENABLE ALWAYS` trigger has changed what was written (R10).
+    pub fn verify(&self) -> Option<String> {
+        let (plan, written, compared) = (self.name(), self.written(), self.extra.start);
+        self.target.has_always_trigger.then(|| {
+            format!(
+                "SELECT 1 FROM (SELECT wanted[1:{compared}] FROM {plan} WHERE is_written AND wanted IS NOT NULL
+                     EXCEPT ALL SELECT present[1:{compared}] FROM {written}) changed LIMIT 1"
+            )
+        })
+    }
+
+    pub fn foreign_key_checks(&self) -> Vec<Check> {
+        let keys = || self.target.foreign_keys.iter();
+        let children = keys().filter(|key| key.is_child).map(|key| key.check_child(&self.written(), &self.columns));
+        children
+            .chain(keys().filter(|key| key.is_parent).map(|key| key.check_parent(&self.name(), &self.columns)))
+            .collect()
+    }
+}

@@ -1,0 +1,110 @@
+//! The DDL that reverses a transaction which dropped or created objects. Any other schema change is refused.
+
+use std::collections::HashSet;
+
+use ogel_api::history::SchemaEntries;
+
+use crate::{Refusal, quote::literal};
+
+const PG_CLASS: u32 = 1259;
+const PRE_DATA: usize = 0;
+const POST_DATA: usize = 1;
+
+/// An entry of a dump's table of contents.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Object {
+    /// The catalog that contains it; 0 for a privilege, a comment or the like.
+    catalog: u32,
+    oid: u32,
+    /// Its type, schema, name and owner.
+    description: String,
+}
+
+impl Object {
+    fn parse(entry: &str) -> Option<Self> {
+        let mut words = entry.splitn(3, ' ');
+        let (catalog, oid) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Self { catalog, oid, description: words.next()?.to_owned() })
+    }
+
+    /// Its type, schema and name.
+    pub fn title(&self) -> &str {
+        self.description.rsplit_once(' ').map_or(&self.description, |(title, _owner)| title)
+    }
+
+    /// Returns a row if the object still exists. Otherwise, `DROP` could remove a later object of the same name.
+    pub fn exists(&self) -> String {
+        format!("SELECT 1 WHERE pg_describe_object({}, {}, 0) IS NOT NULL", self.catalog, self.oid)
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct SchemaChange {
+    pub restored: Vec<Object>,
+    pub dropped: Vec<Object>,
+    /// Drops the created constraints and indexes, and restores the dropped tables.
+    pub before_rows: String,
+    /// Drops the created tables, and restores the dropped constraints and indexes.
+    pub after_rows: String,
+}
+
+fn only_in(one: &SchemaEntries, other: &SchemaEntries) -> Vec<Object> {
+    let others: HashSet<&String> = other.entries.iter().collect();
+    one.entries.iter().filter(|entry| !others.contains(entry)).filter_map(|entry| Object::parse(entry)).collect()
+}
+
+/// The type and name of the first entry that differs between two scripts of the same entries.
+fn first_difference(one: &str, other: &str) -> Option<String> {
+    let entries = |script| str::split(script, "\n-- Name: ").skip(1);
+    let others: HashSet<&str> = entries(other).map(str::trim_end).collect();
+    let (name, rest) = entries(one).find(|entry| !others.contains(entry.trim_end()))?.split_once("; Type: ")?;
+    Some(format!("{} {name}", rest.split(';').next()?.to_lowercase()))
+}
+
+pub fn altered(xid: u64, object: &str) -> Refusal {
+    Refusal(format!(
+        "cannot undo transaction {xid}, because it altered {object}; hint: use `ogel psql --at` to read the old values, \
+         or --table to undo its changes to other tables"
+    ))
+}
+
+impl SchemaChange {
+    /// Each dump must be divided by the entries of the other.
+    pub fn reverse(xid: u64, before: &SchemaEntries, after: &SchemaEntries) -> Result<Self, Refusal> {
+        let (mut restored, mut dropped) = (only_in(before, after), only_in(after, before));
+        let is_same = |one: &Object, other: &Object| {
+            one.catalog != 0 && (one.catalog, one.oid) == (other.catalog, other.oid) || one.title() == other.title()
+        };
+        // An object was renamed, given to another owner, or replaced.
+        let changed = restored.iter().find(|one| dropped.iter().any(|other| is_same(one, other))).cloned();
+        if let Some(object) = changed.or_else(|| after.irreversible.first().and_then(|entry| Object::parse(entry))) {
+            return Err(altered(xid, object.title()));
+        }
+        if before.common != after.common {
+            let object = first_difference(&before.common, &after.common);
+            return Err(altered(xid, object.as_deref().unwrap_or("the schema")));
+        }
+        dropped.retain(|object| object.catalog != 0);
+        restored.sort_by_key(|object| object.catalog == 0);
+        Ok(Self {
+            restored,
+            dropped,
+            before_rows: format!("{}\n{}", after.drop[POST_DATA], before.create[PRE_DATA]),
+            after_rows: format!("{}\n{}", after.drop[PRE_DATA], before.create[POST_DATA]),
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.restored.is_empty() && self.dropped.is_empty()
+    }
+
+    /// The OIDs that the restored tables, views and sequences had.
+    pub fn restored_relations(&self) -> Vec<u32> {
+        self.restored.iter().filter(|object| object.catalog == PG_CLASS).map(|object| object.oid).collect()
+    }
+}
+
+/// Returns a row if a table that is about to be dropped, or one of its partitions, has rows.
+pub fn has_rows(table: &str) -> String {
+    format!("LOCK {table} IN ACCESS EXCLUSIVE MODE; SELECT {} FROM {table} LIMIT 1", literal(table))
+}

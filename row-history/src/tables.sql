@@ -1,0 +1,40 @@
+SELECT c.oid::int8, format('%I.%I', n.nspname, c.relname) AS name, ARRAY[n.nspname, c.relname] AS path,
+    c.relfilenode::int8 AS file, c.reltablespace::int8 AS tablespace, c.relkind AS kind, c.relam = 2 AS is_heap,
+    c.relpersistence = 'p' AS is_logged,
+    ARRAY(
+        SELECT json_build_object(
+            'name', a.attname, 'number', a.attnum, 'type_name', format_type(a.atttypid, a.atttypmod),
+            'has_user_type', a.atttypid >= 16384, 'is_generated', a.attgenerated <> '',
+            'missing', array_to_string(a.attmissingval, ''))
+        FROM pg_attribute a
+        WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
+        ORDER BY a.attnum
+    ) AS columns,
+    -- The primary key, or else the oldest unique index that identifies every row.
+    coalesce((
+        SELECT k.columns FROM pg_index i, LATERAL (
+            SELECT count(*) AS usable,
+                json_agg(json_build_object(
+                    'name', a.attname, 'operator', format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
+                ) ORDER BY u.position) AS columns
+            FROM generate_series(0, i.indnkeyatts - 1) u(position)
+            JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[u.position]
+            JOIN pg_opclass oc ON oc.oid = i.indclass[u.position]
+            JOIN pg_amop m ON m.amopfamily = oc.opcfamily AND m.amoplefttype = oc.opcintype
+                AND m.amoprighttype = oc.opcintype AND m.amopmethod = 403 AND m.amopstrategy = 3
+            JOIN pg_operator o ON o.oid = m.amopopr
+            WHERE a.attnotnull AND a.attgenerated = '' AND a.attcollation = i.indcollation[u.position]
+                -- Since PostgreSQL 18, a NOT NULL constraint can be NOT VALID.
+                AND NOT EXISTS (SELECT FROM pg_constraint v
+                    WHERE v.conrelid = c.oid AND v.contype = 'n' AND NOT v.convalidated AND v.conkey[1] = a.attnum)
+        ) k
+        WHERE i.indrelid = c.oid AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND k.usable = i.indnkeyatts
+        ORDER BY i.indisprimary DESC, i.indexrelid LIMIT 1
+    ), '[]') AS key,
+    ARRAY(
+        SELECT json_build_array(pn.nspname, p.relname) FROM pg_partition_ancestors(c.oid) u
+        JOIN pg_class p ON p.oid = u.relid JOIN pg_namespace pn ON pn.oid = p.relnamespace
+        WHERE c.relispartition AND p.oid <> c.oid
+    ) AS ancestors
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.oid >= 16384 AND c.relkind IN ('r', 'p', 'm', 'f') AND c.relpersistence <> 't'

@@ -1,0 +1,103 @@
+"""A diff of 100 rows in a large table, and the undo of a mass update (`make bench-undo`).
+
+The page counts are the blocks that the pageserver lists for the table, once for each of the two temporary
+computes. Memory is the peak resident size of each service above its size before the undo.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import math
+import threading
+import time
+from collections.abc import Callable
+
+from harness.cluster import Cluster, process_status, row
+from harness.row_history import Project, commit, position
+
+CHANGED_ROWS = 100
+ROWS_PER_MB = 128 * 7
+SERVICES = ["control-plane", "pageserver", "host"]
+
+
+def seconds(action: Callable[[], object]) -> float:
+    began = time.perf_counter()
+    action()
+    return round(time.perf_counter() - began, 2)
+
+
+def listed_blocks(project: Project, start: str, end: str, file: int, database: int) -> int:
+    states = project.api.ask("GET", f"/ogel/v1/projects/{project.id}/states")
+    timeline = states["branches"][0]["timeline"]
+    body = {"lsn": start, "other_timeline": timeline, "other_lsn": end, "database": database}
+    path = f"/v1/tenant/{states['tenant']}/timeline/{timeline}/changes"
+    files = project.cluster.http("pageserver", path, "POST", json.dumps(body).encode())["changes"]["files"]
+    return sum(last - first + 1 for one in files if one["file"] == file for first, last in one["blocks"])
+
+
+def small_diff(project: Project, table_mb: int, rounds: int) -> dict[str, float]:
+    count = table_mb * ROWS_PER_MB
+    with project.connect() as db:
+        db.execute("CREATE TABLE large (id int PRIMARY KEY, v int, pad char(1000))")
+        db.execute(f"INSERT INTO large SELECT i, 0, '' FROM generate_series(1, {count}) i")
+        ids = row(db, "SELECT pg_relation_filenode('large'), oid FROM pg_database WHERE datname = current_database()")
+        start = position(db)
+        db.execute(f"UPDATE large SET v = 1 WHERE id IN (SELECT generate_series(1, {count}, {count // CHANGED_ROWS}))")
+        end = position(db)
+        times = sorted(seconds(lambda: project.changed_rows(("main", start), ("main", end))) for _ in range(rounds))
+        db.execute("VACUUM FREEZE large")
+        db.execute("COMMENT ON TABLE large IS 'a commit after the vacuum'")
+        return {
+            "heap_pages": 2 * listed_blocks(project, start, end, *ids),
+            "heap_pages_after_vacuum": 2 * listed_blocks(project, start, position(db), *ids),
+            "p95_s": times[math.ceil(0.95 * rounds) - 1],
+        }
+
+
+def mass_undo(project: Project, count: int) -> dict[str, float]:
+    with project.connect() as db:
+        db.execute("CREATE TABLE wrong (id int PRIMARY KEY, price int, name text)")
+        db.execute(f"INSERT INTO wrong SELECT i, i, md5(i::text) FROM generate_series(1, {count}) i")
+        xid = commit(db, "UPDATE wrong SET price = 0")
+    project.ogel("history")
+    pids = {name: project.cluster.node(name)["pid"] for name in SERVICES}
+
+    def resident_mb() -> dict[str, int]:
+        return {name: int(process_status(pid)["RssAnon"].split()[0]) >> 10 for name, pid in pids.items()}
+
+    samples, stop = [resident_mb()], threading.Event()
+
+    def sample() -> None:
+        while not stop.wait(0.05):
+            samples.append(resident_mb())
+
+    (thread := threading.Thread(target=sample)).start()
+    try:
+        took = seconds(lambda: project.ogel("undo", str(xid), "--yes"))
+    finally:
+        stop.set()
+        thread.join()
+    with project.connect() as db:
+        assert row(db, "SELECT count(*) FROM wrong WHERE price = id") == (count,)
+    growth = {f"{name}_growth_mb": max(one[name] for one in samples) - samples[0][name] for name in SERVICES}
+    return {"undo_s": took, **growth}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--table-mb", type=int, default=1024, help="size of the table of the diff")
+    parser.add_argument("--rounds", type=int, default=20, help="number of diffs")
+    parser.add_argument("--rows", type=int, default=40_000, help="rows of the undone update")
+    options = parser.parse_args()
+    cluster = Cluster()
+    try:
+        project = Project(cluster.up(), "bench")
+        print(json.dumps(small_diff(project, options.table_mb, options.rounds)), flush=True)
+        print(json.dumps(mass_undo(project, options.rows)))
+    finally:
+        cluster.remove()
+
+
+if __name__ == "__main__":
+    main()
