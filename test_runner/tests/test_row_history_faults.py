@@ -50,8 +50,8 @@ def test_r5_wal_that_a_restore_filled_in_requires_a_full_comparison(
 
 
 @pytest.mark.slow
-def test_r8_history_spans_a_major_upgrade(cluster: Cluster) -> None:
-    project = Project(cluster.up(), "old", min(PG_MAJORS))
+def test_r8_history_spans_a_major_upgrade(make_cluster: MakeCluster) -> None:
+    project = Project(make_cluster().up(), "old", min(PG_MAJORS))
     with project.connect() as db:
         db.execute("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(1, 2000), 0")
         db.execute("CREATE TABLE gone AS SELECT 1 id")
@@ -73,7 +73,8 @@ def test_r8_history_spans_a_major_upgrade(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_transaction_that_spans_wraparound_is_undone(cluster: Cluster) -> None:
+def test_a_transaction_that_spans_wraparound_is_undone(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster()
     with tempfile.TemporaryDirectory(prefix="ogel-test-") as directory:
         os.chmod(directory, 0o755)
         template = AgedTemplate(Path(directory), 2**32 // XIDS_PER_SEGMENT - 1)
@@ -82,11 +83,10 @@ def test_a_transaction_that_spans_wraparound_is_undone(cluster: Cluster) -> None
         with cluster.up().connect() as db, cluster.connect() as other:
             db.execute("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1), (2, 2)")
             db.execute("BEGIN; UPDATE t SET v = 0 WHERE id = 1")
-            while (last := commit(other, "UPDATE t SET v = v + 1 WHERE id = 2")) < 2**32 + 10:
-                pass
+            last = max(commit(other, "UPDATE t SET v = v + 1 WHERE id = 2") for _ in range(210))
             xid = int(row(db, "SELECT pg_current_xact_id()::text")[0])
             db.execute("SAVEPOINT s; INSERT INTO t VALUES (3, 3); COMMIT")
-            assert xid < 2**32
+            assert xid < 2**32 < last
             assert [one["xid"] for one in cluster.ogel("history", "--limit", "2")["transactions"]] == [xid, last]
             (value,) = row(db, "SELECT v FROM t WHERE id = 2")
             for undone in xid, last % 2**32:
@@ -138,8 +138,8 @@ def undo_and_kill(cluster: Cluster, xid: int, victim: str, step: str) -> None:
 
 @pytest.mark.heavy
 @pytest.mark.timeout(3600)
-def test_a_kill_leaves_the_undo_complete_or_absent(cluster: Cluster) -> None:
-    pgbench(cluster.up(), "-i", "-q")
+def test_a_kill_leaves_the_undo_complete_or_absent(make_cluster: MakeCluster) -> None:
+    pgbench(cluster := make_cluster().up(), "-i", "-q")
     cluster.sql("""CREATE TABLE tickets AS SELECT generate_series(1, 500) id;
         CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql AS
             'BEGIN PERFORM pg_catalog.pg_advisory_xact_lock(1); RETURN NULL; END';

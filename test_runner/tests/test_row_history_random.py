@@ -266,14 +266,14 @@ def first_seed() -> int:
     return int(os.environ.get("SEED") or random.randrange(1 << 30))
 
 
-def test_a_few_random_operations_match_the_oracle(cluster: Cluster) -> None:
+def test_a_few_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
     seed = first_seed()
-    run_seeds(cluster, range(seed, seed + 1), diffs=4, undos=2, merges=1)
+    run_seeds(make_cluster(), range(seed, seed + 1), diffs=4, undos=2, merges=1)
 
 
 @pytest.mark.heavy
 @pytest.mark.timeout(6 * 3600)
-def test_many_random_operations_match_the_oracle(cluster: Cluster) -> None:
+def test_many_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
     """Each seed runs 40 diffs, 8 undos and 4 merges."""
     seed = first_seed()
-    run_seeds(cluster, range(seed, seed + int(os.environ.get("N") or 25)), diffs=40, undos=8, merges=4)
+    run_seeds(make_cluster(), range(seed, seed + int(os.environ.get("N") or 25)), diffs=40, undos=8, merges=4)

@@ -67,6 +67,13 @@ fn without_preamble(script: &str) -> String {
     body[..end.unwrap_or(body.len())].to_owned()
 }
 
+/// The `pg_dump` of 18 mistakes the column versions of 17 for options, which would appear as schema differences.
+fn without_column_versions(script: &str) -> String {
+    let is_version =
+        |line: &&str| line.starts_with("ALTER ") && line.contains(" SET (pg_attver=") && !line.contains(',');
+    script.split_inclusive('\n').filter(|line| !is_version(line)).collect()
+}
+
 struct Archive<'a> {
     installation: &'a Installation,
     directory: &'a Path,
@@ -111,7 +118,8 @@ pub async fn dump(
     let other: Option<HashSet<&str>> = request.other.as_ref().map(|names| names.iter().map(String::as_str).collect());
     let (common, own): (Vec<_>, Vec<_>) =
         entries.iter().partition(|entry| other.as_ref().is_none_or(|names| names.contains(entry.name)));
-    let mut result = SchemaEntries { common: archive.script(&common, &[]).await?, ..SchemaEntries::default() };
+    let common = without_column_versions(&archive.script(&common, &[]).await?);
+    let mut result = SchemaEntries { common, ..SchemaEntries::default() };
     // Attaching a partition creates the indexes that it lacks, so its own are restored first.
     let (attachments, rest): (Vec<&Entry<'_>>, Vec<_>) =
         own.iter().partition(|entry| entry.name.starts_with("0 0 TABLE ATTACH "));
