@@ -135,7 +135,7 @@ async function takeBack() {
   }
   await page.getByRole("button", { name: "Restore main" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Restore main" }).click();
-  await page.getByRole("button", { name: "Undo" }).waitFor(SLOW);
+  await page.getByRole("button", { name: "Undo", exact: true }).waitFor(SLOW);
 }
 
 /** As a program does it: the console has no button for what happens by itself. */

@@ -55,7 +55,7 @@ test("taking a branch back keeps what it was under a name, and can be undone", a
   const dialog = page.getByRole("dialog");
   const name = await dialog.getByRole("textbox").inputValue();
   await dialog.getByRole("button", { name: "Restore preview/pr-600" }).click();
-  await page.getByRole("button", { name: "Undo" }).click();
+  await page.getByRole("button", { name: "Undo", exact: true }).click();
   await page.getByRole("status").getByText(/undone-/).waitFor();
   const [back, undone] = sent;
   assert.equal(Math.round(Date.parse(back.source_timestamp) / 1000) * 1000, await moment());
@@ -83,7 +83,7 @@ test("what was compared before a restore is not shown after it", async () => {
   await compared.waitFor({ timeout: 60_000 });
   await page.getByRole("button", { name: "Restore preview/pr-600" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Restore preview/pr-600" }).click();
-  await page.getByRole("button", { name: "Undo" }).waitFor();
+  await page.getByRole("button", { name: "Undo", exact: true }).waitFor();
   assert.equal(await compared.count(), 0);
 });
 

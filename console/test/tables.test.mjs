@@ -283,7 +283,7 @@ test("the line with the names can be chosen, and what looks like a number can st
   await dialog.getByText("2 rows").waitFor();
 });
 
-test("what a dump has dropped and replaced can be taken back, and it holds no locks for long", async () => {
+test("an imported dump offers Revert, and it holds no locks for long", async () => {
   await fetch(`${console.url}/api/v2/projects/${database.project}/branches/main`, { method: "PATCH", body: JSON.stringify({ branch: { protected: false } }) });
   await database.run("CREATE TABLE live AS SELECT 1 AS a");
   const page = await console.open(`/projects/${database.project}/tables`);

@@ -61,7 +61,7 @@ def mass_undo(project: Project, count: int) -> dict[str, float]:
         db.execute(f"INSERT INTO wrong SELECT i, i, md5(i::text) FROM generate_series(1, {count}) i")
         xid = commit(db, "UPDATE wrong SET price = 0")
     project.ogel("history")
-    pids = {name: project.cluster.node(name)["pid"] for name in SERVICES}
+    pids = {name: project.cluster.node(name)["process"]["pid"] for name in SERVICES}
 
     def resident_mb() -> dict[str, int]:
         return {name: int(process_status(pid)["RssAnon"].split()[0]) >> 10 for name, pid in pids.items()}

@@ -118,7 +118,7 @@ def undo_and_kill(cluster: Cluster, xid: int, victim: str, step: str) -> None:
     project = api.ask("GET", "/projects")["projects"][0]["id"]
     url = f"{api.url.removesuffix('/api/v2')}/ogel/v1/projects/{project}/branches/main/undo"
     request = urllib.request.Request(url, json.dumps({"xid": xid}).encode(), {"authorization": f"Bearer {api.key}"})
-    pid = cluster.node(victim)["pid"]
+    pid = None if victim.startswith("compute") else cluster.node(victim)["process"]["pid"]
     with suppress(OSError, HTTPException, psycopg.OperationalError), cluster.connect() as blocker:
         blocker.execute(f"SELECT pg_advisory_lock({1 if step == 'writing' else 2})")
         with urllib.request.urlopen(request, timeout=120) as response:
@@ -127,7 +127,7 @@ def undo_and_kill(cluster: Cluster, xid: int, victim: str, step: str) -> None:
             if step == "writing":
                 waiting = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
                 wait_until(lambda: blocker.execute(waiting).fetchone(), "the undo is writing")
-            if victim.startswith("compute"):
+            if pid is None:
                 cluster.chaos("kill", victim)
                 cluster.chaos("resume", victim)
             else:
