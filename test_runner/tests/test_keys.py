@@ -36,6 +36,7 @@ CHANGES = {
         "POST /ogel/v1/sql/{session}/cancel",
         "DELETE /ogel/v1/sql/{session}",
         f"POST /ogel/v1{BRANCH}/look",
+        f"POST /ogel/v1{BRANCH}/diff",
     },
     "branches": {
         "POST /api/v2/projects/{project}/branches",

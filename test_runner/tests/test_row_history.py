@@ -391,3 +391,24 @@ def test_a_transaction_that_did_not_commit_is_refused(shop: Project, db: psycopg
     db.execute("CREATE TABLE afterward ()")
     for xid in aborted, aborted + 10**6, 0, 2**63:
         assert refusal(shop, xid).code == "NOT_ALLOWED"
+
+
+@pytest.mark.slow
+def test_a_deletion_that_rolled_back_is_not_marked_as_a_loss(module_cluster: Cluster) -> None:
+    project = Project(module_cluster.up(), "losses")
+    branch = f"/ogel/v1/projects/{project.id}/branches/main"
+
+    def sample() -> dict[str, list[float | None]]:
+        return project.api.ask("GET", f"{branch}/series")["values"]
+
+    def losses() -> list[dict[str, str]]:
+        return project.api.ask("GET", f"{branch}/wal?points=1")["losses"]
+
+    with project.connect() as db:
+        db.execute("CREATE TABLE t AS SELECT generate_series(1, 5000)")
+        sample()
+        db.execute("BEGIN; DELETE FROM t; ROLLBACK; SELECT pg_stat_force_next_flush()")
+        wait_until(lambda: any(sample()["rollbacks_per_s"]), "the rollback is sampled")
+        assert losses() == []
+        db.execute("DELETE FROM t; SELECT pg_stat_force_next_flush()")
+        assert len(wait_until(lambda: sample() and losses(), "the deletion is marked")) == 1
