@@ -104,11 +104,8 @@ test("what was saved can be taken back", async () => {
   await save(page);
   await page.getByText("1 row was saved").waitFor();
   await page.getByRole("button", { name: "Revert" }).click();
-  await page.getByRole("dialog").getByText("Nothing else was written to it since.").waitFor();
-  const sent = page.waitForRequest((request) => request.url().endsWith("/restore"));
-  await page.getByRole("button", { name: "Restore main" }).click();
-  assert.match((await sent).postDataJSON().source_lsn, /^[0-9A-F]+\/[0-9A-F]+$/);
-  await page.getByText(/Its previous state is preserved as the branch main-before-/).waitFor();
+  await page.getByRole("button", { name: "Undo transaction" }).click();
+  await page.getByText(/Reverted by transaction \d+/).waitFor();
   assert.deepEqual(await faults(page), []);
 });
 

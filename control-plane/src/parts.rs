@@ -46,6 +46,7 @@ use crate::{
         wake::Waker,
         watches::Watches,
     },
+    history::RowHistory,
     hosts::Hosts,
     metrics::Metrics,
     pageservers::{self, Pageservers},
@@ -114,6 +115,7 @@ pub struct Parts {
     pub upgrades: Arc<Upgrades>,
     pub imports: Arc<Imports>,
     pub sql: Arc<Sessions>,
+    pub history: Arc<RowHistory>,
     pub gauges: Arc<Gauges>,
 }
 
@@ -152,7 +154,7 @@ impl Parts {
         let (looks, state_changes) = (Arc::<Looks>::default(), Arc::<StateChanges>::default());
         let (pauses, under_way) = (Arc::new(Pauses::new(&state_changes)), Arc::<UnderWay>::default());
         let main_database = Arc::new(MainDatabase::new(&config));
-        let series = Arc::new(Series::open(&config, &store, &hosts, &pageservers)?);
+        let series = Arc::new(Series::open(&config, &store, &hosts, &storage)?);
         let keys = part!(FirstKeys: config, store);
         let host_list = part!(HostList: store, hosts);
         let making = Arc::new(InTheMaking::new(&store));
@@ -195,14 +197,15 @@ impl Parts {
         let imports = part!(Imports: config, store, vault, hosts, known_roles, waker, projects, branches, publishing,
             drivers);
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, moments);
-        let sql = Arc::new(Sessions::new(&config, &hosts, &watches, &waker, &targets));
+        let sql = Arc::new(Sessions::new(&config, &watches, &targets));
+        let history = part!(RowHistory: store, storage, hosts, watches, moments, targets);
         let gauges = Arc::new(Gauges::new(&store, &series, &replicas));
         Ok(
             part!(Self: config, store, zone, prices, vault, storage, hosts, metrics, turns, state_changes, main_database,
             series, keys, host_list, making, lives, meters, budgets, watches, maintenance, slots, direct_ports,
             known_roles, troubles, followers, starter, stopper, waker, states, logins, tiers, roles, endpoints, deletions,
             branches, restorer, projects, publishing, moments, snapshots, replicas, drills, upgrades, pauses, sql,
-            gauges, pageservers, imports),
+            gauges, pageservers, imports, history),
         )
     }
 }

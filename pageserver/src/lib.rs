@@ -16,6 +16,7 @@ pub mod config;
 mod doorkeeper;
 pub mod failpoints;
 mod hex;
+pub mod history;
 pub mod keyspace;
 pub mod layer;
 pub mod manifest;

@@ -14,6 +14,7 @@ mod diagnostics;
 mod endpoints;
 mod follower;
 mod gate;
+mod history;
 mod imports;
 mod overview;
 mod own;
@@ -70,6 +71,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(csv::routes())
         .merge(deleted::own_routes())
         .merge(diagnostics::routes())
+        .merge(history::routes())
         .merge(imports::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())

@@ -1,7 +1,7 @@
 // A CSV file in an SQL session of the control plane, which inspects and loads it as it does for `ogel import`.
 import { type Answer, type Problem, put, stream, UNSURE, url } from "../../../api";
 import { type Database, gather, leave, openSession, runThere, type Saved } from "../../../parts/database";
-import { ASK_MARK, PASS_SAVEPOINTS, readMark } from "../../../parts/mark";
+import { ASK_MARK, readMark } from "../../../parts/mark";
 import type { CsvEvent, CsvLoaded, CsvReport, CsvRequest, SqlSession } from "../../../types";
 
 const PART_BYTES = 4 << 20;
@@ -69,7 +69,7 @@ export class CsvUpload {
   }
 
   async #commit({ session, branch }: SqlSession): Promise<Answer<Saved>> {
-    const { value, problem } = await gather(runThere(session, `${PASS_SAVEPOINTS}; ${ASK_MARK}; COMMIT`, 1));
+    const { value, problem } = await gather(runThere(session, `${ASK_MARK}; COMMIT`, 1));
     this.close();
     if (!problem) return { value: { branch, mark: readMark(value.at(-2)?.rows[0] ?? []) } };
     // Only an error of PostgreSQL proves that nothing was committed.
