@@ -47,7 +47,7 @@ try {
   await press("Reset main to this branch");
   await page.getByRole("link", { name: "live" }).waitFor();
 } catch (error) {
-  console.error(await page.locator("body").innerText());
+  console.error(await page.locator("body").textContent());
   throw error;
 } finally {
   await browser.close();

@@ -23,7 +23,7 @@ SEED = Path(__file__).with_name("import_seed.sql")
 OTHER_BIN = os.environ.get("OGEL_IMPORT_SOURCE_BIN")
 # Servers before version 17 have other default privileges, and print views differently.
 VERSION_DEPENDENT = {"public", "SCHEMA public", 'TABLE "Append Only"', "names", "totals"}
-HBA =  """local all all trust
+HBA = """local all all trust
 host all trusted 127.0.0.1/32 trust
 host all all 127.0.0.1/32 md5
 """
