@@ -72,7 +72,8 @@ def assert_roles_arrived(source: Source, url: str) -> None:
         assert sql(as_role(url, role, password), "SELECT current_user") == [(role,)]
     assert sql(as_role(url, "app_rw", "rw secret"), "SELECT count(*) FROM sales.customer WHERE id <= 200") == [(100,)]
     roles = """SELECT rolname, rolcanlogin, rolcreatedb, rolconnlimit, rolvaliduntil, rolconfig,
-                   shobj_description(oid, 'pg_authid'), pg_has_role(oid, 'Report Readers', 'USAGE') AND rolname <> 'admin'
+                   shobj_description(oid, 'pg_authid'),
+                   pg_has_role(oid, 'Report Readers', 'USAGE') AND rolname <> 'admin'
                FROM pg_roles WHERE rolname IN ('app_owner', 'app_rw', 'Report Readers', 'admin') ORDER BY 1"""
     settings = """SELECT pg_get_userbyid(datdba), datcollate, setconfig FROM pg_database
                   JOIN pg_db_role_setting ON setdatabase = oid WHERE datname = current_database()
@@ -150,7 +151,8 @@ def test_nothing_in_a_dump_runs_as_superuser_or_in_a_shell(ogel: Cluster, source
     status, result = run_import(ogel, written(tmp_path / "roles.sql", script), "--branch", "untrusted")
     assert (status, result["progress"]["state"]) == (3, "completed"), result
     assert ogel.sql("SELECT * FROM seen", branch="untrusted") == [(False,)] * 3
-    roles = "SELECT rolname, rolpassword IS NULL FROM pg_authid WHERE pg_has_role(oid, 'pg_execute_server_program', 'MEMBER') AND rolcanlogin"
+    roles = """SELECT rolname, rolpassword IS NULL FROM pg_authid
+               WHERE pg_has_role(oid, 'pg_execute_server_program', 'MEMBER') AND rolcanlogin"""
     assert ogel.sql(roles, branch="untrusted") == ogel.sql(roles) == [("postgres", True)]
     assert ogel.sql("SELECT tableowner FROM pg_tables WHERE tablename = 'seen'", branch="untrusted") == [("postgres",)]
     assert ogel.sql("SELECT to_regclass('seen'), to_regrole('climber')") == [(None, None)]
@@ -202,7 +204,7 @@ def test_a_damaged_file_imports_nothing(ogel: Cluster, source: Source, tmp_path:
 @slow
 def test_ctrl_c_imports_nothing(ogel: Cluster, api: Api, tmp_path: Path):
     file = written(tmp_path / "slow.sql", "CREATE TABLE t (); SELECT pg_sleep(600);")
-    command = [RELEASE / "ogel", "--dir", ogel.dir, "import", file, "-p", "interrupted"]
+    command: list[str | Path] = [RELEASE / "ogel", "--dir", ogel.dir, "import", file, "-p", "interrupted"]
     with subprocess.Popen(command) as process:
         running = lambda: [one["progress"]["step"] for one in api.ask("GET", "/ogel/v1/imports")["imports"]]  # noqa: E731
         wait_until(lambda: running()[:1] == ["running the SQL"], "the script runs")
