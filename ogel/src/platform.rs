@@ -176,11 +176,6 @@ impl Api {
         Ok((self.read(&line)?, answer))
     }
 
-    /// Sends a POST whose response may take any time, and returns that response unread.
-    pub async fn stream(&self, path: &str, body: &Value) -> anyhow::Result<Held> {
-        self.send(self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD)).await
-    }
-
     /// Sends a PUT with a binary body.
     pub async fn put_bytes(&self, path: &str, body: Vec<u8>) -> anyhow::Result<()> {
         self.send(self.request(Method::PUT, path, None).body(body)).await?.bytes().await?;
