@@ -171,3 +171,24 @@ def test_a_kill_leaves_the_undo_complete_or_absent(make_cluster: MakeCluster) ->
             assert cluster.sql(state) == complete
     assert pgbench_invariants(cluster) > 0
     Api(cluster).wait_until_whole()
+
+
+@pytest.mark.slow
+def test_an_undo_uses_pgpassword_if_no_password_is_stored(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in {
+        "OGEL_AUTH": "scram-sha-256",
+        "OGEL_PASSWORD": "for a test",
+        "PGPASSWORD": "for a test",
+    }.items():
+        monkeypatch.setenv(name, value)
+    cluster = make_cluster().up("--auth")
+    with cluster.connect() as db:
+        db.execute("CREATE TABLE t AS SELECT 1 id")
+        xid = commit(db, "DELETE FROM t")
+        with monkeypatch.context() as patch:
+            patch.delenv("PGPASSWORD")
+            assert cluster.run("undo", str(xid), "--yes").returncode == 1
+        cluster.ogel("undo", str(xid), "--yes")
+        assert rows(db, "t") == [(1,)]

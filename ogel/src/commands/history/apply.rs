@@ -7,7 +7,11 @@ use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, HistoryLine, On
 use row_history::output::{printable, short_name, summary};
 use serde_json::json;
 
-use super::{Scope, diff::say_not_compared, response::Response};
+use super::{
+    Scope,
+    diff::say_not_compared,
+    response::{Failed, Response},
+};
 use crate::{
     commands::{confirm, line, say},
     layout::Layout,
@@ -78,10 +82,27 @@ pub async fn merge(layout: &Layout, named: &Named, args: &MergeArgs, json: bool)
     run(&project, (&branch, "merge"), None, &args.options, json).await
 }
 
-async fn send(project: &Project, (branch, route): (&str, &str), request: &ApplyRequest) -> anyhow::Result<ApplyReport> {
-    match Response::open(project, branch, route, request).await?.next().await? {
-        HistoryLine::Apply(report) => Ok(report),
-        _ => bail!("the control plane returned an unexpected line"),
+/// Sends a password only if the control plane has not stored the role's.
+async fn send(
+    project: &Project,
+    (branch, route): (&str, &str),
+    request: &mut ApplyRequest,
+) -> anyhow::Result<ApplyReport> {
+    loop {
+        let error = match Response::open(project, branch, route, request).await?.next().await {
+            Ok(HistoryLine::Apply(report)) => return Ok(report),
+            Ok(_) => bail!("the control plane returned an unexpected line"),
+            Err(error) => error,
+        };
+        let needs_password = error.downcast_ref().is_some_and(|Failed(error)| error.code == "PASSWORD_NEEDED");
+        if !needs_password || request.password.is_some() {
+            return Err(error);
+        }
+        request.password = Some(match std::env::var("PGPASSWORD") {
+            Ok(password) => password,
+            Err(_) if confirm::can_ask() => confirm::secret("Password: ").await?,
+            Err(_) => return Err(error.context("could not log in; hint: set PGPASSWORD to the role's password")),
+        });
     }
 }
 
@@ -106,9 +127,10 @@ async fn run(
     let mut request = ApplyRequest { xid, dry_run, on_conflict, scope, ..ApplyRequest::default() };
     let mut previewed = None;
     let report = loop {
+        let changes_data = !request.dry_run;
         let report = tokio::select! {
-            report = send(project, route, &request) => report?,
-            _ = tokio::signal::ctrl_c(), if !request.dry_run => {
+            report = send(project, route, &mut request) => report?,
+            _ = tokio::signal::ctrl_c(), if changes_data => {
                 say("cancelled; if the commit had already begun, `ogel history` lists it; repeating the command is safe");
                 return Ok(ExitCode::from(130));
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use ogel_api::history::HistoryLine;
+use ogel_api::history::{HistoryError, HistoryLine};
 use row_history::output::printable;
 use serde::Serialize;
 
@@ -11,6 +11,11 @@ use crate::{commands::say, platform::Held, target::Project};
 
 /// A request that ends sooner prints no progress, and later steps are printed at most this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The response ended with an error.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct Failed(pub HistoryError);
 
 pub struct Response {
     body: Held,
@@ -47,7 +52,7 @@ impl Response {
             }
             match serde_json::from_slice(line).context("could not parse the response of the control plane")? {
                 HistoryLine::Progress(step) => self.step = Some(step),
-                HistoryLine::Error(error) => bail!(error.message),
+                HistoryLine::Error(error) => bail!(Failed(error)),
                 line => return Ok(line),
             }
         }
