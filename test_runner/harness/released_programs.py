@@ -38,4 +38,8 @@ def programs(commit: str = LAST_RELEASE) -> Path:
     """The folder of its programs, whose `ogel` finds the PostgreSQL of the same release."""
     out = build(commit) / "out"
     (out / "pg-install.json").write_text(json.dumps({"patched": "pgsql", "template": "template.tar.zst"}))
+    if (out / "pgsql-18").exists():
+        version = subprocess.check_output([out / "pgsql-18/bin/pg_config", "--version"], text=True).split()[1]
+        manifest = {"pg_version": version, "patched": "pgsql-18", "template": "template-18.tar.zst", "ext": "ext/18"}
+        (out / "pg-install-18.json").write_text(json.dumps(manifest))
     return out / "bin"
