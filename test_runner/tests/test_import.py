@@ -538,3 +538,31 @@ def migrate_under_load(ogel: Cluster, api: Api, source: Source, victims: list[st
     assert_roles_arrived(source, url)
     files = [*ogel.dir.rglob("*.log"), *ogel.dir.glob("control-plane/catalog.sqlite*")]
     assert [file for file in files if PASSWORD.encode() in file.read_bytes()] == []
+
+
+def test_only_the_import_changes_its_target(ogel: Cluster, source: Source, database: str):
+    source.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)", database)
+    assert run_import(ogel, source.url(database), "-p", "guarded")[1]["progress"]["state"] == "ready"
+    mine = ogel.ogel("branch", "create", "mine", "-p", "guarded")["connection_string"]
+    sql(mine, "INSERT INTO t VALUES (2)")
+    for command in (["reset", "main", "--from", "mine"], ["merge", "mine", "--yes"]):
+        assert ogel.run("branch", *command, "-p", "guarded").returncode == 1, command
+    assert sql(ogel.ogel("url", "-p", "guarded")["connection_string"], "TABLE t") == [(1,)]
+
+    run_import(ogel, "abort", "-p", "guarded")
+    assert source.traces(database) == []
+    assert sql(mine, "TABLE t ORDER BY id") == [(1,), (2,)]
+
+
+@slow
+def test_an_undo_works_on_imported_tables_of_several_owners(ogel: Cluster, tmp_path: Path):
+    script = """
+        CREATE ROLE alice; CREATE ROLE bob;
+        CREATE DATABASE owners; ALTER DATABASE owners OWNER TO alice;
+        \\connect owners
+        CREATE SCHEMA b; ALTER SCHEMA b OWNER TO bob;
+        CREATE TABLE b.t AS SELECT 1 AS id; ALTER TABLE b.t OWNER TO bob;"""
+    url = run_import(ogel, written(tmp_path / "owners.sql", script), "-p", "owners")[1]["connection_string"]
+    [(xid,)] = sql(url, "DELETE FROM b.t RETURNING pg_current_xact_id()::text")
+    ogel.ogel("undo", xid, "-p", "owners", "--yes")
+    assert sql(url, "TABLE b.t") == [(1,)]

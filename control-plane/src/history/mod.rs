@@ -72,10 +72,16 @@ impl RowHistory {
             let branch = find::meant(tx, &project, &branch)?;
             let database = named.or(find::first_database(tx, &branch.id)?.map(|database| database.name));
             let missing = || Problem::rule(format!("branch {} has no database; hint: create one first", branch.name));
-            Ok((tenant, database.ok_or_else(missing)?, branch))
+            let database = database.ok_or_else(missing)?;
+            // Where connection strings use a member of the owner, as after an import, so does this request.
+            let member = find::database(tx, &branch.id, &database).ok().and_then(|database| {
+                Some(find::default_role(tx, &database).ok()?.name).filter(|name| *name != database.owner)
+            });
+            Ok((tenant, database, branch, member))
         });
-        let (tenant, database, branch) = found.await?;
+        let (tenant, database, branch, member) = found.await?;
         let HistoryScope { role, tables, full, .. } = scope;
+        let role = role.or(member);
         Ok(Request { parts: self.clone(), tenant, branch, database, role, tables, is_full: full })
     }
 

@@ -26,6 +26,7 @@ use crate::{
     store::{
         Branch,
         asker::{self, ASKER},
+        imports::StoredImport,
     },
 };
 
@@ -92,6 +93,8 @@ impl Request {
     }
 
     pub(super) async fn target(&self, branch: &Branch, request: &ApplyRequest) -> Result<Target, Problem> {
+        let changed = branch.clone();
+        self.parts.store.with(move |tx| StoredImport::check_not_target(tx, &changed)).await?;
         Ok(match request.dry_run {
             true => Target::Preview(Box::new(self.session(branch, None).await?)),
             false => Target::Branch {

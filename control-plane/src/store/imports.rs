@@ -4,6 +4,7 @@ use ogel_import_api::Import;
 use rusqlite::Transaction;
 
 use super::{
+    Branch,
     asker::seen_projects,
     table::{Column, Record, table},
     values::Json,
@@ -50,6 +51,18 @@ impl StoredImport {
 
     pub fn open(tx: &Transaction<'_>) -> Result<Vec<Self>, Problem> {
         Self::all(tx, "SELECT * FROM import WHERE plan IS NOT NULL", [])
+    }
+
+    /// Refuses to change a branch that an import is filling, because the branch would then differ from the source.
+    pub fn check_not_target(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem> {
+        if Self::open(tx)?.iter().any(|import| import.shown.branch_id == branch.id) {
+            return Err(Problem::rule(format!(
+                "cannot change branch {}, because an import into it is in progress; hint: complete the import with \
+                 `ogel import cutover`, or cancel it with `ogel import abort`",
+                branch.name
+            )));
+        }
+        Ok(())
     }
 
     pub fn prune(tx: &Transaction<'_>) -> Result<(), Problem> {

@@ -24,7 +24,7 @@ use crate::{
     hosts::Hosts,
     problem::Problem,
     storage::{Source, Storage},
-    store::{Branch, Endpoint, Operation, Project, Record, Store, Unfinished},
+    store::{Branch, Endpoint, Operation, Project, Record, Store, Unfinished, imports::StoredImport},
 };
 
 pub struct Restorer {
@@ -63,6 +63,7 @@ impl Plan {
         access::check_branch(tx, &target.0)?;
         target.rules().may_change().map_err(Problem::rule)?;
         let old = target.0;
+        StoredImport::check_not_target(tx, &old)?;
         let query = "SELECT * FROM endpoint WHERE branch = ? ORDER BY is_read_only, id";
         let mut endpoints = Endpoint::all(tx, query, [&old.id])?;
         let project = find::project(tx, &old.project)?;

@@ -189,6 +189,13 @@ impl Imports {
     /// A target that was ready may contain the user's work, so it can be undeleted.
     pub(super) async fn delete_target(&self, shown: &Import, was_ready: bool) -> Result<(), Problem> {
         let manner = if was_ready { Manner::Asked } else { Manner::ForGood };
+        let project = shown.project.clone();
+        let has_branches = self.store.with(move |tx| {
+            Ok(tx.prepare_cached("SELECT 1 FROM branch WHERE project = ? AND NOT is_default")?.exists([project])?)
+        });
+        if shown.is_new_project && has_branches.await? {
+            return Err(Problem::rule("its project has other branches; hint: delete it with `ogel project delete`"));
+        }
         let deleted = match shown.is_new_project {
             true => self.projects.delete(&shown.project, manner).await.map(drop),
             false => self.branches.delete(&shown.project, &shown.branch_id, manner).await.map(drop),

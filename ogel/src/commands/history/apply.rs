@@ -191,7 +191,8 @@ fn conclusion(project: &Project, report: &ApplyReport, options: &Options) -> Str
     match (report.outcome, report.xid) {
         (ApplyOutcome::Applied, Some(xid)) => {
             let database = options.scope.database.as_ref().map(|name| format!(" -d {name}")).unwrap_or_default();
-            let place = format!("-b {}{database}{}", report.target, project.option());
+            let role = options.scope.role.as_ref().map(|name| format!(" --role {name}")).unwrap_or_default();
+            let place = format!("-b {}{database}{role}{}", report.target, project.option());
             format!("Committed as transaction {xid}. To reverse it: ogel undo {xid} {place}")
         }
         (ApplyOutcome::Conflicts, _) if report.conflicts.iter().all(|conflict| conflict.can_override) => {
