@@ -43,6 +43,7 @@ try {
   // The import continues without the page.
   await openDialog(forServer);
   await press("From a running server");
+  await dialog.getByLabel("back to the source").check();
   await press("Make the source read-only and cut over");
   await press("Reset main to this branch");
   await page.getByRole("link", { name: "live" }).waitFor();

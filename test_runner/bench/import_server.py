@@ -7,6 +7,7 @@ fast as each other tool, and its cutover pauses writes for at most 5 s. pgcopydb
 from __future__ import annotations
 
 import argparse
+import os
 import shutil
 import subprocess
 import sys
@@ -43,13 +44,17 @@ def measure_import(cluster: Cluster, source: Source, jobs: int) -> tuple[float, 
 
 def measure_tool(cluster: Cluster, source: Source, name: str, script: str) -> float:
     """Includes the creation of the project and ANALYZE, as the import does."""
-    began = time.perf_counter()
+    used, began = shutil.disk_usage(cluster.dir).used, time.perf_counter()
     target = cluster.ogel("project", "create", name)["connection_string"]
     variables = {"SOURCE": source.url(), "TARGET": target, "PATH": f"{Path(pg_bin('psql')).parent}:/usr/bin:/bin"}
     subprocess.run(["bash", "-euo", "pipefail", "-c", script], env=variables, check=True)
     sql(target, "ANALYZE")
     seconds = time.perf_counter() - began
+    print(f"{name}: {seconds:.1f} s", flush=True)
     cluster.ogel("project", "delete", name, "--yes", "--for-good")
+    # Otherwise the deletion and the write-back would slow down the next tool.
+    wait_until(lambda: shutil.disk_usage(cluster.dir).used < used + (1 << 30), "the copy is deleted", timeout_s=600)
+    os.sync()
     return seconds
 
 
@@ -65,6 +70,8 @@ def main() -> int:
         for table, share in [("large", 0.7), ("medium", 0.2), ("small", 0.1)]:
             source.sql(FILL.format(table=table, rows=int(args.size_mb * ROWS_PER_MB * share)))
         source.sql("VACUUM ANALYZE")
+        source.sql("CHECKPOINT")
+        os.sync()
         with tempfile.TemporaryDirectory() as work:
             tools = {"pipe": 'pg_dump -Fc -Z0 "$SOURCE" | pg_restore --no-owner --no-acl -d "$TARGET"'}
             if pgcopydb := shutil.which("pgcopydb"):

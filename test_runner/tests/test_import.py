@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import gzip
 import os
 import random
@@ -17,7 +18,7 @@ import pytest
 
 from harness import runbooks
 from harness.api import Api, Refused
-from harness.cluster import RELEASE, Cluster, pg_bin, wait_until
+from harness.cluster import PG_MAJORS, RELEASE, Cluster, pg_bin, row, wait_until
 from harness.console import CONSOLE, MISSING
 from harness.imports import OWNER, PASSWORD, Source, as_role, differences, job_pid, left_out, run_import, sql
 
@@ -225,6 +226,27 @@ def test_a_file_that_exceeds_the_disk_limit_is_refused(make_cluster, monkeypatch
 
 
 @slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_full_disk_imports_nothing(make_cluster, source: Source, database: str, tmp_path: Path):
+    """The disk fills during the upload of one file, and during the extraction of the other."""
+    source.sql("CREATE TABLE t AS SELECT repeat('x', 1000) FROM generate_series(1, 3000)", database)
+    archive = source.program("pg_dump", "--dbname", source.conninfo(database), "--format=custom", "--compress=0")
+    files = [written(tmp_path / "plain", archive), written(tmp_path / "compressed", gzip.compress(archive))]
+    cluster = make_cluster().up()
+    (directory := cluster.dir / "host/imports").mkdir(exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m,mode=711", "tmpfs", directory], check=True)
+    try:
+        for file in files:
+            done = cluster.run("import", str(file), "-p", "full")
+            assert (done.returncode, os.strerror(errno.ENOSPC) in done.stderr) == (1, True), done.stderr
+            assert "full" not in projects(cluster)
+            wait_until(lambda: not list(directory.iterdir()), "the upload is deleted")
+    finally:
+        subprocess.run(["umount", directory], check=True)
+    assert run_import(cluster, files[1], "-p", "full")[1]["progress"]["rows"] == 3000
+
+
+@slow
 def test_data_is_added_to_a_new_branch_of_an_existing_project(ogel: Cluster, source: Source, tmp_path: Path):
     schema = written(tmp_path / "schema", dump(source, "--schema-only"))
     assert run_import(ogel, schema, "-p", "existing")[0] == 3
@@ -361,9 +383,7 @@ def test_the_way_back_keeps_the_source_current(ogel: Cluster, source: Source, da
     assert result["progress"]["state"] == "completed", result
     sql(result["connection_string"], "INSERT INTO t DEFAULT VALUES; UPDATE keyless SET id = 2")
     wait_until(lambda: source.sql("SELECT * FROM t, keyless", database) == [(1, 2)], "the source follows")
-    with psycopg.connect(source.conninfo(database), autocommit=True) as connection:
-        connection.execute("SET default_transaction_read_only = off")
-        connection.execute(f"DROP SUBSCRIPTION ogel_way_back_{result['id']}")
+    drop_way_back(source, database)
 
 
 @slow
@@ -400,6 +420,15 @@ def test_the_console_imports_a_dump_and_a_server(
     assert sql(filled, "SELECT count(*) FROM sales.orders") == [(1000,)]
     assert sql(followed, "TABLE live") == [(1,)]
     assert source.traces(database) == []
+    sql(ogel.ogel("url", "import-1", "-p", "followed")["connection_string"], "INSERT INTO live VALUES (2)")
+    wait_until(lambda: source.sql("SELECT sum(id) FROM live", database) == [(3,)], "the source follows")
+    drop_way_back(source, database)
+
+
+def drop_way_back(source: Source, database: str) -> None:
+    with source.connect(database) as connection:
+        connection.execute("SET default_transaction_read_only = off")
+        connection.execute(f"DROP SUBSCRIPTION {row(connection, 'SELECT subname FROM pg_subscription')[0]}")
 
 
 def progress(api: Api, started: dict[str, Any]) -> dict[str, Any]:
@@ -547,11 +576,54 @@ def test_only_the_import_changes_its_target(ogel: Cluster, source: Source, datab
     sql(mine, "INSERT INTO t VALUES (2)")
     for command in (["reset", "main", "--from", "mine"], ["merge", "mine", "--yes"]):
         assert ogel.run("branch", *command, "-p", "guarded").returncode == 1, command
-    assert sql(ogel.ogel("url", "-p", "guarded")["connection_string"], "TABLE t") == [(1,)]
+    assert ogel.ogel("diff", "mine", "-p", "guarded")["tables"][0]["inserted"] == 1
+    main = ogel.ogel("url", "-p", "guarded")["connection_string"]
+    assert sql(main, "TABLE t") == [(1,)]
 
     run_import(ogel, "abort", "-p", "guarded")
     assert source.traces(database) == []
+    remains = "SELECT subname FROM pg_subscription UNION SELECT rolname FROM pg_roles WHERE rolname ~ '^ogel_import'"
+    assert sql(main, remains) == []
     assert sql(mine, "TABLE t ORDER BY id") == [(1,), (2,)]
+
+
+@slow
+def test_the_target_of_an_import_cannot_be_upgraded(ogel: Cluster, source: Source, database: str):
+    oldest = str(min(PG_MAJORS))
+    assert run_import(ogel, source.url(database), "-p", "older", "--pg-version", oldest)[1]["progress"]["replicates"]
+    assert ogel.run("upgrade", "main", "-p", "older", "--yes").returncode == 1
+    assert run_import(ogel, "cutover", "-p", "older", "--yes")[1]["progress"]["state"] == "completed"
+    assert ogel.run("upgrade", "main", "-p", "older", "--yes").returncode == 0
+
+
+@slow
+def test_keys_of_every_form_arrive_unchanged(ogel: Cluster, source: Source, database: str, tmp_path: Path):
+    source.sql(
+        """CREATE TABLE "On" ("a)" int, "on" text COLLATE "POSIX", c int, d int, e int,
+               CONSTRAINT "Key ""1"" (" PRIMARY KEY ("on", "a)"), UNIQUE (c) DEFERRABLE, UNIQUE NULLS NOT DISTINCT (d),
+               UNIQUE (e) INCLUDE (c), UNIQUE (c, d) WITH (fillfactor = 50), CONSTRAINT de UNIQUE (d, e));
+           CREATE INDEX "on" ON "On" (e); ALTER TABLE "On" CLUSTER ON de; COMMENT ON INDEX de IS 'kept';
+           CREATE TABLE heir (PRIMARY KEY (c)) INHERITS ("On");
+           CREATE TABLE whole (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF whole DEFAULT;
+           CREATE TABLE "größe" (id int PRIMARY KEY)""",
+        database,
+    )
+    file = written(tmp_path / "keys", source.program("pg_dump", "--dbname", source.conninfo(database), "-E", "LATIN1"))
+    status, result = run_import(ogel, file, "-p", "keys")
+    assert (status, differences(source.conninfo(database), result["connection_string"])) == (0, [])
+
+
+@slow
+def test_a_sequence_that_is_behind_its_column_is_reported(ogel: Cluster, source: Source, database: str):
+    source.sql(
+        """CREATE TABLE "Behind" ("Id" serial PRIMARY KEY); INSERT INTO "Behind" VALUES (1);
+           CREATE TABLE level (id bigint GENERATED ALWAYS AS IDENTITY); INSERT INTO level DEFAULT VALUES;
+           CREATE TABLE empty (id serial)""",
+        database,
+    )
+    run_import(ogel, source.url(database), "-p", "sequences")
+    notes = run_import(ogel, "cutover", "-p", "sequences", "--yes")[1]["progress"]["notes"]
+    assert [name for note in notes for name in note["objects"] if "_seq" in name] == ['public."Behind_Id_seq"']
 
 
 @slow

@@ -6,26 +6,12 @@ use rusqlite::Transaction;
 use super::{
     Branch,
     asker::seen_projects,
-    table::{Column, Record, table},
-    values::Json,
+    table::{Record, table},
 };
 use crate::problem::Problem;
 
 /// The number of ended imports that are kept.
 const KEPT: u32 = 100;
-
-/// The API's response is stored, so a new field needs a default.
-impl Column for Import {
-    type Stored = Json<Self>;
-
-    fn from_stored(stored: Json<Self>) -> Self {
-        stored.0
-    }
-
-    fn to_stored(&self) -> Json<Self> {
-        Json(self.clone())
-    }
-}
 
 table! {
     struct StoredImport in "import" {

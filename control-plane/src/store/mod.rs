@@ -36,6 +36,7 @@ pub mod imports;
 mod line;
 pub mod names;
 pub mod pageservers;
+mod port_policy;
 mod records;
 mod revision;
 pub mod shorten;
@@ -70,9 +71,9 @@ use asker::ASKER;
 use copy::Change;
 use tail::WalTail;
 
+pub use port_policy::PortPolicy;
 pub use records::{
-    ApiKey, Branch, Database, Endpoint, Habit, Host, Operation, PortPolicy, Project, Role, Snapshot, StoredTier,
-    Unfinished,
+    ApiKey, Branch, Database, Endpoint, Habit, Host, Operation, Project, Role, Snapshot, StoredTier, Unfinished,
 };
 pub use table::Record;
 

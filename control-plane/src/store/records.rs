@@ -9,37 +9,16 @@ use ogel_api::{
 };
 use ogel_ids::{TenantId, TimelineId};
 use rusqlite::{Transaction, params};
-use serde::{Deserialize, Serialize};
 
 use super::{
-    table::{Column, Record, table},
+    port_policy::PortPolicy,
+    table::{Record, table},
     values::{Json, Text, Time},
 };
 use crate::problem::Problem;
 
 /// Rows that belong to an endpoint are not saved when that was deleted meanwhile.
 const HAS_ENDPOINT: &str = "EXISTS (SELECT 1 FROM endpoint WHERE id = ?1)";
-
-/// How the primaries of a project get their direct ports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PortPolicy {
-    /// Ports that are never assigned.
-    pub reserved: Vec<u16>,
-    /// The idle timeout of all primaries except that of the default branch.
-    pub suspend_after_s: Option<u64>,
-}
-
-impl Column for PortPolicy {
-    type Stored = Json<Self>;
-
-    fn from_stored(stored: Json<Self>) -> Self {
-        stored.0
-    }
-
-    fn to_stored(&self) -> Json<Self> {
-        Json(self.clone())
-    }
-}
 
 table! {
     struct Project in "project" {

@@ -6,12 +6,17 @@ use ogel_api::{
     platform::{Limits, Tier},
     postgres::PgMajor,
     roles::Privileges,
+    upgrades::Upgrade,
     v2::{BareNames, EndpointDefaults, EndpointSettings, KeyScope, Right},
 };
 use ogel_ids::{TenantId, TimelineId};
+use ogel_import_api::Import;
 use rusqlite::{OptionalExtension, Params, Row, ToSql, Transaction, types::FromSql};
 
-use super::values::{Json, Text, Time};
+use super::{
+    port_policy::PortPolicy,
+    values::{Json, Text, Time},
+};
 use crate::problem::Problem;
 
 /// A row that is read by the names of its columns.
@@ -71,7 +76,9 @@ columns!(plain: String, bool, u32, i64, f64, Vec<u8>);
 columns!(Time as Time: Timestamp);
 columns!(Text as Text<Self>: TenantId, TimelineId);
 columns!(Json as Json<Self>: EndpointDefaults, EndpointSettings, Limits, BareNames, KeyScope, Right, Tier, DeletedKind);
-columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges);
+columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy);
+// These responses of the API are stored as they are, so a new field needs a default.
+columns!(Json as Json<Self>: Import, Upgrade);
 
 impl Column for PgMajor {
     type Stored = u32;

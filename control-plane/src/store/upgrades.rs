@@ -10,7 +10,7 @@ use rusqlite::{OptionalExtension, Transaction, params};
 
 use super::{
     records::Unfinished,
-    table::{Column, Record, table},
+    table::{Record, table},
     values::{Json, Text, Time},
 };
 use crate::problem::Problem;
@@ -19,19 +19,6 @@ use crate::problem::Problem;
 const SHOWN: u32 = 20;
 /// The timelines that are a branch, also a deleted one that can be taken back.
 const OF_BRANCHES: &str = "SELECT timeline FROM branch UNION ALL SELECT timeline FROM deleted_branch";
-
-/// The API's answer is stored as it is, so a field that it gains needs a default.
-impl Column for Upgrade {
-    type Stored = Json<Self>;
-
-    fn from_stored(stored: Json<Self>) -> Self {
-        stored.0
-    }
-
-    fn to_stored(&self) -> Json<Self> {
-        Json(self.clone())
-    }
-}
 
 table! {
     struct StoredUpgrade in "upgrade" {

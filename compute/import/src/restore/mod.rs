@@ -2,9 +2,11 @@
 //!
 //! - `cluster`: statements about roles and databases.
 //! - `execute`: all other statements.
+//! - `indexes`: the order of index builds.
 
 mod cluster;
 mod execute;
+mod indexes;
 
 use std::{io::BufRead, mem};
 
@@ -229,19 +231,23 @@ impl<'a> Restore<'a> {
     }
 
     fn build_indexes(&mut self) -> anyhow::Result<()> {
-        let indexes = mem::take(&mut self.indexes);
+        let waiting = mem::take(&mut self.indexes);
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let phases = indexes::plan(self.session()?, &waiting)?;
         let (target, database, settings, is_repeated) = (self.target, &self.database, &self.settings, self.is_repeated);
-        let build = |session: &mut Connection, index: &Statement| match session.execute(&index.text) {
+        let build = |session: &mut Connection, (sql, index): &indexes::Step<'_>| match session.execute(sql) {
             Err(error) if is_repeated && wire::has_code(&error, &EXISTS) => Ok(()),
             built => built.map(drop).with_context(|| describe(index)),
         };
-        match (&indexes[..], &mut self.session) {
-            ([index], Some(session)) => build(session, index),
+        phases.iter().try_for_each(|steps| match (&steps[..], &mut self.session) {
+            ([step], Some(session)) => build(session, step),
             _ => {
                 let jobs = target.job.order.options.jobs;
-                parallel::for_each(&indexes, jobs, || Self::connect(target, database, settings), build)
+                parallel::for_each(steps, jobs, || Self::connect(target, database, settings), build)
             }
-        }
+        })
     }
 }
 

@@ -113,6 +113,7 @@ impl Migration<'_> {
             self.report.advance(0, found);
         }
         drop((from, to));
+        self.check_sequences()?;
         if !self.state.replicates {
             self.target.analyze(&self.state.database)?;
         }
@@ -220,6 +221,28 @@ impl Migration<'_> {
                 format!("SELECT pg_catalog.setval(pg_catalog.to_regclass({name}), {value}, {is_called});")
             };
             session.execute(values.iter().map(write).collect::<String>())?;
+        }
+        Ok(())
+    }
+
+    /// Reports each sequence that will return a value which its column already contains, or a lower one.
+    fn check_sequences(&self) -> anyhow::Result<()> {
+        let mut session = self.session()?;
+        session.execute("SET search_path = pg_catalog")?;
+        let checks = session.query(
+            "SELECT objid::regclass,
+                 format('SELECT FROM %s WHERE last_value::numeric + is_called::int <= (SELECT max(%I) FROM %s)',
+                     objid::regclass, attname, refobjid::regclass)
+             FROM pg_depend JOIN pg_sequence ON seqrelid = objid
+                 JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid) JOIN pg_class c ON c.oid = attrelid
+             WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i')
+                 AND seqincrement > 0 AND relkind IN ('r', 'p') AND atttypid = ANY ('{int2,int4,int8}'::regtype[])",
+        )?;
+        for [sequence, check] in checks {
+            if session.exists(&check)? {
+                self.report
+                    .note("this sequence is behind the highest value of its column, as on the source", &sequence);
+            }
         }
         Ok(())
     }

@@ -61,6 +61,9 @@ pub fn run(job: &Job, url: &str, report: &Report) -> anyhow::Result<ImportState>
         cutover::allow_writes(&mut control)?;
         way_back::unsubscribe(job, &mut control)?;
         publication::remove(job, &mut control)?;
+        if job.order.is_new_project {
+            let _usually_it_is_being_deleted = release_target(job, report);
+        }
         return Ok(ImportState::Aborted);
     }
     // The slot must be watched even while the target is unavailable.
@@ -95,6 +98,16 @@ pub fn run(job: &Job, url: &str, report: &Report) -> anyhow::Result<ImportState>
         ImportGoal::Cutover => migration.cut_over(),
         _ => migration.replicate(),
     }
+}
+
+/// Drops the subscription and the import role of an aborted import. Its project is kept if it has other branches.
+fn release_target(job: &Job, report: &Report) -> anyhow::Result<()> {
+    let target = Target::open(job, report)?;
+    let Some(state) = State::load(&target)? else { return Ok(()) };
+    if target.database_exists(&state.database)? {
+        subscription::remove(&target, &state.database)?;
+    }
+    target.finish()
 }
 
 impl<'a> Migration<'a> {

@@ -10,6 +10,8 @@ use crate::{
 };
 
 const OLDEST_MAJOR: u32 = 12;
+/// For the estimate. A target with two CPUs copies and indexes poorly compressible data at about this rate.
+const TYPICAL_MB_PER_S: u64 = 15;
 /// Queries for objects of the source, each with what the user must know about them.
 const NOTES: [(&str, &str); 5] = [
     (
@@ -61,6 +63,9 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     if let Some(obstacle) = &obstacle {
         report.note("changes cannot be replicated, so the cutover copies all data while writes are paused", obstacle);
     }
+    let work = if obstacle.is_some() { "pause" } else { "copy" };
+    let minutes = size_mb.div_ceil(60 * TYPICAL_MB_PER_S).max(1);
+    report.note(&format!("estimated duration of the {work}, at {TYPICAL_MB_PER_S} MB/s"), &format!("{minutes} min"));
     for table in tables.iter().filter(|_| obstacle.is_none()) {
         let object = format!("{} ({} kB)", table.name, table.size_bytes >> 10);
         match table.obstacle(control)? {

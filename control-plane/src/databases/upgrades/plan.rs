@@ -26,7 +26,7 @@ use crate::{
     },
     problem::Problem,
     secrets,
-    store::{Branch, Endpoint, Project, asker::asker, upgrades::StoredUpgrade},
+    store::{Branch, Endpoint, Project, asker::asker, imports::StoredImport, upgrades::StoredUpgrade},
 };
 
 pub struct Plan {
@@ -96,6 +96,7 @@ impl Plan {
         if !wanted.rehearsal {
             access::check_branch(tx, &branch)?;
             BranchWithChildren(branch.clone(), Vec::new()).rules().may_change().map_err(Problem::rule)?;
+            StoredImport::check_not_target(tx, &branch)?;
         }
         // Either kind leaves one more branch.
         check_branches(tx, &project)?;

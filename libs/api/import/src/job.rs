@@ -57,7 +57,7 @@ pub struct Job {
     pub id: String,
     /// The order.
     pub order: ImportOrder,
-    /// The target; none for [`ImportGoal::Abort`].
+    /// The target; none if its compute is not running.
     pub target: Option<JobTarget>,
     /// Directory for the uploaded file and temporary files.
     pub directory: PathBuf,

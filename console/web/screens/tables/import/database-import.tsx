@@ -26,6 +26,14 @@ interface Props {
 const act = (id: string, action: string, body: unknown = {}) =>
   post<Import>(url`/ogel/v1/imports/${id}/${action}`, body, SLOW);
 
+/** The connection string with which the source subscribes to the target. */
+const findTarget = ({ project, branch_id, progress }: Import) =>
+  post<{ connection_string: string }>(
+    url`/ogel/v1/projects/${project}/branches/${branch_id}/reach`,
+    { database: progress.databases?.[0], pooled: true },
+    SLOW,
+  );
+
 /** Aborts the import unless the whole file arrives. */
 async function upload(id: string, file: File, signal: AbortSignal): Promise<Problem | undefined> {
   let problem: Problem | undefined;
@@ -45,6 +53,7 @@ export function DatabaseImport({ database: { project, wanted }, file, applied, c
   const [id, setId] = useState<string>();
   const [isBusy, setIsBusy] = useState(false);
   const [problem, setProblem] = useState<Problem>();
+  const [hasWayBack, setHasWayBack] = useState(false);
   const all = useGet<Imports>(file ? undefined : IMPORTS);
   const shown = useGet<Import>(id && url`/ogel/v1/imports/${id}`, POLL_S);
   const open = all.value?.imports.find((one) => one.project === project && !isFinal(one));
@@ -95,12 +104,26 @@ export function DatabaseImport({ database: { project, wanted }, file, applied, c
       {label}
     </button>
   );
-  const cutOver = (source_stopped: boolean) => () => run(act(id!, "cutover", { source_stopped }));
+  const cutOver = (source_stopped: boolean) => async () => {
+    const target = hasWayBack ? await run(findTarget(current!)) : undefined;
+    if (target?.problem) return;
+    await run(act(id!, "cutover", { source_stopped, way_back: target?.value?.connection_string }));
+  };
   return (
     <Dialog title="Import" close={close}>
       <div class="import stack">
         {current && <ImportReport shown={current} fileBytes={file?.size} />}
         {!current && !problem && <p class="loading">Creating a branch…</p>}
+        {state === "ready" && (
+          <label class="row">
+            <input
+              type="checkbox"
+              checked={hasWayBack}
+              onChange={(event) => setHasWayBack(event.currentTarget.checked)}
+            />
+            After the cutover, replicate changes to the branch {current?.branch} back to the source
+          </label>
+        )}
         {shown.problem && <Failure what="The progress could not be loaded" problem={shown.problem} />}
         {failure}
         <footer>
