@@ -67,7 +67,7 @@ export const railway = {
     }
     throw new Failure(
       `no deployment of ${service} finished within ${DEPLOYMENT_TIMEOUT_MIN} minutes`,
-      "Deploy the service in Railway's dashboard, and run .railway/deploy again.",
+      "Deploy the service in Railway's dashboard, and repeat this command with the same variables.",
     );
   },
 };

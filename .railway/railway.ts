@@ -82,6 +82,8 @@ function define(
 
 export default defineRailway(() => {
   const bucket = store("OGEL_");
+  // The backup service needs no key.
+  const encryption = configurable(...["OGEL_KEY", "OGEL_OLD_KEY", "OGEL_ENCRYPTION"].filter((name) => name in values));
 
   const safekeeperServices = NODES.flatMap((node) =>
     define(`safekeeper-${node}`, {
@@ -94,6 +96,7 @@ export default defineRailway(() => {
         OGEL_AUTH_KEYS: value("storage/keys.pub"),
         OGEL_AUTH_TOKEN: value("storage/safekeeper.token"),
         ...bucket,
+        ...encryption,
       },
     }),
   );
@@ -113,6 +116,7 @@ export default defineRailway(() => {
         OGEL_AUTH_KEYS: value("storage/keys.pub"),
         OGEL_AUTH_TOKEN: value("storage/pageserver.token"),
         ...bucket,
+        ...encryption,
       },
     }),
   );
@@ -152,6 +156,7 @@ export default defineRailway(() => {
       OGEL_RAILWAY_SERVICE: reference("computes", "RAILWAY_SERVICE_ID"),
       ...configurable("OGEL_RAILWAY_TOKEN", "OGEL_HOSTS_STOP_AFTER_S"),
       ...bucket,
+      ...encryption,
     },
   });
 

@@ -124,10 +124,9 @@ class RailwayCli:
                 return ""
             case ["variable", "list", "--service", service, "--json"]:
                 return platform.variables(service)
-            case ["variable", "set", "--service", service, pair, *options]:
-                name, _, value = pair.partition("=")
-                platform.resources[service]["variables"][name] = value
-                platform.deploy([] if "--skip-deploys" in options else [service])
+            case ["variable", "set", "--service", service, *rest]:
+                platform.resources[service]["variables"] |= dict(pair.split("=", 1) for pair in rest if "=" in pair)
+                platform.deploy([] if "--skip-deploys" in rest else [service])
                 return ""
             case ["deployment", "list", "--service", service, "--limit", limit, "--json"]:
                 history = platform.history(platform.resources[service]["name"])

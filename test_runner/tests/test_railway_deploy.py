@@ -13,13 +13,14 @@ import psycopg
 import pytest
 
 from harness import runbooks
-from harness.cluster import RELEASE, pgbench_invariants, wait_until
+from harness.cluster import RELEASE, ROOT, pgbench_invariants, wait_until
 from harness.engine import Engine
 from harness.ministack import Ministack
 from harness.railway_cli import RailwayCli
 from harness.railway_containers import DockerContainers, local_command
 from harness.railway_mock import Containers, Railway
 from harness.recorder import Recorder
+from harness.released_programs import LAST_RELEASE
 from test_upgrade import Load
 
 SAFEKEEPERS = ["safekeeper-1", "safekeeper-2", "safekeeper-3"]
@@ -30,6 +31,7 @@ BUCKET = {
     "OGEL_S3_ACCESS_KEY_ID": "id",
     "OGEL_S3_SECRET_ACCESS_KEY": "secret",
 }
+BACKUPS = BUCKET | {"OGEL_REMOTE": "s3://backups"}
 V1, V2 = "example/ogel:v1", "example/ogel:v2"
 Running = tuple[RailwayCli, DockerContainers, Ministack]
 
@@ -90,10 +92,36 @@ def test_an_update_stops_at_a_failed_safekeeper_and_resumes_with_it(cli: Railway
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("changed", "victim"),
+    [
+        ("OGEL_IMAGE", "safekeeper-2"),
+        ("OGEL_S3_SECRET_ACCESS_KEY", "pageserver"),
+        ("keys", "pageserver"),
+        ("keys", "computes"),
+    ],
+)
+def test_an_unfinished_update_needs_its_settings_again(cli: RailwayCli, tmp_path: Path, changed: str, victim: str):
+    create(cli)
+
+    def update(status: int) -> list[str]:
+        if changed == "keys":
+            return deployed(cli, str(tmp_path / "keys"), script="secrets", status=status)
+        return deployed(cli, "--yes", status=status, **{changed: V2})
+
+    cli.platform.containers.crashing = {victim}
+    assert update(status=1)[-1] == victim
+    cli.platform.containers.crashing = set()
+    assert deployed(cli, "--yes", status=1) == []
+    assert update(status=0)[0] == victim
+    assert deployed(cli, "--yes") == []
+
+
+@pytest.mark.slow
 def test_additions_survive_later_runs(cli: RailwayCli):
     assert deployed(cli, OGEL_IMAGE=V1, OGEL_REGION="europe-west4", **BUCKET) == SERVICES
     platform = cli.platform
-    added = deployed(cli, "--yes", OGEL_IMAGE=V1, OGEL_PAGESERVERS="2", **as_backup_repository(BUCKET))
+    added = deployed(cli, "--yes", OGEL_IMAGE=V1, OGEL_PAGESERVERS="2", **as_backup_repository(BACKUPS))
     assert added == ["pageserver-2", "copier", "control-plane"]
     for name in ("OGEL_AUTH_TOKEN", "OGEL_REMOTE", "OGEL_S3_SECRET_ACCESS_KEY"):
         assert len({platform.variables(service)[name] for service in ("pageserver", "pageserver-2", "copier")}) == 1
@@ -109,6 +137,20 @@ def test_keys_are_replaced_without_changing_the_image(cli: RailwayCli, tmp_path:
     assert deployed(cli, str(tmp_path / "keys"), script="secrets") == SERVICES
     assert cli.platform.variables("proxy")["OGEL_API_KEY"] == (tmp_path / "keys/proxy/api.key").read_text().strip()
     assert {cli.platform.resources[name]["source"]["image"] for name in SERVICES} == {V1}
+
+
+@pytest.mark.slow
+def test_the_operator_key_reaches_only_the_services_that_need_it(cli: RailwayCli):
+    create(cli)
+    first, second = (letter * 43 + "=" for letter in "AE")
+    needs_key = [*SAFEKEEPERS, "pageserver", "control-plane"]
+    assert deployed(cli, "--yes", OGEL_KEY=first) == needs_key
+    assert deployed(cli, "--yes", status=1, OGEL_KEY=second) == []
+    deployed(cli, "--yes", OGEL_PAGESERVERS="2", **as_backup_repository(BACKUPS))
+    keys = {name: cli.platform.variables(name).get("OGEL_KEY") for name in [*SERVICES, "pageserver-2", "copier"]}
+    assert {name: key for name, key in keys.items() if key} == dict.fromkeys([*needs_key, "pageserver-2"], first)
+    assert set(deployed(cli, "--yes", OGEL_KEY=second, OGEL_OLD_KEY=first)) == {*needs_key, "pageserver-2"}
+    assert cli.platform.most_safekeepers_down == 1
 
 
 @pytest.mark.slow
@@ -134,6 +176,7 @@ def test_mistakes_change_nothing(cli: RailwayCli):
     refuses("OGEL_PAGESERVERS", OGEL_PAGESERVERS="two", **BUCKET)
     create(cli)
     refuses("OGEL_REMOTE", OGEL_REMOTE="s3://another")
+    refuses("OGEL_SECOND_REMOTE", **as_backup_repository(BUCKET))
     refuses("pageserver-data", OGEL_REGION="europe-west4")
     cli.platform.resources["shop"] = {"name": "shop", "type": "service", "variables": {}}
     refuses("shop")
@@ -141,6 +184,35 @@ def test_mistakes_change_nothing(cli: RailwayCli):
     refuses("5.63.1")
     with pytest.raises(ValueError, match=r"\.railway/deploy"):
         cli.run(["config", "apply", "--yes"])
+
+
+@pytest.mark.slow
+def test_the_guide_of_the_last_release_fails(cli: RailwayCli, tmp_path: Path):
+    """Shows that the mock detects that guide's faults."""
+    platform = cli.platform
+    for name in ("railway.ts", "secrets"):
+        (cli.project / name).write_bytes(
+            subprocess.check_output(["git", "show", f"{LAST_RELEASE}:.railway/{name}"], cwd=ROOT)
+        )
+    start = platform.containers.start
+
+    def start_if_configured(name: str, command: str, variables: dict[str, str]) -> None:
+        if not variables.keys() & {"OGEL_AUTH_TOKEN", "OGEL_API_KEY"}:
+            raise ChildProcessError(name)
+        start(name, command, variables)
+
+    platform.containers.start = start_if_configured  # type: ignore[method-assign]
+    cli.run(["config", "apply", "--yes"])
+    wait_until(lambda: all(one.finished.is_set() for one in platform.deployments), "the deployments end")
+    assert [one.status for one in platform.deployments] == ["FAILED"] * len(SERVICES)
+    assert deployed(cli, str(tmp_path / "keys"), script="secrets") == SERVICES
+    for variable in ("OGEL_PASSWORD", "OGEL_RAILWAY_TOKEN"):
+        cli.run(["variable", "set", "--service", "control-plane", f"{variable}=secret"])
+    assert [platform.resources[one.service]["source"]["type"] for one in platform.deployments] == ["github"] * 16
+
+    platform.resources["copier"] = {"name": "copier", "type": "service", "variables": {}}
+    changes = cli.run(["config", "plan", "--json"])["changeSet"]["changes"]
+    assert changes == [{"summary": "Delete service copier", "severity": "destructive"}]
 
 
 class Database:
