@@ -1,7 +1,8 @@
 """A diff of 100 rows in a large table, and the undo of a mass update (`make bench-undo`).
 
 The page counts are the blocks that the pageserver lists for the table, once for each of the two temporary
-computes. Memory is the peak resident size of each service above its size before the undo.
+computes. Memory is the peak resident size of each service above its size before the undo. The undo is then undone,
+which shows the growth once the pageserver's caches are full.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from harness.row_history import Project, commit, position
 
 CHANGED_ROWS = 100
 ROWS_PER_MB = 128 * 7
-SERVICES = ["control-plane", "pageserver", "host"]
+SERVICES = ["control-plane", "pageserver", "host", "proxy", "safekeeper-1", "safekeeper-2", "safekeeper-3"]
 
 
 def seconds(action: Callable[[], object]) -> float:
@@ -39,8 +40,9 @@ def listed_blocks(project: Project, start: str, end: str, file: int, database: i
 def small_diff(project: Project, table_mb: int, rounds: int) -> dict[str, float]:
     count = table_mb * ROWS_PER_MB
     with project.connect() as db:
-        db.execute("CREATE TABLE large (id int PRIMARY KEY, v int, pad char(1000))")
-        db.execute(f"INSERT INTO large SELECT i, 0, '' FROM generate_series(1, {count}) i")
+        db.execute("CREATE EXTENSION pgcrypto; CREATE TABLE large (id int PRIMARY KEY, v int, pad text)")
+        pad = "encode(gen_random_bytes(500), 'hex')"
+        db.execute(f"INSERT INTO large SELECT i, 0, {pad} FROM generate_series(1, {count}) i")
         ids = row(db, "SELECT pg_relation_filenode('large'), oid FROM pg_database WHERE datname = current_database()")
         start = position(db)
         db.execute(f"UPDATE large SET v = 1 WHERE id IN (SELECT generate_series(1, {count}, {count // CHANGED_ROWS}))")
@@ -51,16 +53,26 @@ def small_diff(project: Project, table_mb: int, rounds: int) -> dict[str, float]
         return {
             "heap_pages": 2 * listed_blocks(project, start, end, *ids),
             "heap_pages_after_vacuum": 2 * listed_blocks(project, start, position(db), *ids),
+            "median_s": times[rounds // 2],
             "p95_s": times[math.ceil(0.95 * rounds) - 1],
         }
 
 
-def mass_undo(project: Project, count: int) -> dict[str, float]:
+def mass_undo(project: Project, count: int) -> None:
+    table = f"wrong_{count}"
     with project.connect() as db:
-        db.execute("CREATE TABLE wrong (id int PRIMARY KEY, price int, name text)")
-        db.execute(f"INSERT INTO wrong SELECT i, i, md5(i::text) FROM generate_series(1, {count}) i")
-        xid = commit(db, "UPDATE wrong SET price = 0")
-    project.ogel("history")
+        db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, price int, name text)")
+        db.execute(f"INSERT INTO {table} SELECT i, i, md5(i::text) FROM generate_series(1, {count}) i")
+        xid = commit(db, f"UPDATE {table} SET price = 0")
+        for price in ("id", "0"):
+            xid, figures = measure_undo(project, xid)
+            assert row(db, f"SELECT count(*) FROM {table} WHERE price = {price}") == (count,)
+            print(json.dumps({"rows": count, **figures}), flush=True)
+
+
+def measure_undo(project: Project, xid: int) -> tuple[int, dict[str, float]]:
+    """Also returns the ID of the undoing transaction."""
+    project.ogel("history", "--limit", "1")
     pids = {name: project.cluster.node(name)["process"]["pid"] for name in SERVICES}
 
     def resident_mb() -> dict[str, int]:
@@ -74,27 +86,29 @@ def mass_undo(project: Project, count: int) -> dict[str, float]:
 
     (thread := threading.Thread(target=sample)).start()
     try:
-        took = seconds(lambda: project.ogel("undo", str(xid), "--yes"))
+        began = time.perf_counter()
+        xid = project.ogel("undo", str(xid), "--yes")["xid"]
+        took = round(time.perf_counter() - began, 2)
     finally:
         stop.set()
         thread.join()
-    with project.connect() as db:
-        assert row(db, "SELECT count(*) FROM wrong WHERE price = id") == (count,)
     growth = {f"{name}_growth_mb": max(one[name] for one in samples) - samples[0][name] for name in SERVICES}
-    return {"undo_s": took, **growth}
+    return xid, {"undo_s": took, **growth}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--table-mb", type=int, default=1024, help="size of the table of the diff")
+    parser.add_argument("--table-mb", type=int, default=1024, help="size of the table of the diff; 0 skips it")
     parser.add_argument("--rounds", type=int, default=20, help="number of diffs")
-    parser.add_argument("--rows", type=int, default=40_000, help="rows of the undone update")
+    parser.add_argument("--rows", type=int, nargs="*", default=[40_000], help="rows of each undone update")
     options = parser.parse_args()
     cluster = Cluster()
     try:
         project = Project(cluster.up(), "bench")
-        print(json.dumps(small_diff(project, options.table_mb, options.rounds)), flush=True)
-        print(json.dumps(mass_undo(project, options.rows)))
+        if options.table_mb:
+            print(json.dumps(small_diff(project, options.table_mb, options.rounds)), flush=True)
+        for count in options.rows:
+            mass_undo(project, count)
     finally:
         cluster.remove()
 

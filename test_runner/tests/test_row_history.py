@@ -11,7 +11,7 @@ from operator import itemgetter
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, pg_bin, row, wait_until
+from harness.cluster import PG_MAJOR, Cluster, pg_bin, row, wait_until
 from harness.row_history import Failed, Project, commit, current_xid, position, rows
 
 WAITING = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'ogel history' AND wait_event_type = 'Lock'"
@@ -377,6 +377,27 @@ def test_what_cannot_be_reversed_is_refused(shop: Project, db: psycopg.Connectio
     assert rows(db, "bystander") == []
     shop.undo(xid, scope={"tables": ["bystander"]})
     assert rows(db, "bystander") == [(1,)]
+
+
+@pytest.mark.slow
+def test_a_replica_trigger_is_refused(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE TABLE mirrored AS SELECT 1 id;
+        CREATE TRIGGER mirror BEFORE UPDATE ON mirrored FOR EACH ROW
+            EXECUTE FUNCTION suppress_redundant_updates_trigger();
+        ALTER TABLE mirrored ENABLE REPLICA TRIGGER mirror""")
+    assert "trigger mirror" in refusal(shop, commit(db, "DELETE FROM mirrored")).message
+    assert rows(db, "mirrored") == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(PG_MAJOR < 18, reason="temporal foreign keys need PostgreSQL 18")
+def test_a_temporal_foreign_key_is_refused(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE TABLE rooms (id int4range, open daterange, PRIMARY KEY (id, open WITHOUT OVERLAPS));
+        CREATE TABLE stays (id int4range, open daterange,
+            CONSTRAINT within FOREIGN KEY (id, PERIOD open) REFERENCES rooms (id, PERIOD open));
+        INSERT INTO rooms VALUES ('[1,1]', '(,)'); INSERT INTO stays TABLE rooms""")
+    assert "within" in refusal(shop, commit(db, "DELETE FROM stays")).message
+    assert rows(db, "stays") == []
 
 
 @pytest.mark.slow

@@ -73,7 +73,6 @@ impl RowHistory {
             let database = named.or(find::first_database(tx, &branch.id)?.map(|database| database.name));
             let missing = || Problem::rule(format!("branch {} has no database; hint: create one first", branch.name));
             let database = database.ok_or_else(missing)?;
-            // Where connection strings use a member of the owner, as after an import, so does this request.
             let member = find::database(tx, &branch.id, &database).ok().and_then(|database| {
                 Some(find::default_role(tx, &database).ok()?.name).filter(|name| *name != database.owner)
             });
@@ -81,8 +80,7 @@ impl RowHistory {
         });
         let (tenant, database, branch, member) = found.await?;
         let HistoryScope { role, tables, full, .. } = scope;
-        let role = role.or(member);
-        Ok(Request { parts: self.clone(), tenant, branch, database, role, tables, is_full: full })
+        Ok(Request { parts: self.clone(), tenant, branch, database, role, member, tables, is_full: full })
     }
 
     /// Needs no compute.

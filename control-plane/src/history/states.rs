@@ -37,6 +37,8 @@ pub struct Request {
     pub(super) branch: Branch,
     pub(super) database: String,
     pub(super) role: Option<String>,
+    /// The member of the database's owner that connection strings use, as after an import.
+    pub(super) member: Option<String>,
     pub(super) tables: Vec<String>,
     pub(super) is_full: bool,
 }
@@ -72,9 +74,11 @@ impl Request {
         let role = match &self.role {
             Some(role) => role.clone(),
             None => {
-                let databases = self.parts.hosts.catalog(&look.compute).await?.databases;
-                let database = databases.into_iter().find(|database| database.name == self.database);
-                database.ok_or_else(|| Problem::not_found("database at that time", &self.database))?.owner
+                let catalog = self.parts.hosts.catalog(&look.compute).await?;
+                let database = catalog.databases.into_iter().find(|database| database.name == self.database);
+                let owner = database.ok_or_else(|| Problem::not_found("database at that time", &self.database))?.owner;
+                // The member may have been created later.
+                self.member.clone().filter(|name| catalog.roles.iter().any(|role| role.name == *name)).unwrap_or(owner)
             }
         };
         let (password, verifier) = self.parts.moments.allow_login(&branch.project, &look, &role).await?;
@@ -93,16 +97,12 @@ impl Request {
     }
 
     pub(super) async fn target(&self, branch: &Branch, request: &ApplyRequest) -> Result<Target, Problem> {
+        if request.dry_run {
+            return Ok(Target::Preview(Box::new(self.session(branch, None).await?)));
+        }
         let changed = branch.clone();
         self.parts.store.with(move |tx| StoredImport::check_not_target(tx, &changed)).await?;
-        Ok(match request.dry_run {
-            true => Target::Preview(Box::new(self.session(branch, None).await?)),
-            false => Target::Branch {
-                branch: Box::new(branch.clone()),
-                password: request.password.clone(),
-                connection: None,
-            },
-        })
+        Ok(Target::Branch { branch: Box::new(branch.clone()), password: request.password.clone(), connection: None })
     }
 
     pub(super) async fn connect<'a>(&self, target: &'a mut Target) -> Result<&'a mut Connection, Problem> {
@@ -110,7 +110,7 @@ impl Request {
             Target::Preview(session) => return Ok(&mut session.connection),
             Target::Branch { branch, password, connection } => (branch, password.clone(), connection),
         };
-        let (database, role) = (Some(self.database.clone()), self.role.clone());
+        let (database, role) = (Some(self.database.clone()), self.role.clone().or_else(|| self.member.clone()));
         let wanted = Wanted { branch: Some(branch.id.clone()), database, role, password, at: None };
         let found = self.parts.targets.find(&branch.project, wanted).await?;
         let client = self.parts.targets.connect(&found, configure).await?;

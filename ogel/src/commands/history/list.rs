@@ -76,6 +76,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     ensure!(args.scope.tables.len() <= 1, "the list can be filtered by only one table");
     let page = list(&project, &branch, args).await?;
     print(json, &json!(page), |_| table(&page.transactions));
+    if page.transactions.is_empty() && args.scope.database.is_none() && !json {
+        say("only the default database was searched; hint: select another with --database");
+    }
     if page.is_incomplete {
         say("some of the WAL is no longer retained, so transactions may be missing or undercounted");
     }
