@@ -113,7 +113,7 @@ pub fn routes(gate: Arc<WriteGate>) -> Routes {
     let all = get("Get whether the node accepts WAL.", tell)
         .post("Set or clear the deadline for writes, and optionally disable writes.", restrict)
         .delete("Enable writes and clear the deadline.", allow);
-    Routes::default().at("/v1/writes", all).with_state(gate)
+    Routes::default().at("/v1/writes", all).with_state(gate).uninterrupted()
 }
 
 async fn tell(State(gate): State<Arc<WriteGate>>) -> Result<Json<Writes>, ApiError> {

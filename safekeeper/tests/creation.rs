@@ -110,6 +110,33 @@ async fn what_is_deleted_does_not_come_back() {
     node.stop().await;
 }
 
+/// The control plane is killed while it creates a timeline, and its successor deletes that timeline.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_does_not_overtake_an_abandoned_creation() {
+    let folder = node::folder("a_deletion_does_not_overtake_an_abandoned_creation");
+    let node = Node::start(&folder, 1).await;
+    let members = [node.member];
+    let mut wal = Wal::new();
+    (0..30).for_each(|number| drop(wal.append_data(&[number; 20_000])));
+    let wal = wal.restarted();
+    let directory = folder.join(format!("tenants/{}/timelines", tenant()));
+    let entries = || std::fs::read_dir(&directory).map_or(0, Iterator::count);
+    for id in (1..=20).map(timeline) {
+        let has_started = async {
+            while entries() == 0 {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            (status, error) = node.create(id, &wal, &members) => assert_eq!(status, 201, "{error}"),
+            () = has_started => {}
+        }
+        assert_eq!(node.delete(&format!("/v1/tenant/{}/timeline/{id}", tenant())).await.0, 200);
+        assert_eq!(entries(), 0, "timeline {id}");
+    }
+    node.stop().await;
+}
+
 /// Whoever goes back to the release before finds all branches: that one does not know packed beginnings.
 #[tokio::test]
 async fn a_clean_stop_leaves_logs_that_earlier_programs_read() {

@@ -23,6 +23,7 @@ use ogel_process::priority::FULL_PERCENT;
 use ogel_service::http::{
     ApiError, Raw, Sent, asked,
     described::{Routes, get, post, put},
+    uninterrupted,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -143,8 +144,7 @@ async fn want(
     let spec = body.read(r#"send {"tenant": ID, "timeline": ID}"#)?;
     pageserver_http::check(&spec.pageserver)?;
     // It goes on when the one who asked goes away: the next one finds it whole.
-    let started = tokio::spawn(async move { host.want(&id, spec, &life).await }).await;
-    match started.map_err(|error| ApiError::internal(error, "report this as a bug"))? {
+    match uninterrupted(async move { host.want(&id, spec, &life).await }).await? {
         Ok(compute) => Ok(Json(compute)),
         Err(error) => Err(ApiError::unavailable(format!("{error:#}"), "fix the cause and try again")),
     }
@@ -170,8 +170,7 @@ struct Stopped {
 }
 
 async fn stop(State(host): Server, Path(id): Path<String>) -> Result<Json<Stopped>, ApiError> {
-    let stopped = tokio::spawn(async move { host.stop(&id).await }).await;
-    match stopped.map_err(|error| ApiError::internal(error, "report this as a bug"))? {
+    match uninterrupted(async move { host.stop(&id).await }).await? {
         Ok(used) => Ok(Json(Stopped { stopped: used.is_some(), used })),
         Err(error) => Err(ApiError::internal(format!("{error:#}"), "see the host's log, then try again")),
     }

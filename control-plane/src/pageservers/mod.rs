@@ -21,7 +21,7 @@ mod owners;
 use std::{
     collections::{HashMap, VecDeque},
     net::SocketAddr,
-    sync::{Arc, Weak},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -29,7 +29,7 @@ use fleet::pageservers::{ledger::Ledger, roster::LOST_AFTER};
 use jiff::Timestamp;
 use ogel_api::{client::http::Http, pageservers::Move};
 use ogel_ids::{NodeId, TenantId};
-use ogel_service::http::ApiError;
+use ogel_service::{KeyedLock, http::ApiError};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
@@ -69,6 +69,8 @@ pub struct Pageservers {
     /// Told when a number has got a folder or an address, which the catalog should have at once (H94).
     new_listing: Notify,
     state: Mutex<State>,
+    /// Held while a tenant's claim is read or ordered.
+    settling: KeyedLock<TenantId>,
     /// What the catalog has.
     saved: tokio::sync::Mutex<Arc<Assignments>>,
     ended_moves: gauges::EndedMoves,
@@ -79,8 +81,6 @@ struct State {
     ledger: Ledger,
     /// How many leases each tenant has.
     leases: HashMap<TenantId, usize>,
-    /// One lock for each tenant whose claim is being read or ordered.
-    settling: HashMap<TenantId, Weak<tokio::sync::Mutex<()>>>,
     /// When each move began that is under way.
     began_at: HashMap<TenantId, Timestamp>,
     /// The last moves that have ended, the newest first.
@@ -103,6 +103,7 @@ impl Pageservers {
             news: Notify::new(),
             new_listing: Notify::new(),
             state: Mutex::default(),
+            settling: KeyedLock::default(),
             saved: tokio::sync::Mutex::default(),
             ended_moves: gauges::EndedMoves::default(),
         }

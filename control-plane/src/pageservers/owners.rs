@@ -36,17 +36,10 @@ fn another_store(number: NodeId) -> ApiError {
 impl Pageservers {
     /// Sees to it that a tenant has an owner that is not lost. That costs nothing while the owner is known.
     pub async fn settle(&self, tenant: TenantId) -> Result<(), Problem> {
-        let lock = {
-            let mut state = self.state.lock();
-            if state.ledger.owner(tenant).is_some() {
-                return Ok(());
-            }
-            state.settling.retain(|_, lock| lock.strong_count() > 0);
-            let lock = state.settling.get(&tenant).and_then(std::sync::Weak::upgrade).unwrap_or_default();
-            state.settling.insert(tenant, Arc::downgrade(&lock));
-            lock
-        };
-        let _alone = lock.lock().await;
+        if self.state.lock().ledger.owner(tenant).is_some() {
+            return Ok(());
+        }
+        let _alone = self.settling.lock(tenant).await;
         let mut failed = BTreeMap::<NodeId, Problem>::new();
         for _ in 0..=MOST_TRIES {
             let verdict = self.state.lock().ledger.decide(tenant);

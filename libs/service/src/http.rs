@@ -17,9 +17,11 @@ use utoipa::ToSchema;
 mod bodies;
 pub mod described;
 mod serving;
+mod uninterrupted;
 
 pub use bodies::{Accepted, Made, New, Raw, Sent, asked};
 pub use serving::{serve, serve_each};
+pub use uninterrupted::uninterrupted;
 
 use described::{Answers, Operation, Routes, get};
 

@@ -15,6 +15,7 @@
 //! - [`Background`]: threads that get out of the way.
 //! - [`WakeUp`]: whether a thread that wakes up may interrupt others.
 //! - [`Inflow`]: whether work that can wait should.
+//! - [`KeyedLock`]: one asynchronous mutex per key.
 //! - [`shared_memory`]: what a killed Postgres leaves in the kernel.
 //! - [`durable_file`]: files that are whole and on disk, or not there.
 //! - [`freed_memory`]: what of it goes back to the system.
@@ -32,6 +33,7 @@ pub mod durable_file;
 pub mod freed_memory;
 pub mod http;
 mod inflow;
+mod keyed_lock;
 pub mod listen;
 pub mod logging;
 pub mod names;
@@ -45,6 +47,7 @@ mod wake_up;
 pub use background::{Background, StepBack};
 pub use data_folder::{DataFolder, DataFolderError};
 pub use inflow::Inflow;
+pub use keyed_lock::KeyedLock;
 pub use prometheus_client as metrics;
 pub use run::{run, try_run};
 pub use shutdown::Shutdown;

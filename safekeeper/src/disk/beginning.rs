@@ -46,7 +46,7 @@ fn damaged(error: PackedError) -> io::Error {
 
 /// Keeps this WAL, if that takes much less room than a file of it. Tells whether it did; what it keeps is durable.
 pub fn keep(segment: &Path, wal: &[u8]) -> io::Result<bool> {
-    if wal.len() < LEAST_BYTES {
+    if wal.len() < LEAST_BYTES || is_incompressible(wal)? {
         return Ok(false);
     }
     let packed = packed::pack(wal)?;
@@ -55,6 +55,12 @@ pub fn keep(segment: &Path, wal: &[u8]) -> io::Result<bool> {
         keep_packed(segment, &packed)?;
     }
     Ok(is_worth_it)
+}
+
+/// Judges by a sample, because compressing 16 MiB in vain would dominate the creation of a branch.
+fn is_incompressible(wal: &[u8]) -> io::Result<bool> {
+    let sample: Vec<u8> = wal.chunks_exact(1 << 20).flat_map(|part| &part[..32 << 10]).copied().collect();
+    Ok(!sample.is_empty() && packed::pack(&sample)?.len() > sample.len() * 2 / 3)
 }
 
 /// Lets the next timelines of its tenant have what was kept, if they begin with the same. The segment is where it stays.

@@ -61,6 +61,8 @@ pub fn routes(registry: Arc<Registry>, me: Member, rejoin: Arc<Rejoin>) -> Route
         )
         .at("/v1/tenant/{tenant}", delete("Permanently delete a tenant on this node.", deletion::delete_tenant))
         .with_state(Node { registry, me, rejoin })
+        // The registry's locks must outlast the blocking tasks that create, open and delete directories.
+        .uninterrupted()
 }
 
 async fn status(State(node): State<Node>) -> Result<Json<Status>, ApiError> {

@@ -10,6 +10,7 @@ use ogel_api::doors::{Door, DoorOrder, Doors as AllDoors, WantedDoors};
 use ogel_service::http::{
     ApiError, Sent, asked,
     described::{Routes, get, put},
+    uninterrupted,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -54,8 +55,9 @@ async fn list(State(doors): Server, query: Result<Query<After>, QueryRejection>)
 async fn whole<T: Send + 'static>(
     work: impl Future<Output = anyhow::Result<T>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let done = tokio::spawn(work).await.map_err(|error| ApiError::internal(error, "report this as a bug"))?;
-    done.map_err(|error| ApiError::unavailable(format!("{error:#}"), "fix the cause and try again"))
+    uninterrupted(work)
+        .await?
+        .map_err(|error| ApiError::unavailable(format!("{error:#}"), "fix the cause and try again"))
 }
 
 async fn want(State(doors): Server, body: Sent<WantedDoors>) -> Result<Json<AllDoors>, ApiError> {

@@ -6,10 +6,11 @@ use axum::{
     Json,
     extract::{Path, Query, State, rejection::QueryRejection},
 };
-use ogel_ids::{Lsn, TimelineId};
+use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_service::http::{
     ApiError, Made, Raw, Sent, asked,
     described::{delete, get, post},
+    uninterrupted,
 };
 use ogel_storage_api::pageserver::{BranchSource, MadeTimeline, Moment, MomentKind, NewTimeline, Source};
 use pageserver::{
@@ -76,6 +77,20 @@ pub(super) async fn create(
             "omit pg_version",
         ));
     }
+    let lock = pageserver.lifecycle_requests.lock((tenant, id)).await;
+    uninterrupted(async move {
+        let _lock = lock;
+        create_from(&pageserver, (tenant, id), source, pg_version).await
+    })
+    .await?
+}
+
+async fn create_from(
+    pageserver: &Pageserver,
+    (tenant, id): (TenantId, TimelineId),
+    source: Source,
+    pg_version: Option<u32>,
+) -> Result<Made<MadeTimeline>, ApiError> {
     let (timeline, is_new) = match source {
         Source::Template => pageserver.create(tenant, id, pg_version).await.map_err(|error| {
             ApiError::conflict(format!("{error:#}"), "fix the reported cause, then repeat the request")
@@ -121,6 +136,7 @@ pub(super) async fn remove(
     Path((tenant, timeline)): Path<(String, String)>,
 ) -> Result<Json<Deleted>, ApiError> {
     let (tenant, id) = ids(&tenant, &timeline)?;
+    let _lock = pageserver.lifecycle_requests.lock((tenant, id)).await;
     match pageserver.delete(tenant, id).await {
         Ok(()) => Ok(Json(Deleted { deleted: id })),
         Err(DeleteError::Unavailable(error)) => Err(unavailable(&error)),

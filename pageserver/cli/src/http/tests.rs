@@ -112,6 +112,29 @@ async fn a_timeline_is_made_from_the_template_of_the_version_that_is_asked_for()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_does_not_overtake_an_abandoned_creation() {
+    let Some(template) = template() else { return };
+    let folder = tempfile::tempdir().unwrap();
+    let safekeeper = FakeSafekeeper::start(Default::default()).await;
+    let api = Api::start(folder.path(), &["--template", &template, "--safekeepers", &safekeeper.address]).await;
+    let path = format!("/v1/tenant/{TENANT}/timeline/{TIMELINE}");
+    let directory = folder.path().join(format!("tenants/{TENANT}/timelines/{TIMELINE}"));
+    let has_started = async {
+        while !directory.exists() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        _ = api.send(Method::PUT, &path, Some(json!({"source": "template"}))) => assert!(directory.exists()),
+        () = has_started => {}
+    }
+    assert_eq!(api.json(Method::DELETE, &path, None).await.0, StatusCode::OK);
+    assert!(!directory.exists());
+    api.refused(Method::GET, &path, None, 404).await;
+    api.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_timeline_can_be_looked_into() {
     let Some(template) = template() else { return };
     let folder = tempfile::tempdir().unwrap();
