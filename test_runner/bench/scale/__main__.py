@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import shutil
 import sys
 import tempfile
 import time
@@ -22,6 +23,9 @@ from bench.scale import statements, storage, throughput
 from bench.scale.systems import OgelBase, Stock, System, running
 from bench.scale.workloads import WORKLOADS, RandomRows
 from harness.cluster import row
+
+# Both systems, their WAL, the object store and the input file, as a multiple of --size-mb.
+DISK_FACTOR = 9
 
 
 def at_least(minimum: float, kind: Callable[[str], float] = int) -> Callable[[str], float]:
@@ -56,6 +60,9 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.statements and (options.workload, options.keys) != ("random", "uniform"):
         parser.error("--statements requires --workload random and --keys uniform")
+    free_mb = shutil.disk_usage(tempfile.gettempdir()).free >> 20
+    if free_mb < (needed_mb := DISK_FACTOR * options.size_mb):
+        parser.error(f"the run needs about {needed_mb} MB in {tempfile.gettempdir()}, but only {free_mb} MB are free")
     return options
 
 

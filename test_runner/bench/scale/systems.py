@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
+import threading
 from argparse import Namespace
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -149,6 +150,7 @@ class Stock:
     def __init__(self, options: Namespace, shared_buffers_mb: int) -> None:
         self.server = StockTrio()
         self.dir = self.server.dir
+        self.stopping = threading.Event()
         self.settings = common_settings(options) | {
             "shared_buffers": f"{shared_buffers_mb}MB",
             "checkpoint_timeout": "15min",
@@ -170,6 +172,13 @@ class Stock:
             self.server.servers.append(subprocess.Popen(command, stderr=subprocess.DEVNULL))
         with psycopg.connect(self.url(), autocommit=True) as connection:
             wait_until(lambda: self.is_replicating(connection), "both WAL receivers stream")
+        self.stopping = threading.Event()
+        threading.Thread(target=self.delete_complete_segments, args=(self.stopping,), daemon=True).start()
+
+    def delete_complete_segments(self, stopping: threading.Event) -> None:
+        """The receivers would otherwise fill the disk."""
+        while not stopping.wait(10):
+            self.delete_received("?" * 24)
 
     def is_replicating(self, connection: psycopg.Connection) -> bool:
         return row(connection, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'") == (2,)
@@ -178,6 +187,7 @@ class Stock:
         return self.server.url()
 
     def stop(self) -> None:
+        self.stopping.set()
         for process in self.server.servers:
             process.terminate()
             process.wait(STOP_TIMEOUT_S)
@@ -185,21 +195,21 @@ class Stock:
         self.delete_received("*")
 
     def close(self) -> None:
+        self.stopping.set()
         self.server.stop()
 
     def delete_received(self, pattern: str) -> None:
         for name in self.RECEIVERS:
             for segment in (self.dir / name).glob(pattern):
-                segment.unlink()
+                segment.unlink(missing_ok=True)
 
     def counters(self, connection: psycopg.Connection) -> dict[str, float]:
         connection.execute("SELECT pg_stat_force_next_flush()")
         return {"pages": row(connection, "SELECT sum(blks_read)::bigint FROM pg_stat_database")[0]}
 
     def end_interval(self, connection: psycopg.Connection) -> dict[str, float]:
-        """Deletes the receivers' complete segments, which would fill the disk, and returns the gauges of a report."""
+        """Returns the gauges of a report."""
         assert self.is_replicating(connection), "a WAL receiver has exited"
-        self.delete_received("?" * 24)
         return {"store_mb": directory_mb(self.dir / "data")}
 
 
