@@ -103,6 +103,7 @@ fn every_flipped_bit_of_heap_btree_and_sequence_pages_is_found_unless_postgresql
 }
 
 #[test]
+#[ignore = "slow: make test-slow"]
 fn every_flipped_bit_of_index_pages_is_found_unless_postgresql_masks_it() {
     every_flip_of("index", &[rmgr::HASH, rmgr::GIN, rmgr::GIST, rmgr::SPGIST, rmgr::BRIN, rmgr::GENERIC]);
     every_flip_of("gin_deleted_page", &[rmgr::GIN]);
@@ -110,6 +111,7 @@ fn every_flipped_bit_of_index_pages_is_found_unless_postgresql_masks_it() {
 
 /// With command ids compared, the checker finds more on heap pages: the ids, what the tuple says beside hints, and the all-visible flag.
 #[test]
+#[ignore = "slow: make test-slow"]
 fn flipped_command_ids_are_found_in_wal_that_carries_them() {
     let checker = checked("heap_btree");
     for page in
