@@ -104,15 +104,17 @@ docs-reference: postgres ext build-rust ## Regenerate the manual's references fo
 ##@ Tests
 
 # PostgreSQL is there, so a test that goes without it has failed. Cargo's last lines name only the crate of a failed test: so the test is named again.
+# `--tests` omits rustdoc, which would analyze every crate again and find no examples.
 test-rust: postgres-all ## The Rust tests
-	set -o pipefail; OGEL_TEST_REQUIRE_POSTGRES=1 $(CARGO) test --profile $(OGEL_PROFILE) --workspace --no-fail-fast 2>&1 | tee $(RELEASE)/test-rust.log \
+	set -o pipefail; OGEL_TEST_REQUIRE_POSTGRES=1 $(CARGO) test --profile $(OGEL_PROFILE) --workspace --tests --no-fail-fast 2>&1 | tee $(RELEASE)/test-rust.log \
 		|| { grep -a -A3 '^thread .* panicked at' $(RELEASE)/test-rust.log; grep -a '^test .* FAILED$$' $(RELEASE)/test-rust.log; exit 1; }
 
 # They wait more than they compute: several run side by side.
 test-cluster: postgres-all ext build-rust ## The cluster tests that CI runs (WORKERS=4, PYTEST_ARGS=)
 	$(PYTHON) -m pytest test_runner -m "not heavy and not slow" -n $(or $(WORKERS),4) --dist worksteal $(PYTEST_ARGS)
 
-test-slow: postgres-all ext build-rust ## The slower variations of the cluster tests, which CI leaves out
+test-slow: postgres-all ext build-rust ## The slower variations of the tests, which CI leaves out
+	$(CARGO) test --profile $(OGEL_PROFILE) --workspace --test flips -- --ignored
 	$(PYTHON) -m pytest test_runner -m "slow and not heavy" -n $(or $(WORKERS),4) --dist worksteal $(PYTEST_ARGS)
 
 # The heavy tests in these files have their own targets.
@@ -133,8 +135,8 @@ test-major-upgrade: postgres-all ext build-rust ## From PostgreSQL 17 to 18: eac
 test-machines: postgres-all ext build-rust ## The manual's three servers in network namespaces: each is cut off under load, updated, replaced; needs root
 	$(PYTHON) -m pytest test_runner/tests/test_machines.py -m heavy -s $(PYTEST_ARGS)
 
-test-older-program: postgres ext build-rust ## The last release on a folder that this version has used, and back; builds the old one once
-	$(PYTHON) -m pytest test_runner/tests/test_older_program.py -m heavy $(PYTEST_ARGS)
+test-older-program: postgres ext build-rust ## Clusters of the last release: the import of their branches, and the conversion of 2 GB; builds that release once
+	$(PYTHON) -m pytest test_runner/tests/test_older_program.py -m heavy -s $(PYTEST_ARGS)
 
 test-listeners: postgres ext build-rust ## LISTEN through 100 sleeps, with Graphile Worker, pg-boss and psycopg; 10,000 listeners on one connection (SLEEPS=, LISTENERS=)
 	$(PYTHON) -m pytest test_runner/tests/test_listening.py test_runner/tests/test_many_listeners.py -m heavy -s $(PYTEST_ARGS)
@@ -301,6 +303,8 @@ bench-history: ## A day of WAL at speed: store size, layers, memory and read cos
 bench-proxy: postgres-all ext build-rust ## The proxy beside PgBouncer in front of the same server; memory of idle clients; waking
 bench-proxy-release: postgres ext build-rust ## Processor time of the proxy for a query beside the last release's, which is built once
 bench-local: postgres ext build-rust ## The ports of main and of a branch beside PostgreSQL's own socket; `ogel up` beside the last release's, which is built once
+bench-small-databases: postgres ext build-rust ## Commits, cold start, branch creation and idle memory, compared with the last release, which is built once
+bench-encryption: postgres ext build-rust ## CPU time of ingest and uncached page reads, with and without encryption at rest
 bench-failover: postgres ext build-rust ## A pageserver with 200 awake projects is killed, then frozen: when the last of them answers; BENCH_ARGS="--projects 1"
 bench-tenants: postgres-all ext build-rust ## A thousand projects on this machine for half an hour: errors, waiting times, memory and cost by kind
 bench-wake: postgres-all ext build-rust ## How soon a database is as fast as before it slept, with and without the list of hot pages
@@ -312,7 +316,7 @@ bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-l
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions of a server process for each statement beside stock PostgreSQL's; needs valgrind; BENCH_ARGS="--functions 20 …"
 bench-ddl: postgres-all ext build-rust ## CREATE, DROP, TRUNCATE and their kin beside stock PostgreSQL, in processor time; BENCH_ARGS="--tables 100000" makes as many tables
-$(addprefix bench-,proxy proxy-release local failover tenants wake replica coldstart commit compute scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases encryption failover tenants wake replica coldstart commit compute scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

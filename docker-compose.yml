@@ -21,7 +21,14 @@ x-safekeeper: &safekeeper
   stop_grace_period: 30s
   healthcheck: {<<: *health, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:7676/readyz"]}
 
+# Encryption at rest, for the services that read and write data in the object store.
+x-encryption: &encryption
+  OGEL_KEY: ${OGEL_KEY:-}
+  OGEL_OLD_KEY: ${OGEL_OLD_KEY:-}
+  OGEL_ENCRYPTION: ${OGEL_ENCRYPTION:-}
+
 x-safekeeper-environment: &safekeeper-environment
+  <<: *encryption
   OGEL_PEERS: 1=safekeeper-1:5454,2=safekeeper-2:5454,3=safekeeper-3:5454
   OGEL_REMOTE: file:///objects
   OGEL_AUTH_KEYS: /keys/keys.pub
@@ -57,6 +64,7 @@ services:
     image: ${OGEL_IMAGES:-ogelbase}/pageserver
     scale: ${OGEL_PAGESERVERS:-1}
     environment:
+      <<: *encryption
       OGEL_NODE_ID: "1"
       OGEL_SHARE_DATA_DIR: "true"
       OGEL_SAFEKEEPERS: safekeeper-1:5454,safekeeper-2:5454,safekeeper-3:5454
@@ -81,6 +89,7 @@ services:
     build: {context: ., target: control-plane, args: {EXTENSIONS: "${OGEL_EXTENSIONS:-}"}}
     image: ${OGEL_IMAGES:-ogelbase}/control-plane
     environment:
+      <<: *encryption
       OGEL_SAFEKEEPERS_HTTP: safekeeper-1:7676,safekeeper-2:7676,safekeeper-3:7676
       OGEL_PAGESERVER_HTTP: pageserver:9898
       OGEL_REMOTE: file:///objects

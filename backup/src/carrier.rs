@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use ogel_object_store::{ObjectStore, StoreError, item::Item};
+use ogel_object_store::{ObjectStore, StoreError, encryption::split_key_number, item::Item};
 use parking_lot::Mutex;
 
 use super::{
@@ -168,7 +168,9 @@ impl Carrier {
         let expected = Expected { key, size_bytes, crc32c };
         let _memory = expected.reserve_memory().await;
         // A first store that has lost objects can reuse their names, except those of layers, for other content.
-        let may_collide = self.is_backup && !is_recorded && Item::of(key) != Some(Item::Layer) && !self.is_corrupt(key);
+        // Encrypted WAL and wrapped keys have other bytes each time that the same content is stored.
+        let is_named_by_content = matches!(Item::of(key), Some(Item::Layer | Item::Key)) || split_key_number(key).1 > 0;
+        let may_collide = self.is_backup && !is_recorded && !is_named_by_content && !self.is_corrupt(key);
         let (existing, mut place) = expected.read(&self.to).await?;
         match &existing {
             Content::Intact(bytes) if !may_collide => {

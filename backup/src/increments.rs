@@ -9,6 +9,8 @@
 //!
 //! A new increment absorbs its predecessors until the previous part is at least twice as long. So a segment of 16 MiB
 //! has at most 21 parts. A restore joins them into one tail; no first store ever contains an increment.
+//!
+//! Encrypted tails are copied whole, because the backup service has no key.
 
 use std::collections::BTreeSet;
 

@@ -58,6 +58,12 @@ pub struct Inventory {
     /// next in the list names, or that were created after it. That saves `prune` from reading most inventories.
     #[serde(default)]
     pub extends: Vec<String>,
+    /// The wrapped encryption keys of the cluster and of all tenants, including deleted ones.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub keys: Objects,
+    /// Whether all objects that contain user data are encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_encrypted: bool,
 }
 
 /// A tenant's part of an [`Inventory`].
@@ -80,6 +86,9 @@ pub struct Entry {
     /// Describes archived WAL that is left out because it follows a gap.
     #[serde(skip)]
     pub wal_gap: Option<String>,
+    /// Whether all its layers and WAL are encrypted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_encrypted: bool,
 }
 
 impl Inventory {
@@ -97,6 +106,8 @@ impl Inventory {
             corrupt,
             newer_than_catalog,
             extends,
+            keys: Objects::new(),
+            is_encrypted: false,
         }
     }
 
@@ -106,7 +117,7 @@ impl Inventory {
             .tenants
             .values()
             .flat_map(|tenant| tenant.claims.iter().chain(tenant.timelines.values().flat_map(|entry| &entry.objects)));
-        self.control.iter().chain(of_tenants)
+        self.control.iter().chain(&self.keys).chain(of_tenants)
     }
 
     pub fn sizes(&self) -> Objects {

@@ -8,6 +8,7 @@
 //! | `carrier.rs` | objects into another store |
 //! | `verify.rs`, `scrub.rs` | checksums, replacements, and which stored objects are read again |
 //! | `increments.rs` | the unfinished WAL segment, stored incrementally |
+//! | `keys.rs`, `encryption/` | the keys of a backup; `pageserver encryption …` |
 //! | `pass.rs` | all of that, for all tenants |
 //! | `copier.rs`, `service.rs` | copy after copy |
 //! | `numbers.rs` | which copy is the newest |
@@ -20,8 +21,10 @@
 
 mod carrier;
 mod copier;
+mod encryption;
 mod increments;
 mod inventory;
+mod keys;
 mod mirror;
 mod numbers;
 mod pass;
@@ -60,6 +63,7 @@ use serde_json::{Value, json};
 
 use carrier::Carrier;
 use copier::Copier;
+pub use encryption::EncryptionArgs;
 use safekeepers::OverHttp;
 use writers::Writers;
 

@@ -14,6 +14,7 @@ use super::{
     carrier::Carrier,
     increments,
     inventory::{Entry, Inventory, Objects, Tenant, time_of},
+    keys,
     safekeepers::{Ends, Safekeepers},
     survey::{self, Depth, Subject, SurveyError},
 };
@@ -74,6 +75,7 @@ impl<S: Safekeepers> Pass<'_, S> {
         ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
         inventory.newer_than_catalog = self.newer_than_catalog(&inventory).await;
         self.keep_lost_catalogs(&mut inventory);
+        keys::back_up(self.carrier, (self.before, self.depth), &mut inventory).await?;
         self.carrier.annotate(&mut inventory);
         inventory.problems.extend(inventory.corrupt.iter().map(|(key, defect)| {
             format!(

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, anyhow, ensure};
 use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item::Item};
+use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, encryption::KeySettings, item::Item};
 use ogel_storage_api::{
     pageserver::TermStart,
     restore::{Landmark, Orphan, Plan, PlannedTimeline},
@@ -32,7 +32,7 @@ use super::{
     carrier::Carrier,
     increments,
     inventory::{self, Defects, Entry, Inventory, Objects, Tenant},
-    mirror, numbers,
+    keys, mirror, numbers,
     pass::Pass,
     readers,
     safekeepers::Gone,
@@ -126,13 +126,28 @@ struct Fetched {
 }
 
 async fn fetch_first_store(wanted: &Wanted<'_>) -> anyhow::Result<Fetched> {
+    wanted.from.with_keys(&KeySettings::from_environment())?.check_operator_key().await?;
     let (carrier, began_at) = (&Carrier::for_restore(wanted.from, wanted.into, None, Objects::new()), Timestamp::now());
     let pass = Pass { carrier, safekeepers: &Gone, before: None, depth: Depth::Everything, began_at };
     let inventory = with_progress(pass.run(), carrier, wanted.shows_progress).await?;
     Ok(Fetched { corrupt: inventory.corrupt.clone(), inventory, borrowed: Objects::new(), unavailable: Defects::new() })
 }
 
-async fn fetch_backup(wanted: &Wanted<'_>, inventory: Inventory) -> anyhow::Result<Fetched> {
+/// Copies the keys first, so that a missing or wrong operator key is refused before any data is copied.
+async fn fetch_keys(wanted: &Wanted<'_>, inventory: &mut Inventory) -> anyhow::Result<()> {
+    if inventory.keys.is_empty() {
+        return Ok(());
+    }
+    if let (Some(_), Ok(Some(newest))) = (wanted.at, choose_copy(wanted.from, None).await) {
+        keys::add_rewrapped(inventory, &newest);
+    }
+    let carrier = Carrier::for_restore(wanted.from, wanted.into, Some(inventory), Objects::new());
+    carrier.carry_available(&inventory.keys).await?;
+    Ok(wanted.into.check_operator_key().await?)
+}
+
+async fn fetch_backup(wanted: &Wanted<'_>, mut inventory: Inventory) -> anyhow::Result<Fetched> {
+    fetch_keys(wanted, &mut inventory).await?;
     let (mut objects, mut linked, mut borrowed) = (inventory.sizes(), Objects::new(), Objects::new());
     if let Some(folder) = wanted.mirror {
         if !wanted.borrows {
@@ -241,7 +256,7 @@ async fn take_over(
         let (manifest, planned) = match opened {
             Ok(opened) => opened,
             // An outage must not cause a timeline to be left out.
-            Err(error) if error.downcast_ref::<StoreError>().is_some_and(|error| !error.is_not_found()) => {
+            Err(error) if error.downcast_ref::<StoreError>().is_some_and(|error| !error.is_object_lost()) => {
                 return Err(error);
             }
             Err(error) => {
@@ -350,7 +365,7 @@ async fn landmarks(store: &ObjectStore, manifest: &Manifest, after: Lsn) -> anyh
     let has_some = |keys: &pageserver::keyspace::KeyRange| (keys.start..keys.end).contains(&wanted);
     for desc in manifest.layers.values().filter(|desc| desc.lsns.end > after && has_some(&desc.keys)) {
         let key = layout::layer(manifest.tenant, manifest.timeline, desc.name);
-        let examined = examine(&store.get(&key, desc.size_bytes).await?, |version| {
+        let examined = examine(&store.get_decrypted(&key, desc.size_bytes).await?, |version| {
             if version.key == wanted
                 && version.lsn > after
                 && let Some(Ok(state)) = version.value.map(RunningState::decode)

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use ogel_ids::TimelineId;
-use ogel_object_store::item::Item;
+use ogel_object_store::{
+    encryption::{KeyName, Scope},
+    item::Item,
+};
 
 use super::inventory::{Defects, Inventory};
 
@@ -28,6 +31,21 @@ pub fn salvage(inventory: &mut Inventory, corrupt: &Defects, unavailable: &Defec
                 let directory = key.trim_end_matches(|letter| letter != '/');
                 inventory.control.retain(|other, _| !other.starts_with(directory) || other < key);
                 "the names and settings in this and all later catalog objects are omitted"
+            }
+            (Some(Item::Key), _) => {
+                inventory.keys.remove(key);
+                let Some(lost) = KeyName::parse(key) else { continue };
+                let mut left = inventory.keys.keys().filter_map(|name| KeyName::parse(name));
+                if left.any(|name| (name.scope, name.id) == (lost.scope, lost.id)) {
+                    continue; // another operator key wraps it too
+                }
+                let owner = inventory.tenants.iter().find(|(id, _)| Scope::Tenant(**id) == lost.scope);
+                salvage.unusable.extend(owner.iter().flat_map(|(_, tenant)| tenant.timelines.keys()));
+                match (owner, lost.scope) {
+                    (Some(_), _) => "this encryption key was erased or lost, and its project is omitted",
+                    (None, Scope::Cluster) => "the catalog cannot be decrypted without this encryption key",
+                    (None, Scope::Tenant(_)) => continue,
+                }
             }
             (Some(Item::Claim), _) => {
                 salvage.claims.push(key.clone());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectInfo, ObjectStore, StoreError,
+    encryption::split_key_number,
     item::{Item, wal},
 };
 use pageserver::{
@@ -193,16 +194,20 @@ impl Subject<'_> {
         let layer = |name| layout::layer(tenant, timeline, name);
         objects.extend(manifest.layers.values().map(|desc| (layer(desc.name), desc.size_bytes)));
         for item in [Item::ControlFile, Item::WalPrefix].into_iter().filter(|_| manifest.has_creation_files()) {
-            let object = store.head(&item.of_timeline(tenant, timeline)).await?;
+            let object = store.locate(&item.of_timeline(tenant, timeline)).await?;
             objects.insert(object.key, object.size_bytes);
         }
         let ancestor = manifest.ancestor.map(|ancestor| ancestor.timeline);
+        let is_wal = |key: &&String| matches!(Item::of(key), Some(Item::Segment | Item::Tail | Item::WalPrefix));
+        let is_encrypted = manifest.layers.values().all(|desc| desc.key_number > 0)
+            && objects.keys().filter(is_wal).all(|key| split_key_number(key).1 > 0);
         Ok(Some(Entry {
             stored_lsn,
             ancestor,
             branches: manifest.branches.keys().copied().collect(),
             objects,
             wal_gap,
+            is_encrypted,
         }))
     }
 

@@ -146,6 +146,7 @@ impl World {
             index_offset: 0,
             history_bytes: 0,
             tombstones: 0,
+            key_number: 0,
         }
     }
 

@@ -9,7 +9,11 @@
 //! Inventories name only KEY, so one replacement repairs every backup that contains the object.
 
 use bytes::Bytes;
-use ogel_object_store::{ObjectStore, StoreError, item::Item};
+use ogel_object_store::{
+    ObjectStore, StoreError,
+    encryption::{envelope, split_key_number, verify_key_object},
+    item::Item,
+};
 use pageserver::{
     layer::file::examine,
     manifest::{Edit, codec::Base},
@@ -65,7 +69,7 @@ pub fn replaced_key(key: &str) -> Option<&str> {
 
 /// Whether the object's format lacks checksums for some of its bytes, so that the inventory must record one.
 pub fn needs_recorded_checksum(key: &str) -> bool {
-    !matches!(Item::of(key), Some(Item::Layer | Item::Manifest)) && !key.ends_with(".zst")
+    !matches!(Item::of(key), Some(Item::Layer | Item::Manifest)) && !split_key_number(key).0.ends_with(".zst")
 }
 
 impl Expected<'_> {
@@ -149,6 +153,8 @@ fn verify(key: &str, bytes: &[u8]) -> Result<(), String> {
         decoded.map(drop).map_err(|error| error.to_string())
     }
     match Item::of(key) {
+        _ if envelope::is_encrypted(bytes) || split_key_number(key).1 > 0 => outcome(envelope::verify(bytes)),
+        Some(Item::Key) => verify_key_object(key, bytes),
         Some(Item::Layer) => examine(bytes, |_| {})?.problems.into_iter().next().map_or(Ok(()), Err),
         Some(Item::Manifest) => match key.rsplit('/').next().and_then(layout::LogPlace::parse) {
             Some(place) if place.is_base() => outcome(Base::decode(bytes)),

@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ogel_ids::Lsn;
-use ogel_object_store::item::{Item, wal};
+use ogel_object_store::{
+    encryption::split_key_number,
+    item::{Item, wal},
+};
 
 use super::inventory::Objects;
 
 /// Where the WAL in the object with this key ends; none for other objects.
 pub fn end_of(key: &str, segment_size_bytes: u64) -> Option<Lsn> {
-    let name = key.rsplit('/').next()?.trim_end_matches(".zst");
+    let name = split_key_number(key).0.rsplit('/').next()?.trim_end_matches(".zst");
     let number = |digits: &str| u64::from_str_radix(digits, 16).ok();
     match Item::of(key)? {
         Item::Tail => number(name.rsplit('-').next()?).map(Lsn),

@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 mod commands;
 mod daemon;
+mod encryption;
 mod extensions;
 mod hints;
 mod install;
@@ -137,6 +138,8 @@ enum Command {
     Check(commands::check::Args),
     /// Show object store usage and cost by project, and manage backups
     Store(commands::store::Args),
+    /// Enable encryption at rest, show what is not encrypted, and rotate or erase keys
+    Encryption(commands::encryption::Args),
     /// Restore a lost cluster from its backup repository or object store
     Restore(restore::Args),
     /// Fail over to this cluster from the backups of another; reports the possible data loss first
@@ -197,6 +200,7 @@ impl Command {
                 | Self::Restore(_)
                 | Self::Takeover(_)
                 | Self::Store(_)
+                | Self::Encryption(_)
                 | Self::Extension(_)
                 | Self::Safekeeper(_)
                 | Self::Service(_)
@@ -264,6 +268,13 @@ fn local_layout(cli: &Cli) -> anyhow::Result<layout::Layout> {
 
 fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
     let layout = local_layout(&cli)?;
+    if matches!(cli.command, Command::Takeover(_)) {
+        // Its steps run in other directories and processes, and need a follower's saved key.
+        for (name, value) in encryption::of_shell(&layout)?.variables() {
+            // SAFETY: no other thread has been started yet.
+            value.into_iter().for_each(|value| unsafe { std::env::set_var(name, value) });
+        }
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let json = cli.json;
     runtime.block_on(async {
@@ -304,6 +315,7 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Api(args) => commands::api::run(&layout, &args).await,
             Command::Check(args) => commands::check::run(&layout, &args, json).await,
             Command::Store(args) => commands::store::run(&layout, &args, json).await,
+            Command::Encryption(args) => commands::encryption::run(&layout, &args, json).await,
             Command::Restore(args) => commands::restore::run(&layout, &args, json).await,
             Command::Takeover(args) => commands::takeover::run(&layout, &args, json).await,
             Command::Url(args) => commands::psql::url(&layout, &args, json).await,

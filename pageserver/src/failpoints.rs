@@ -36,6 +36,8 @@ pub const ALL: &[&str] = &[
 /// Those of an upgrade, in order. `tests/upgrades.rs` dies at each.
 pub const OF_UPGRADES: &[&str] = &[UPGRADE_RECEIVED, UPGRADE_RECORDED, UPGRADE_UPLOADED, UPGRADE_REGISTERED];
 
+/// A WAL object has a copy with a newer key, and is not deleted yet. `test_encryption.py` dies there.
+pub const WAL_REENCRYPTED: &str = "wal-reencrypted";
 /// The tenant is claimed, nothing of it is read.
 pub const ATTACH_CLAIMED: &str = "attach-claimed";
 /// A timeline's log of the new generation has begun.

@@ -15,7 +15,6 @@ pub mod branch;
 pub mod config;
 mod doorkeeper;
 pub mod failpoints;
-mod hex;
 pub mod history;
 pub mod keyspace;
 pub mod layer;

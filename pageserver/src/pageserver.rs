@@ -14,6 +14,7 @@ mod activity;
 mod attach;
 mod compaction_pool;
 mod compactor;
+mod encryption;
 mod eviction;
 mod handover;
 mod identity;
@@ -38,7 +39,7 @@ use futures::{FutureExt, future::BoxFuture};
 use ogel_ids::{FolderId, NodeId, TenantId, TimelineId};
 use ogel_object_store::ObjectStore;
 use ogel_pgwire::Endpoint;
-use ogel_service::{Background, DataFolder, Inflow, Shutdown, StepBack, auth::Verifier, durable_file};
+use ogel_service::{Background, DataFolder, Inflow, KeyedLock, Shutdown, StepBack, auth::Verifier, durable_file};
 use parking_lot::RwLock;
 use tokio::{sync::Mutex, task::JoinSet};
 
@@ -106,6 +107,8 @@ pub struct Pageserver {
     templates: Templates,
     /// Held while a timeline is created from a template.
     creating: Mutex<()>,
+    /// Held by a request that creates or deletes the timeline, so that a deletion cannot overtake the creation.
+    pub lifecycle_requests: KeyedLock<(TenantId, TimelineId)>,
     timelines: RwLock<BTreeMap<(TenantId, TimelineId), TableSlot>>,
     ingests: Mutex<JoinSet<()>>,
     store: ObjectStore,
@@ -118,6 +121,7 @@ pub struct Pageserver {
     pub wal_margin: Option<Duration>,
     /// No log grows here, so replicas begin at its end.
     pub(crate) follows_copies: bool,
+    encryption: parking_lot::Mutex<ogel_storage_api::pageserver::EncryptionProgress>,
     /// Merges step back for reads and ingest.
     background: Background,
     /// Threads of the compaction pool.
@@ -216,6 +220,7 @@ impl Pageserver {
                 news: News::new(config.safekeepers.len()),
                 templates: Templates::new(&config.template),
                 creating: Mutex::default(),
+                lifecycle_requests: KeyedLock::default(),
                 timelines: RwLock::default(),
                 ingests: Mutex::default(),
                 store,
@@ -235,6 +240,7 @@ impl Pageserver {
                 compaction_workers: config.compaction_workers(),
                 locator_bytes: mib(config.locator_cache_mb),
                 follows_copies: config.follows_copies,
+                encryption: Default::default(),
                 background: Background::start("merges", StepBack::Far)
                     .context("could not start the compaction threads")?,
             });

@@ -177,6 +177,7 @@ impl<'a> Store<'a> {
                 index_offset: written.index_offset,
                 history_bytes: 0,
                 tombstones: 0,
+                key_number: 0,
             };
             let edit = Edit::Flushed { layers: vec![desc.clone()], disk_consistent_lsn: end, logical_size_bytes: 0 };
             let stored = StoredLayer::new(desc, file);

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import shutil
@@ -14,6 +15,7 @@ import urllib.error
 import urllib.request
 import weakref
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -54,8 +56,19 @@ def wait_until(condition: Callable[[], Any], what: str, timeout_s: float = 120) 
         time.sleep(max(0.01, min(3 * (now - asked), (now - began) / 4, 0.15)))
 
 
+PORT_OFFSETS = itertools.cycle(range(500))
+
+
 def free_port(host: str = "127.0.0.1") -> int:
-    """A port on which nobody listens now."""
+    """A port on which nobody listens now. Parallel workers have separate ranges, below the ephemeral ports.
+
+    Another worker's socket could otherwise take the port before the caller binds it.
+    """
+    if worker := os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw"):
+        for offset in itertools.islice(PORT_OFFSETS, 500):
+            port = 26000 + int(worker) % 12 * 500 + offset
+            with suppress(OSError), socket.create_server((host, port)):
+                return port
     with socket.create_server((host, 0)) as probe:
         return probe.getsockname()[1]
 

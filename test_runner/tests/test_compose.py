@@ -13,6 +13,7 @@ import pytest
 
 from harness.cluster import RELEASE, ROOT, wait_until
 from harness.composed import SERVICES, ComposeProject
+from harness.encryption import files_with, new_key
 from harness.engine import Engine
 from harness.ministack import BUCKET, Ministack
 from harness.recorder import Recorder
@@ -204,6 +205,29 @@ def test_runbook(project: ComposeProject, recorder: Recorder, name: str, env: di
     commits_go_on(recorder)
     recorder.stop().check()
     assert (project.compose_id("computes") != before) == bool(env)
+
+
+def test_encryption_is_enabled_under_load(project: ComposeProject, recorder: Recorder, tmp_path: Path):
+    """The following tests of this project run with encryption."""
+    text = "confidential7f3a"
+
+    def volumes_with_text() -> list[str]:
+        inspect = ["volume", "inspect", "--format", "{{.Mountpoint}}"]
+        paths = {name: project.engine.run(*inspect, project.volume(name)).stdout for name in ("objects", "pageserver")}
+        return [name for name, path in paths.items() if files_with(text, Path(path.strip()))]
+
+    project.sql(f"CREATE TABLE notes AS SELECT '{text}' AS note")
+    project.compose("restart", "pageserver")
+    wait_until(lambda: volumes_with_text() == ["objects", "pageserver"], "the text is stored in clear")
+    recorder.start()
+    commits_go_on(recorder)
+    project.env["OGEL_KEY"] = Path(new_key(tmp_path / "key").removeprefix("file:")).read_text().strip()
+    execute("compose-upgrade", project.env | {"COMPOSE_PROJECT_NAME": project.name}, ROOT)
+    project.compose("exec", "-T", "pageserver", "pageserver", "encryption", "wait")
+    commits_go_on(recorder)
+    recorder.stop().check()
+    status = json.loads(project.compose("exec", "-T", "pageserver", "pageserver", "encryption", "status", "--json"))
+    assert (status["is_complete"], volumes_with_text(), project.sql("TABLE notes")) == (True, [], [(text,)])
 
 
 def test_two_pageservers_stand_in_for_each_other(project: ComposeProject, recorder: Recorder):

@@ -1,7 +1,8 @@
-//! `/ogel/v1`: the releases of all services for `ogel status`, and the checks of `ogel doctor`. Both need a key with
-//! full access.
+//! `/ogel/v1`: the releases and the encryption state for `ogel status`, and the checks of `ogel doctor`. All need a key
+//! with full access.
 
 mod checks;
+mod encryption;
 
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,7 @@ const CLOCK_SAMPLES: usize = 5;
 pub fn routes() -> Routes {
     Routes::default()
         .at("/services", get("Lists the version and commit of each service.", list))
+        .at("/encryption", get("Reports the progress of encryption at rest.", encryption::show))
         .at("/diagnostics", post("Checks the services, the object store and the backups.", diagnose))
 }
 
@@ -102,9 +104,11 @@ async fn diagnose(State(parts): Server) -> Result<Json<Diagnostics>, Problem> {
     let responding = services.iter().zip(&releases[1..]).filter(|(_, listed)| listed.release.is_some());
     let measured = join_all(responding.map(|(service, _)| examine(service)));
     let own = Targets { volume: Some(parts.config.data_dir.clone()), peers: Vec::new() }.measure();
-    let (store, backups, own, measured) =
-        tokio::join!(check_store(&parts.config), check_backups(&parts.config, &anonymous), own, measured);
+    let (store, backups) = (check_store(&parts.config), check_backups(&parts.config, &anonymous));
+    let (store, backups, encryption, own, measured) =
+        tokio::join!(store, backups, encryption::check(&parts), own, measured);
     found.push(store);
+    found.extend(encryption);
     found.extend(backups);
     found.extend(checks::of_measurements(OWN_NAME, &own));
     found.extend(measured.into_iter().flatten());

@@ -94,6 +94,7 @@ impl Copies {
     pub async fn open(store: ObjectStore, name: &str, catalog: &Path) -> anyhow::Result<Self> {
         let (folder, header) = (item::catalog(name), Header { writer: secrets::random(), revision: None });
         let mut copies = Self { store, folder, header, base: None, next: 1, backlog: Backlog::default() };
+        copies.store.check_operator_key().await?;
         copies.recover(catalog).await?;
         Ok(copies)
     }
@@ -188,10 +189,10 @@ impl Copies {
         if name.is_base() && self.exists(name.rival()).await? {
             return Ok(false);
         }
-        match self.store.put_new(&self.key(name), object).await {
+        match self.store.put_encrypted(&self.key(name), object).await {
             Err(StoreError::AlreadyExists { .. }) => return Ok(false),
             created => created?,
-        }
+        };
         let has_won = self.verify(name).await?;
         if !has_won {
             let _recovery_ignores_it = self.store.delete(&self.key(name)).await;

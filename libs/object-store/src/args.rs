@@ -8,7 +8,7 @@ use crate::StoreError;
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct RemoteArgs {
     /// Object store: file:///directory, s3://bucket/prefix, or memory: (for tests; not persistent) [default: `remote`
-    /// in the data directory]
+    /// in the data directory]. Encryption at rest is configured by OGEL_KEY, OGEL_OLD_KEY and OGEL_ENCRYPTION
     #[arg(long, env = "OGEL_REMOTE", value_name = "URL")]
     pub remote: Option<String>,
     /// S3 endpoint URL, for example https://ACCOUNT.r2.cloudflarestorage.com or http://127.0.0.1:9000 [default: AWS]

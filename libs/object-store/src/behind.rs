@@ -73,7 +73,7 @@ impl ObjectStore {
     /// The same store, which reads from `copy` what it has borrowed there.
     pub fn with_behind(&self, copy: ObjectStore) -> ObjectStore {
         let behind = Behind { store: copy, list: OnceCell::new(), has_ended: AtomicBool::new(false) };
-        ObjectStore { inner: self.inner.clone(), behind: Some(behind.into()) }
+        ObjectStore { behind: Some(behind.into()), ..self.clone() }
     }
 
     /// The same with the copy that this file names; without the file, the store as it is.
@@ -86,7 +86,7 @@ impl ObjectStore {
 
     /// The same store with nothing behind it.
     pub(crate) fn own(&self) -> ObjectStore {
-        ObjectStore { inner: self.inner.clone(), behind: None }
+        ObjectStore { behind: None, ..self.clone() }
     }
 
     /// Notes which objects, by key and size, count as this store's although only the copy has them. It takes the place

@@ -37,12 +37,25 @@ pub enum StoreError {
         /// What to change.
         remedy: String,
     },
+    /// An encrypted object is corrupt, was modified, or has lost its key. Trying again does not help.
+    #[error("could not decrypt object {key}: {cause}")]
+    Undecryptable {
+        /// Its name.
+        key: String,
+        /// What is wrong.
+        cause: String,
+    },
 }
 
 impl StoreError {
     /// Trying the same again later can help.
     pub fn is_retryable(&self) -> bool {
         matches!(self, StoreError::Unavailable { retryable: true, .. })
+    }
+
+    /// The object is missing or unusable, although the store works.
+    pub fn is_object_lost(&self) -> bool {
+        matches!(self, StoreError::NotFound { .. } | StoreError::Undecryptable { .. })
     }
 
     /// The object is certainly not there.

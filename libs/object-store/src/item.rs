@@ -11,6 +11,7 @@
 //! tenants/TENANT/timelines/TIMELINE/wal/…          whole WAL segments, by safekeepers
 //! tenants/TENANT/timelines/TIMELINE/tails/…        beginnings of segments, by safekeepers
 //! tenants/TENANT/timelines/TIMELINE/wal_floor/…    from where on its WAL is kept, by its pageserver
+//! tenants/TENANT/keys/…, keys/…                    wrapped encryption keys of a project, and of the cluster
 //! control/NAME/…                                   the catalog of a control plane
 //! behind/…                                         what is still read from a copy, see `behind.rs`
 //! ```
@@ -22,12 +23,16 @@ pub mod wal;
 
 use ogel_ids::{TenantId, TimelineId};
 
+use crate::encryption::split_key_number;
+
 /// Folder of the tenants.
 pub const TENANTS: &str = "tenants";
 const GENERATIONS: &str = "generations";
 const TIMELINES: &str = "timelines";
 /// Folder of the catalogs.
 pub const CONTROL: &str = "control";
+/// Directory of encryption keys, at the top level and in each tenant.
+pub const KEYS: &str = "keys";
 const PROBE: &str = "probe";
 /// The object that says which store this is.
 pub(crate) const IDENTITY: &str = "identity.json";
@@ -57,6 +62,8 @@ pub enum Item {
     WalFloor,
     /// Projects and what they have, as a control plane wrote them down.
     Catalog,
+    /// A wrapped encryption key, or the announcement that keys have changed.
+    Key,
 }
 
 impl Item {
@@ -78,6 +85,7 @@ impl Item {
             Item::Tail => "tails",
             Item::WalFloor => "wal_floor",
             Item::Catalog => CONTROL,
+            Item::Key => KEYS,
         }
     }
 
@@ -88,11 +96,12 @@ impl Item {
 
     /// The kind of the object with this key; none when nothing of ours has such a key.
     pub fn of(key: &str) -> Option<Item> {
-        let parts: Vec<&str> = key.split('/').collect();
+        let parts: Vec<&str> = split_key_number(key).0.split('/').collect();
         match parts[..] {
             [IDENTITY] => Some(Item::Identity),
             [PROBE, _] => Some(Item::Probe),
             [TENANTS, _, GENERATIONS, _] => Some(Item::Claim),
+            [KEYS, _] | [TENANTS, _, KEYS, _] => Some(Item::Key),
             [CONTROL, _, _] => Some(Item::Catalog),
             [TENANTS, _, TIMELINES, _, place, ref name @ ..] => Item::OF_TIMELINES.into_iter().find(|item| {
                 let is_alone = matches!(item, Item::ControlFile | Item::WalPrefix);

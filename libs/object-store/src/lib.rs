@@ -9,6 +9,7 @@
 //!   same bytes are ours. Whoever races for a name puts something into the bytes that nobody else would write (a random writer id).
 //! - Errors say whether trying again later can help ([`StoreError`]).
 //! - [`item`] says what the store holds, and where.
+//! - [`encryption`] encrypts the objects that contain user data.
 //! - [`StoreMetrics`] counts requests, errors, bytes and seconds by operation.
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![warn(missing_docs)]
@@ -16,6 +17,7 @@
 mod args;
 mod behind;
 mod checksums;
+pub mod encryption;
 mod error;
 #[cfg(feature = "faults")]
 pub mod faults;

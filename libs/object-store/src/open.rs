@@ -15,6 +15,7 @@ use crate::{
     ObjectStore, RemoteArgs, StoreError, StoreMetrics,
     behind::BEHIND_VARIABLE,
     checksums::{Checksums, with_checksums},
+    encryption::KeySettings,
     folder::Folder,
     settings::{Settings, Variables},
     store::{Backend, MEMORY_URL},
@@ -26,7 +27,18 @@ impl ObjectStore {
     /// Opens the store that the settings name, or the local directory `default_dir`. Nothing is asked of a remote store yet, so that a
     /// process starts during its outage; see [`ObjectStore::probe`].
     pub fn open(args: &RemoteArgs, default_dir: &Path, metrics: StoreMetrics) -> Result<ObjectStore, StoreError> {
+        Self::open_with_keys(args, &KeySettings::from_environment(), default_dir, metrics)
+    }
+
+    /// The same with other encryption settings than those of the environment.
+    pub fn open_with_keys(
+        args: &RemoteArgs,
+        keys: &KeySettings,
+        default_dir: &Path,
+        metrics: StoreMetrics,
+    ) -> Result<ObjectStore, StoreError> {
         let store = Self::open_with(args, Settings::First, &|name| std::env::var(name).ok(), default_dir, metrics)?;
+        let store = store.with_keys(keys)?;
         match std::env::var_os(BEHIND_VARIABLE).filter(|file| !file.is_empty()) {
             Some(file) => store.with_behind_of(Path::new(&file)),
             None => Ok(store),

@@ -17,7 +17,11 @@ impl ObjectStore {
     /// answer, or only "later", is no reason not to start.
     pub async fn probe_at_start(&self) -> Result<(), StoreError> {
         self.remove_abandoned();
-        let unanswered = match tokio::time::timeout(START_LIMIT, self.probe()).await {
+        let checks = async {
+            self.probe().await?;
+            self.check_operator_key().await
+        };
+        let unanswered = match tokio::time::timeout(START_LIMIT, checks).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) if !error.is_retryable() => return Err(error),
             Ok(Err(error)) => error.to_string(),
@@ -26,8 +30,8 @@ impl ObjectStore {
         tracing::warn!(
             store = self.url(),
             cause = unanswered,
-            "the object store is not responding; continuing startup without it (check OGEL_S3_ENDPOINT if this \
-             persists)"
+            "the object store is not responding; continuing startup without it (check OGEL_S3_ENDPOINT, and any command \
+             in OGEL_KEY, if this persists)"
         );
         Ok(())
     }

@@ -13,8 +13,8 @@ use object_store::{GetOptions, GetResult, GetResultPayload, PutPayload, multipar
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::{
-    ObjectInfo, Rush, StoreError, StoreMetrics, behind::Behind, checksums::Checksums, error::Failure, folder::Folder,
-    retry, settings::Settings, transfer,
+    ObjectInfo, Rush, StoreError, StoreMetrics, behind::Behind, checksums::Checksums, encryption::Keyring,
+    error::Failure, folder::Folder, retry, settings::Settings, transfer,
 };
 
 /// Requests under way at once, of one process.
@@ -29,6 +29,7 @@ const DELETE_BATCH: usize = 1000;
 pub struct ObjectStore {
     pub(crate) inner: Arc<Inner>,
     pub(crate) behind: Option<Arc<Behind>>,
+    pub(crate) keyring: Arc<Keyring>,
 }
 
 pub(crate) struct Inner {
@@ -62,7 +63,7 @@ impl ObjectStore {
             haste: 50,
             faults: Some(faults),
         };
-        ObjectStore { inner: Arc::new(inner), behind: self.behind.clone() }
+        ObjectStore { inner: Arc::new(inner), ..self.clone() }
     }
 }
 
@@ -109,7 +110,7 @@ impl ObjectStore {
             #[cfg(feature = "faults")]
             faults: None,
         };
-        ObjectStore { inner: Arc::new(inner), behind: None }
+        ObjectStore { inner: Arc::new(inner), behind: None, keyring: Arc::default() }
     }
 
     /// Its address, without secrets.

@@ -10,11 +10,15 @@ use std::path::Path;
 use anyhow::Context;
 use clap::Parser;
 use ogel_ids::{TenantId, TimelineId};
-use ogel_object_store::{ObjectStore, RemoteArgs, StoreError, StoreMetrics, item};
+use ogel_object_store::{
+    ObjectStore, RemoteArgs, StoreError, StoreMetrics,
+    encryption::{KeySettings, Scope, envelope},
+    item,
+};
 use ogel_process::ports;
 
 use super::{Branch, Cluster, Platform, environment::Environment};
-use crate::layout::Layout;
+use crate::{encryption, layout::Layout};
 
 /// How the names of these catalogs begin.
 pub const PREFIX: &str = "cluster-";
@@ -29,6 +33,11 @@ struct Shell {
 
 /// The first store of the cluster in this folder. A folder is made if it is missing.
 pub fn open_store(layout: &Layout, environment: &Environment) -> anyhow::Result<ObjectStore> {
+    open_with_keys(layout, environment, &encryption::of_services(layout))
+}
+
+/// The same with other encryption settings than those of the services.
+pub fn open_with_keys(layout: &Layout, environment: &Environment, keys: &KeySettings) -> anyhow::Result<ObjectStore> {
     let kept = |name| environment.value(name).map(str::to_owned);
     let remote = RemoteArgs {
         remote: kept("OGEL_REMOTE").or_else(|| Some(layout.remote_url())),
@@ -36,13 +45,15 @@ pub fn open_store(layout: &Layout, environment: &Environment) -> anyhow::Result<
         s3_region: kept("OGEL_S3_REGION"),
         ..Shell::try_parse_from(["ogel"])?.remote
     };
-    Ok(ObjectStore::open(&remote, Path::new("."), StoreMetrics::default())?)
+    Ok(ObjectStore::open_with_keys(&remote, keys, Path::new("."), StoreMetrics::default())?)
 }
 
 /// One object of the copy.
 pub struct Stored {
     number: u32,
     pub text: Vec<u8>,
+    /// Of its encryption key, or 0.
+    key_number: u32,
 }
 
 fn folder(tenant: TenantId) -> String {
@@ -61,22 +72,29 @@ async fn numbers(store: &ObjectStore, tenant: TenantId) -> Result<Vec<u32>, Stor
 /// The newest one; none if the cluster has never stored its file.
 pub async fn read(store: &ObjectStore, tenant: TenantId) -> Result<Option<Stored>, StoreError> {
     let Some(number) = numbers(store, tenant).await?.into_iter().max() else { return Ok(None) };
-    Ok(Some(Stored { number, text: store.get(&key(tenant, number), MAX_BYTES).await?.into() }))
+    let stored = store.get(&key(tenant, number), MAX_BYTES).await?;
+    let key_number = envelope::key_of(&stored).map_or(0, |id| id.number);
+    Ok(Some(Stored { number, text: store.decrypt(&key(tenant, number), stored).await?.into(), key_number }))
 }
 
 /// Stores `text` unless the newest object has it.
 pub async fn write(store: &ObjectStore, tenant: TenantId, text: &[u8]) -> anyhow::Result<()> {
     let newest = read(store, tenant).await?;
-    if newest.as_ref().is_some_and(|newest| newest.text == text) {
-        return Ok(());
-    }
     // Below the mount point of a volume that is gone lies another store (H31).
     let claim = format!("{}/00000001", item::claims(tenant));
     store.head(&claim).await.context("could not find this cluster's data in the object store")?;
+    let key_number = store.current_key(Scope::Cluster).await?.map_or(0, |key| key.id.number);
     // Not from 1: if the store has lost them, a second store still has other content under those names.
     let first = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(1);
-    let number = newest.map_or(first, |newest| newest.number + 1);
-    store.put_new(&key(tenant, number), text.to_vec()).await?;
+    let number = match newest {
+        // After an interruption, the older objects may still be there.
+        Some(newest) if newest.text == text && newest.key_number >= key_number => newest.number,
+        newest => {
+            let number = newest.map_or(first, |newest| newest.number + 1);
+            store.put_encrypted(&key(tenant, number), text.to_vec()).await?;
+            number
+        }
+    };
     let older = numbers(store, tenant).await?.into_iter().filter(|older| *older < number);
     Ok(store.delete_all(older.map(|older| key(tenant, older))).await?)
 }

@@ -74,7 +74,7 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
             COPIER => delete_files(&path, |name| name.starts_with(super::second_store::LastDrill::FILE))?,
             "logs" => delete_files(&path, is_log)?,
             "remote" => delete_objects(&path, &tenants)?,
-            "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" => remove(&path)?,
+            "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" | crate::encryption::FILE => remove(&path)?,
             name if crate::cluster::is_branch_file(name) => remove(&path)?,
             name if is_data_folder(&path, name, cluster.as_ref()) => remove(&path)?,
             _ => {}
@@ -144,6 +144,8 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
     if !store.join("tenants").exists() {
         remove(&store.join("identity.json"))?;
         remove(&store.join("behind"))?;
+        let is_key = |name: &str| ogel_object_store::encryption::KeyName::parse(&format!("keys/{name}")).is_some();
+        delete_files(&store.join("keys"), |name| is_key(name) || name.starts_with("changed-"))?;
     }
     remove_if_empty(store)
 }

@@ -61,5 +61,5 @@ fn line(DiagnosticCheck { check, subject, status, detail, hint }: &DiagnosticChe
         DiagnosticStatus::Failed => "FAILED",
     };
     let hint = hint.as_ref().map(|hint| format!("; hint: {hint}")).unwrap_or_default();
-    format!("{status:<8} {check:<8} {subject}: {detail}{hint}")
+    format!("{status:<8} {check:<10} {subject}: {detail}{hint}")
 }

@@ -65,7 +65,7 @@ pub async fn run(layout: &Layout, args: &Args) -> anyhow::Result<ExitCode> {
     let mut command = Command::new(&program);
     let options = std::env::var("PGOPTIONS").unwrap_or_default();
     command.args(arguments).env("PATH", path).envs(place::variables(&url, &options, sql.as_ref())?);
-    for name in MISLEADING {
+    for name in MISLEADING.into_iter().chain(ogel_object_store::encryption::KEY_VARIABLES) {
         command.env_remove(name);
     }
     let error = command.exec();

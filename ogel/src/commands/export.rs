@@ -84,6 +84,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     command.args(args.owner.iter().map(|owner| format!("--owner={owner}")));
     command.args(stored.settings.iter().map(|setting| format!("--pg-setting={setting}")));
     // What this shell has for another cluster.
+    for name in ogel_object_store::encryption::KEY_VARIABLES {
+        command.env_remove(name);
+    }
     command.env_remove("OGEL_AUTH_TOKEN").env_remove("OGEL_AUTH_TOKEN_FILE");
     if let Some(token) = layout.token("admin") {
         command.arg("--auth-token-file").arg(token);

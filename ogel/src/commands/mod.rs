@@ -16,6 +16,7 @@ pub mod destroy;
 pub mod doctor;
 pub mod down;
 mod drill;
+pub mod encryption;
 pub mod exec;
 pub mod export;
 pub mod extension;

@@ -224,7 +224,7 @@ async fn psql<T>(
     // Another role has another password.
     let variables = place::variables(url, &own, sql)?.into_iter();
     command.envs(variables.filter(|(name, _)| *name != "PGPASSWORD" || !options.contains(&'U')));
-    for name in MISLEADING {
+    for name in MISLEADING.into_iter().chain(ogel_object_store::encryption::KEY_VARIABLES) {
         command.env_remove(name);
     }
     let cannot_run = || match program.is_absolute() {

@@ -15,7 +15,7 @@ use ogel_api::{
     client::http::Http,
     storage::restore::{TAKEN_OVER, Writes},
 };
-use ogel_object_store::BEHIND_VARIABLE;
+use ogel_object_store::{BEHIND_VARIABLE, encryption::KeySettings};
 use ogel_service::auth::TokenSource;
 use serde_json::{Value, json};
 use tokio::process::Command;
@@ -86,6 +86,7 @@ pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<Exi
     };
     let mut command = Command::new(Install::find()?.program("pageserver")?);
     ogel_process::node::give(&mut command, &environment.for_copier());
+    ogel_process::node::give(&mut command, &KeySettings::default().variables());
     command.env(BEHIND_VARIABLE, layout.behind());
     match verb {
         Verb::AllowWrites { .. } => unreachable!("it needs no second store, and was taken out before"),
@@ -158,6 +159,8 @@ async fn allow_writes(layout: &Layout, yes: bool, json: bool) -> anyhow::Result<
 struct Trial<'a> {
     layout: Layout,
     environment: &'a Environment,
+    /// Only the current operator key, so that the test proves that a rotation is complete.
+    key: Option<String>,
 }
 
 impl Trial<'_> {
@@ -172,6 +175,7 @@ impl Trial<'_> {
         }
         let second = self.environment.for_copier().into_iter().filter(|(name, _)| name.starts_with(OF_A_DRILL[0]));
         ogel_process::node::give(&mut command, &second.collect::<Vec<_>>());
+        command.envs(self.key.iter().map(|key| ("OGEL_KEY", key)));
         command.arg("--dir").arg(self.layout.root()).arg("--json").args(words);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit()).kill_on_drop(true);
         let output = command.spawn()?.wait_with_output().await?;
@@ -213,11 +217,12 @@ async fn drill(
 ) -> anyhow::Result<Option<Value>> {
     let within = within.map_or_else(std::env::temp_dir, Path::to_owned);
     ensure!(within.is_dir(), "directory {} does not exist; hint: check --in", within.display());
+    let key = crate::encryption::of_shell(layout)?.key;
     let folder = within.join(format!("ogel-drill-{}", Timestamp::now().as_microsecond()));
     fs::create_dir(&folder).with_context(|| format!("could not create {}", folder.display()))?;
     // PostgreSQL's own user has to pass.
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o711))?;
-    let trial = Trial { layout: Layout::beside(&folder)?, environment };
+    let trial = Trial { layout: Layout::beside(&folder)?, environment, key };
     let extensions = layout.extensions();
     let held = tokio::select! {
         held = trial.hold(url, &extensions) => held.map(Some),

@@ -65,6 +65,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let (mut value, console) = (serde_json::to_value(&status)?, cluster.console());
     (value["running"], value["replicas"]) = (true.into(), json!(replicas));
     versions.add_to(&mut value);
+    let (encryption, encryption_lines) = super::encryption::summary(layout, &cluster).await;
+    value["encryption"] = encryption;
     if let Some(console) = &console {
         value["console"] = console.as_str().into();
     }
@@ -77,8 +79,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             .postgres
             .as_ref()
             .map(|newer| format!("\n{newer}; update OgelBase when a release includes that version"));
-        let (console, copy) =
-            (console_line(console.as_deref()), copy_line(&status.second_store) + &source_lines(&status));
+        let (console, copy) = (
+            console_line(console.as_deref()),
+            copy_line(&status.second_store) + &source_lines(&status) + &encryption_lines,
+        );
         format!("{shown}\n\n{console}{}{copy}{}{}", versions.line(), status.health, newer.unwrap_or_default())
     });
     Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })

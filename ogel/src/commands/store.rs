@@ -77,7 +77,7 @@ async fn show(layout: &Layout, price: f64, json: bool) -> anyhow::Result<ExitCod
 }
 
 /// Those of the folder, then those of the control plane if it runs.
-async fn names(layout: &Layout, cluster: &Cluster) -> Vec<TimelineName> {
+pub(super) async fn names(layout: &Layout, cluster: &Cluster) -> Vec<TimelineName> {
     let own = cluster.local.branches.iter().map(|branch| TimelineName {
         tenant: cluster.tenant,
         timeline: branch.timeline,

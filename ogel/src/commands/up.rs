@@ -29,7 +29,7 @@ use super::{
 use crate::{
     client::{Client, Ended, is_lock_free, wait_for_end},
     cluster::{Cluster, DEFAULT_PORT, environment::Environment, settings::Settings},
-    extensions,
+    encryption, extensions,
     install::{self, Install},
     layout::Layout,
     protocol::{Request, answers::Started},
@@ -152,6 +152,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         ignored_settings::check_local(layout, "compute-main", &args.pg_settings)?;
     }
     let cluster = Cluster::load_existing(layout)?;
+    encryption::Saved::load(layout)?.warn_unless_confirmed();
     let (console, follows) = (cluster.console(), cluster.follows);
     let mut value = serde_json::to_value(&up)?;
     if let Some(console) = &console {
@@ -176,6 +177,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
     args.follower.check(layout, before.as_ref())?;
     if before.is_some() {
         let planned = plan(layout, &Install::find()?, before.clone(), args)?;
+        encryption::plan(layout, &planned).await?;
         let port = args.port.filter(|port| ![0, before.as_ref().map_or(0, sql_port)].contains(port));
         if port.is_some_and(|port| !ports::is_free(port)) {
             bail!("port {} of 127.0.0.1 is in use by another process; nothing was stopped", sql_port(&planned));
@@ -264,6 +266,13 @@ fn check_running(layout: &Layout, args: &Args) -> anyhow::Result<()> {
         say("OGEL_SECOND_… is read only at startup, so the running cluster keeps its previous backup settings; hint: \
              run `ogel restart` in this shell");
     }
+    if encryption::of_shell(layout)? != encryption::of_services(layout)
+        || encryption::of_shell(layout)?.key.is_some() && encryption::Saved::load(layout)?.fingerprints.is_empty()
+    {
+        say(
+            "the running cluster does not use the encryption settings of this shell; hint: run `ogel encryption enable`",
+        );
+    }
     cluster.check_environment(layout, &shell)
 }
 
@@ -321,6 +330,7 @@ async fn prepare(layout: &Layout, args: &Args) -> anyhow::Result<()> {
         );
     }
     let mut cluster = plan(layout, &install, existing, args)?;
+    let keys = encryption::plan(layout, &cluster).await?;
     if !is_new {
         wait_for_ports(&cluster).await;
     }
@@ -342,7 +352,8 @@ async fn prepare(layout: &Layout, args: &Args) -> anyhow::Result<()> {
     }
     extensions::renew(layout, &install, say).await?;
     let is_changed = cached.is_some_and(|cached| cached != cluster.local);
-    cluster.save_with_branches(layout, if is_changed { Import::Settings } else { Import::Nothing })
+    cluster.save_with_branches(layout, if is_changed { Import::Settings } else { Import::Nothing })?;
+    keys.save(layout)
 }
 
 /// The cluster as it will be started. Nothing is written, so that it can be asked while one runs.
@@ -473,6 +484,8 @@ fn start_daemon(layout: &Layout) -> anyhow::Result<Child> {
         .with_context(|| format!("could not write {}", path.display()))?;
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("--dir").arg(layout.root()).arg("daemon").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    command
+        .envs(encryption::of_services(layout).variables().into_iter().filter_map(|(name, value)| Some((name, value?))));
     // SAFETY: setsid is async-signal-safe and touches no memory; it takes the daemon out of this terminal.
     unsafe {
         command.pre_exec(|| {

@@ -61,6 +61,12 @@ impl Daemon {
         }
     }
 
+    /// Opens the store with the current encryption settings, and stores the file with them.
+    pub(super) async fn store_file_again(&self) {
+        *self.stored_file.last.lock().await = None;
+        self.store_file_soon().await;
+    }
+
     async fn store_file(&self) -> anyhow::Result<()> {
         let mut last = self.stored_file.last.lock().await;
         let cluster = self.current().await;

@@ -6,6 +6,7 @@ mod copies;
 mod follow;
 mod health;
 mod host;
+mod keys;
 mod platform;
 mod replace;
 mod restore_tests;
@@ -214,6 +215,7 @@ impl Daemon {
             Request::Branch(BranchRequest::List) => {
                 Answer::Branches { branches: self.branches_with_times(&self.current().await).await }
             }
+            Request::ApplyKeys => Answer::ApplyKeys(self.apply_keys(progress).await?),
             Request::Node { node, action } => Answer::Node(NodeState { state: self.act(&node, action).await?, node }),
         })
     }

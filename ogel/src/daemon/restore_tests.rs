@@ -44,6 +44,7 @@ impl Daemon {
     async fn run_restore_test(&self) -> anyhow::Result<()> {
         let mut command = Command::new(self.install.program("ogel")?);
         command.arg("--dir").arg(self.layout.root()).args(["store", "drill"]).stdin(Stdio::null());
+        ogel_process::node::give(&mut command, &crate::encryption::of_services(&self.layout).variables());
         // On this signal the command removes its temporary cluster.
         signal_when_parent_exits(&mut command, libc::SIGINT);
         let status = command.status().await.context("could not run ogel")?;

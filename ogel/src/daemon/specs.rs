@@ -2,11 +2,12 @@
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use ogel_object_store::BEHIND_VARIABLE;
+use ogel_object_store::{BEHIND_VARIABLE, encryption::KeySettings};
 use ogel_process::{node::Spec, ports::FreePorts};
 
 use crate::{
     cluster::{Cluster, StorageNode, environment::Environment},
+    encryption,
     install::Install,
     layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
     restore::follow::FOLLOWS_COPIES,
@@ -76,6 +77,7 @@ pub fn all(layout: &Layout, cluster: &Cluster, install: &Install) -> anyhow::Res
 pub fn node_variables(layout: &Layout, cluster: &Cluster) -> Vec<(&'static str, Option<String>)> {
     let mut all = cluster.environment().for_nodes();
     all.extend([behind(layout), (FOLLOWS_COPIES, cluster.follows.as_ref().map(|_| "true".to_owned()))]);
+    all.extend(encryption::of_services(layout).variables());
     // Its store is a folder, beside which they would be refused.
     all.extend(FIRST_KEYS.map(|name| (name, None)).into_iter().filter(|_| cluster.follows.is_some()));
     all
@@ -93,7 +95,12 @@ fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16)
         name: COPIER.into(),
         program: install.program("pageserver")?,
         args,
-        environment: [cluster.environment().for_copier(), vec![behind(layout)]].concat(),
+        environment: [
+            cluster.environment().for_copier(),
+            vec![behind(layout)],
+            KeySettings::default().variables().into(),
+        ]
+        .concat(),
         data: layout.data(COPIER),
         log: layout.log(COPIER),
         stop_timeout: STOP_TIMEOUT,
@@ -132,7 +139,10 @@ fn platform_node(
     let verb = verb.map(OsString::from).into_iter();
     let args = verb.chain(["--data-dir".into(), data.clone().into()]).chain(args).collect();
     let program = install.program(program)?;
-    let environment = node_variables(layout, cluster);
+    let mut environment = node_variables(layout, cluster);
+    if name != CONTROL_PLANE {
+        environment.extend(KeySettings::default().variables());
+    }
     Ok(Spec { name: name.into(), program, args, environment, data, log, stop_timeout, http_port })
 }
 

@@ -92,6 +92,9 @@ impl Build<'_> {
         let mut command = Command::new("sh");
         command.args(["-c", "umask 022; exec \"$@\"", "sh", program]).current_dir(tree);
         // A make that has started ogel would have its say.
+        for name in ogel_object_store::encryption::KEY_VARIABLES {
+            command.env_remove(name);
+        }
         command.env_remove("MAKEFLAGS").env_remove("MAKELEVEL").env_remove("MFLAGS");
         command
     }

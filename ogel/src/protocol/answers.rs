@@ -27,7 +27,13 @@ pub enum Answer {
     ReplaceSafekeeper(Rejoining),
     Platform(ServedApi),
     Branches { branches: Vec<ListedBranch> },
+    ApplyKeys(Restarted),
     Node(NodeState),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Restarted {
+    pub restarted: Vec<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

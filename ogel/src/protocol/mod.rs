@@ -40,6 +40,8 @@ pub enum Request {
     ControlPlane,
     /// The status of the computes behind direct ports.
     Branch(BranchRequest),
+    /// Restart the services that need the encryption keys, one at a time, with the saved settings.
+    ApplyKeys,
     /// Do something to one node.
     Node { node: String, action: NodeAction },
 }

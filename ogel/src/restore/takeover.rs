@@ -178,6 +178,8 @@ pub async fn plan(layout: &Layout, args: &Args, named: Option<String>) -> anyhow
     if let Some(marker) = &copy.taken_over {
         bail!(taken_already(&url, marker));
     }
+    let source = opening.open(Default::default())?.with_keys(&crate::encryption::of_shell(layout)?)?;
+    source.check_operator_key().await.context("cannot fail over (nothing was changed)")?;
     if programs.environment.remote().is_some_and(|url| url != layout.remote_url()) {
         let store = stored::open_store(layout, &programs.environment)?;
         ensure!(

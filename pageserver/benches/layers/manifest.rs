@@ -71,6 +71,7 @@ impl Log {
             index_offset: size_bytes / 1001 * 1000,
             history_bytes: size_bytes / 3,
             tombstones: 0,
+            key_number: 0,
         }
     }
 

@@ -79,6 +79,7 @@ fn make_tenant(store: &Path, number: u64) {
         index_offset: written.index_offset,
         history_bytes: 0,
         tombstones: 0,
+        key_number: 0,
     };
     let manifest = Manifest {
         tenant,

@@ -58,6 +58,7 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
     let pages = shutdown.spawn_lasting("pages", page_service::serve(pg_listener, pageserver.clone()));
     shutdown.spawn_lasting("eviction", pageserver.clone().run_eviction());
     shutdown.spawn_lasting("compaction", pageserver.clone().run_compaction());
+    shutdown.spawn_lasting("encryption", pageserver.clone().run_encryption());
     let warm_up = pageserver.clone();
     tokio::spawn(async move { warm_up.warm_up().await });
     tracing::info!(

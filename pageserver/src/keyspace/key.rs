@@ -256,7 +256,7 @@ impl Key {
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = [0; 2 * KEY_SIZE];
-        crate::hex::encode(&self.0, crate::hex::LOWER, &mut text);
+        hex::encode_to_slice(self.0, &mut text).map_err(|_| fmt::Error)?;
         f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
@@ -270,8 +270,8 @@ impl Serialize for Key {
 
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = crate::hex::decode(String::deserialize(deserializer)?.as_bytes());
-        bytes.map(Key).ok_or_else(|| de::Error::custom("a key must have 36 hexadecimal digits"))
+        let bytes = hex::FromHex::from_hex(String::deserialize(deserializer)?);
+        bytes.map(Key).map_err(|_| de::Error::custom("a key must have 36 hexadecimal digits"))
     }
 }
 

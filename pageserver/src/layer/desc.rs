@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use hex::FromHex;
 use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -9,7 +10,7 @@ use super::{
     LsnRange,
     file::{LayerHeader, LayerKind},
 };
-use crate::{hex, keyspace::KeyRange};
+use crate::keyspace::KeyRange;
 
 /// Name of a layer file, unique for ever: a writer counts its files, and no two writers share a generation of a tenant.
 /// As text `EEEEEEEEEEEEEEEE-GGGGGGGG-SSSSSSSS.layer`: end of the LSN range, generation, sequence number, hexadecimal.
@@ -29,18 +30,20 @@ pub struct LayerName {
 pub struct LayerNameError(String);
 
 impl LayerName {
-    fn text(&self) -> [u8; 40] {
+    /// A large manifest has millions of names, for which `format!` is too slow.
+    fn text(&self) -> Option<[u8; 40]> {
         let mut text = *b"EEEEEEEEEEEEEEEE-GGGGGGGG-SSSSSSSS.layer";
-        hex::encode(&self.end_lsn.0.to_be_bytes(), hex::UPPER, &mut text);
-        hex::encode(&self.generation.0.to_be_bytes(), hex::LOWER, &mut text[17..]);
-        hex::encode(&self.sequence.to_be_bytes(), hex::LOWER, &mut text[26..]);
-        text
+        hex::encode_to_slice(self.end_lsn.0.to_be_bytes(), &mut text[..16]).ok()?;
+        hex::encode_to_slice(self.generation.0.to_be_bytes(), &mut text[17..25]).ok()?;
+        hex::encode_to_slice(self.sequence.to_be_bytes(), &mut text[26..34]).ok()?;
+        text[..16].make_ascii_uppercase();
+        Some(text)
     }
 }
 
 impl fmt::Display for LayerName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(std::str::from_utf8(&self.text()).map_err(|_| fmt::Error)?)
+        f.write_str(std::str::from_utf8(&self.text().ok_or(fmt::Error)?).map_err(|_| fmt::Error)?)
     }
 }
 
@@ -57,12 +60,12 @@ impl FromStr for LayerName {
         let parse = || {
             let text = text.as_bytes();
             let name = LayerName {
-                end_lsn: Lsn(u64::from_be_bytes(hex::decode(text.get(..16)?)?)),
-                generation: Generation(u32::from_be_bytes(hex::decode(text.get(17..25)?)?)),
-                sequence: u32::from_be_bytes(hex::decode(text.get(26..34)?)?),
+                end_lsn: Lsn(u64::from_be_bytes(FromHex::from_hex(text.get(..16)?).ok()?)),
+                generation: Generation(u32::from_be_bytes(FromHex::from_hex(text.get(17..25)?).ok()?)),
+                sequence: u32::from_be_bytes(FromHex::from_hex(text.get(26..34)?).ok()?),
             };
             // One text per name: anything else could be two objects for one layer.
-            (name.text() == text).then_some(name)
+            (name.text()? == text).then_some(name)
         };
         parse().ok_or_else(|| LayerNameError(text.chars().take(64).collect()))
     }
@@ -103,6 +106,14 @@ pub struct LayerDesc {
     /// Number of tombstones in it.
     #[serde(default)]
     pub tombstones: u32,
+    /// Of the key that encrypts the file, or 0. Omitted if 0, so that releases without encryption reject only manifests
+    /// that they could not serve.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub key_number: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl LayerDesc {

@@ -17,7 +17,7 @@ use super::{
     epochs::{Epoch, Epochs},
     range_map::RangeMap,
 };
-use crate::keyspace::Key;
+use crate::keyspace::{Key, KeyRange};
 
 /// The layers of one key range on one level. A node of level 0 is a *partition*.
 ///
@@ -64,6 +64,11 @@ impl<L: Clone> Tree<L> {
     /// Whether the timeline has become large, and uses the version 3 formats.
     pub fn has_levels(&self) -> bool {
         self.levels.len() > 1
+    }
+
+    /// The keys whose nodes can list a layer with the range `keys`. Without levels, a split partition keeps all layers.
+    pub fn reach_of(&self, keys: KeyRange) -> KeyRange {
+        if self.has_levels() { keys } else { KeyRange::ALL }
     }
 
     pub fn top_level(&self) -> usize {

@@ -247,6 +247,7 @@ impl Edit {
             Edit::Pushed { .. }
             | Edit::Sealed { .. }
             | Edit::EpochsDropped { .. }
+            | Edit::Reencrypted { .. }
             | Edit::NodeSplit { .. }
             | Edit::LevelAdded { .. } => MANIFEST_VERSION,
             _ => OLDEST_MANIFEST_VERSION,
@@ -305,6 +306,7 @@ pub(crate) mod tests {
             index_offset: 88_000,
             history_bytes: 300,
             tombstones: 2,
+            key_number: 0,
         };
         let template = desc(LayerKind::Image, 0x100_0028, 0x100_0028, 0, KeyRange::ALL);
         let complete = desc(LayerKind::Image, 0x180_0000, 0x200_0000, 7, KeyRange { start: split, end: Key::MAX });

@@ -68,6 +68,8 @@ pub enum Edit {
     NodeSplit { level: usize, at: Vec<Key> },
     /// The tree got a new root.
     LevelAdded { level: usize },
+    /// A layer was replaced, wherever it is listed, by a copy with another encryption key.
+    Reencrypted { removed: LayerName, added: LayerDesc },
     /// A newer term history.
     Terms {
         /// All of it.
@@ -117,6 +119,7 @@ impl Edit {
             Edit::Replaced { added: pieces, .. } | Edit::Sealed { bases: pieces, .. } => {
                 pieces.iter().filter_map(|piece| piece.layer.as_ref()).collect()
             }
+            Edit::Reencrypted { added, .. } => vec![added],
             _ => Vec::new(),
         }
     }
@@ -227,6 +230,7 @@ impl Manifest {
             Edit::Replaced { .. }
             | Edit::Pushed { .. }
             | Edit::Sealed { .. }
+            | Edit::Reencrypted { .. }
             | Edit::NodeSplit { .. }
             | Edit::LevelAdded { .. } => {
                 return self.apply_to_tree(edit, self.disk_consistent_lsn);
@@ -367,7 +371,7 @@ mod tests {
         let lsns = LsnRange { start: Lsn(lsns.0), end: Lsn(lsns.1) };
         let name = LayerName { end_lsn: lsns.end, generation: Generation(1), sequence };
         let (kind, size_bytes, index_offset) = (LayerKind::Delta, 1000, 900);
-        LayerDesc { name, kind, lsns, keys, size_bytes, index_offset, history_bytes: 0, tombstones: 0 }
+        LayerDesc { name, kind, lsns, keys, size_bytes, index_offset, history_bytes: 0, tombstones: 0, key_number: 0 }
     }
 
     fn flushed(layers: Vec<LayerDesc>, end: u64) -> Edit {

@@ -65,6 +65,7 @@ pub fn edit_tree<L: Clone>(
         Edit::EpochsDropped { epochs } => epochs.iter().try_for_each(|id| editor.drop_epoch(*id))?,
         Edit::NodeSplit { level, at } => at.iter().try_for_each(|key| editor.split(*level, *key))?,
         Edit::LevelAdded { level } => editor.add_level(*level)?,
+        Edit::Reencrypted { removed, added } => editor.substitute(*removed, added)?,
         _ => return Ok(None),
     }
     Ok(Some(editor.out))
@@ -160,7 +161,7 @@ impl<L: Clone, C: Layers<L>> Editor<'_, L, C> {
         let (tree, layers, mut seen) = (&self.out.tree, self.layers, BTreeSet::new());
         for layer in removed.filter(|layer| seen.insert(layers.desc(layer).name)) {
             let desc = layers.desc(layer);
-            let keys = if tree.has_levels() { desc.keys } else { KeyRange::ALL };
+            let keys = tree.reach_of(desc.keys);
             let lists_it = |stack: &[L]| stack.iter().any(|other| layers.desc(other).name == desc.name);
             if tree.levels[level].overlapping(keys).any(|(_, node)| lists_it(&node.stack)) {
                 continue;
@@ -293,6 +294,42 @@ impl<L: Clone, C: Layers<L>> Editor<'_, L, C> {
         nodes.iter().try_for_each(|(range, node)| {
             self.set(0, range.intersection(&keys), node.since, node.stack.iter().chain(base))
         })
+    }
+
+    /// Puts a copy in the place of a layer, in every node and epoch that lists it.
+    fn substitute(&mut self, name: LayerName, desc: &LayerDesc) -> Result<(), EditError> {
+        let (layers, keys, copy) = (self.layers, self.out.tree.reach_of(desc.keys), self.layers.entry(desc));
+        let mut original = None;
+        let mut substituted = |stack: &[L]| {
+            let place = stack.iter().position(|layer| layers.desc(layer).name == name)?;
+            let mut stack = stack.to_vec();
+            original = Some(std::mem::replace(&mut stack[place], copy.clone()));
+            Some(stack)
+        };
+        let mut is_in_node = false;
+        for level in 0..self.out.tree.levels.len() {
+            for (range, node) in self.nodes(level, keys) {
+                if let Some(stack) = substituted(&node.stack) {
+                    self.set(level, range, node.since, stack.iter())?;
+                    is_in_node = true;
+                }
+            }
+        }
+        let epochs = self.out.tree.epochs.clone();
+        for epoch in epochs.overlapping(keys) {
+            if let Some(stack) = substituted(&epoch.stack) {
+                self.out.tree.epochs.remove(epoch.id());
+                self.out.tree.epochs.insert(Epoch { stack, ..*epoch });
+            }
+        }
+        let is_copy = |layer: &L| {
+            let other = layers.desc(layer);
+            (other.kind, other.lsns, other.keys) == (desc.kind, desc.lsns, desc.keys)
+        };
+        require_fit(original.as_ref().is_some_and(is_copy), desc, "the layer is not a copy of a listed layer")?;
+        self.out.released.extend(original);
+        self.out.sealed.extend((!is_in_node).then_some(copy));
+        Ok(())
     }
 
     fn is_boundary(&self, level: usize, key: Key) -> bool {

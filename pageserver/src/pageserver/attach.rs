@@ -247,13 +247,13 @@ impl Pageserver {
         let tenant_store = self.claim_if_ours(&entry, tenant).await?;
         let folder = self.timelines_folder(tenant).join(id.to_string());
         let layer = tenant_store.name_layer(template.start_lsn());
-        let target = folder.clone();
+        let (target, encryptor) = (folder.clone(), tenant_store.encryptor(id, layer)?);
         let manifest = tokio::task::spawn_blocking(move || {
             if target.exists() {
                 std::fs::remove_dir_all(&target)
                     .context("could not remove the files of an interrupted timeline creation")?;
             }
-            template.instantiate(&target, tenant, id, layer)
+            template.instantiate(&target, tenant, id, layer, encryptor)
         })
         .await?
         .with_context(|| format!("could not create the timeline in {}", folder.display()))?;
@@ -266,10 +266,24 @@ impl Pageserver {
     /// Uploads `pg_control`, the WAL prefix and the layers that a root or an upgrade begins with.
     pub(crate) async fn upload_creation(&self, manifest: &Manifest, folder: &Path) -> Result<(), StoreError> {
         let key = |item: Item| item.of_timeline(manifest.tenant, manifest.timeline);
-        let files = [(Item::ControlFile, CONTROL_FILE), (Item::WalPrefix, WAL_PREFIX_FILE)];
-        self.store.delete_all(files.map(|(item, _)| key(item))).await?;
-        for (item, name) in files {
-            self.store.upload(&key(item), &folder.join(name)).await?;
+        let (control_file, wal_prefix) = (key(Item::ControlFile), key(Item::WalPrefix));
+        let mut leftovers = vec![control_file.clone(), wal_prefix.clone()];
+        if self.store.is_encrypting() {
+            let listed = self.store.list_all(&layout::timeline(manifest.tenant, manifest.timeline)).await?;
+            leftovers.extend(listed.into_iter().map(|object| object.key).filter(|name| name.starts_with(&wal_prefix)));
+        }
+        self.store.delete_all(leftovers).await?;
+        self.store.upload(&control_file, &folder.join(CONTROL_FILE)).await?;
+        let path = folder.join(WAL_PREFIX_FILE);
+        if self.store.is_encrypting() {
+            let failed = |error| {
+                let cause = format!("could not access local file {}: {error}", path.display());
+                StoreError::Unavailable { operation: "copy", key: wal_prefix.clone(), cause, retryable: true }
+            };
+            self.store.put_encrypted(&wal_prefix, tokio::fs::read(&path).await.map_err(failed)?).await?;
+            tokio::fs::remove_file(&path).await.map_err(failed)?;
+        } else {
+            self.store.upload(&wal_prefix, &path).await?;
         }
         for name in manifest.layers.keys() {
             let object = layout::layer(manifest.tenant, manifest.timeline, *name);

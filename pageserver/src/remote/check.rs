@@ -9,7 +9,7 @@ use std::{
 
 use ogel_ids::{Generation, TenantId, TimelineId};
 use ogel_object_store::{
-    ObjectInfo, ObjectStore,
+    ObjectInfo, ObjectStore, StoreError,
     item::{self, Item},
 };
 use ogel_storage_api::store::Contents;
@@ -220,10 +220,16 @@ impl Checker<'_> {
         let (mut named, sound) = (BTreeSet::new(), self.report.problems.len());
         for item in [Item::ControlFile, Item::WalPrefix] {
             let key = item.of_timeline(tenant, timeline);
-            if manifest.has_creation_files() && !objects.contains_key(&key) {
+            let stored: Vec<&String> = objects.keys().filter(|name| Item::of(name) == Some(item)).collect();
+            if manifest.has_creation_files() && stored.is_empty() {
                 self.problem(&key, "missing", "a compute cannot start on the timeline without this object");
             }
-            named.insert(key);
+            for name in stored {
+                if self.deep && item == Item::WalPrefix {
+                    self.read(name, objects[name].size_bytes).await?;
+                }
+                named.insert(name.clone());
+            }
         }
         for desc in manifest.layers.values() {
             let key = layout::layer(tenant, timeline, desc.name);
@@ -304,17 +310,25 @@ impl Checker<'_> {
             }
             Some(size) if self.deep => {
                 self.say(key);
-                match self.store.get(key, size).await {
-                    Ok(bytes) => self.content(manifest, desc, key, &bytes),
-                    Err(error) if error.is_not_found() => {
-                        self.problem(key, "missing", "the manifest references this object")
-                    }
-                    Err(error) => return Err(error.into()),
+                if let Some(bytes) = self.read(key, size).await? {
+                    self.content(manifest, desc, key, &bytes);
                 }
             }
             Some(_) => {}
         }
         Ok(())
+    }
+
+    /// The decrypted content of an object; `None` after a problem has been recorded.
+    async fn read(&mut self, key: &str, size_bytes: u64) -> Result<Option<bytes::Bytes>, StoreError> {
+        let store = self.store;
+        match async { store.decrypt(key, store.get(key, size_bytes).await?).await }.await {
+            Ok(bytes) => return Ok(Some(bytes)),
+            Err(StoreError::NotFound { .. }) => self.problem(key, "missing", "the manifest references this object"),
+            Err(StoreError::Undecryptable { cause, .. }) => self.problem(key, "damaged", cause),
+            Err(error) => return Err(error),
+        }
+        Ok(None)
     }
 
     fn content(&mut self, manifest: &Manifest, desc: &LayerDesc, key: &str, bytes: &[u8]) {
@@ -343,7 +357,7 @@ impl Checker<'_> {
                 // By the control plane.
                 Some(Item::Catalog) => true,
                 // By nobody: it stays as long as the store.
-                Some(Item::Identity) => true,
+                Some(Item::Identity | Item::Key) => true,
                 Some(Item::Probe | Item::Claim | Item::Layer | Item::ControlFile | Item::WalPrefix) | None => {
                     named.contains(key)
                 }

@@ -10,6 +10,7 @@
 //! - [`TimelineStore`]: the upload queue of a timeline. Order: layers, then the edit that names them, then the newest
 //!   generation is looked up again, and only then is anything acknowledged, advertised or deleted (H24).
 //! - [`wal_floor`]: which archived WAL may go. Pure.
+//! - [`encryption`]: which objects are still to be encrypted.
 //! - `orphans`: layers that earlier generations left.
 //!
 //! Nothing here overwrites an object. A process that was taken over may go on writing for a while: its objects bear its
@@ -20,6 +21,7 @@ pub mod check;
 pub mod claim;
 mod differential;
 mod early_upload;
+pub mod encryption;
 pub mod layout;
 pub mod manifest_log;
 mod newest_claim;

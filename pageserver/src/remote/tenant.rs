@@ -8,8 +8,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId};
-use ogel_object_store::{ObjectStore, StoreError};
+use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId, TimelineId};
+use ogel_object_store::{
+    ObjectStore, StoreError,
+    encryption::{Scope, envelope::Encryptor},
+};
 use ogel_storage_api::ownership::Owner;
 use tokio::sync::watch;
 
@@ -134,6 +137,11 @@ impl TenantStore {
                     return Err(AttachError::Damaged { key, what });
                 }
             };
+            // Before the claim, which would fence a pageserver that has the right key.
+            if insistence != Insistence::IfOurs {
+                store.recheck_operator_key().await?;
+            }
+            store.current_key(Scope::Tenant(tenant)).await?;
             let key = layout::claim(tenant, generation);
             let mut claim = Claim::new(claimant.node_id, random_writer(&key)?, unix_s());
             claim.folder_id = folder_id;
@@ -182,6 +190,15 @@ impl TenantStore {
     pub fn name_layer(&self, end_lsn: Lsn) -> LayerName {
         let sequence = self.next_layer.fetch_add(1, Ordering::Relaxed);
         LayerName { end_lsn, generation: self.generation, sequence }
+    }
+
+    /// The encryptor for a new layer file; `None` without encryption. It does not wait for the store.
+    pub fn encryptor(&self, timeline: TimelineId, name: LayerName) -> std::io::Result<Option<Encryptor>> {
+        if !self.store.is_encrypting() {
+            return Ok(None);
+        }
+        let key = self.store.last_current_key(Scope::Tenant(self.tenant)).expect("it was loaded before the claim");
+        Encryptor::new(&key, &layout::layer(self.tenant, timeline, name)).map(Some)
     }
 
     /// Looks whether the tenant is still ours. Claims have no gaps, so the one behind ours is enough to ask for.

@@ -305,7 +305,12 @@ impl TimelineStore {
     /// A file that the timeline was created with. Blocks.
     pub fn creation_file(&self, file: item::Item) -> Result<Bytes, StoreError> {
         let key = file.of_timeline(self.0.tenant.tenant, self.0.timeline);
-        let get = self.store().get(&key, MAX_CREATION_FILE_BYTES);
+        let get = async {
+            match file {
+                item::Item::WalPrefix => self.store().get_decrypted(&key, MAX_CREATION_FILE_BYTES).await,
+                _ => self.store().get(&key, MAX_CREATION_FILE_BYTES).await,
+            }
+        };
         tokio::task::block_in_place(|| self.0.runtime.block_on(get))
     }
 

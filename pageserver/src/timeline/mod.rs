@@ -378,7 +378,9 @@ impl Timeline {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let bytes = self.store.creation_file(item).map_err(std::io::Error::other)?;
                 // Only a cache: whoever cannot write it asks again.
-                let _ = ogel_service::durable_file::replace(&self.folder.join(name), &bytes);
+                if item != Item::WalPrefix || !self.store.store().is_encrypting() {
+                    let _ = ogel_service::durable_file::replace(&self.folder.join(name), &bytes);
+                }
                 Ok(bytes.into())
             }
             other => other,

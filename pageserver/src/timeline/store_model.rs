@@ -34,6 +34,7 @@ use bytes::Bytes;
 use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectStore, RemoteArgs, StoreMetrics,
+    encryption::KeySettings,
     faults::{Fault, Faults},
 };
 use proptest::prelude::*;
@@ -173,10 +174,17 @@ impl World {
     }
 
     fn with_levels(seed: Option<u64>, levels: LevelLimits) -> World {
+        Self::with_key(seed, levels, None)
+    }
+
+    /// The first layer of a timeline is unencrypted in any case.
+    fn with_key(seed: Option<u64>, levels: LevelLimits, key: Option<String>) -> World {
         let limits = CompactionLimits { levels, ..LIMITS };
         Self::seeded(
             quick_folder(),
-            ObjectStore::memory(StoreMetrics::default()),
+            ObjectStore::memory(StoreMetrics::default())
+                .with_keys(&KeySettings { key, ..KeySettings::default() })
+                .unwrap(),
             NEVER_FREEZE,
             limits,
             SEGMENT_BYTES,
@@ -310,6 +318,7 @@ impl World {
             index_offset,
             history_bytes: 0,
             tombstones: hidden.len() as u32,
+            key_number: 0,
         }
     }
 
@@ -551,6 +560,7 @@ impl World {
             Step::LocalImage(page) => levels::write_local_image(&timeline, page),
             Step::Job => _ = timeline.compact_once(&|| false).unwrap(),
             Step::Concurrent(keys) => levels::compact_concurrently(&timeline, keys),
+            Step::Reencrypt(choice) => levels::reencrypt(&timeline, choice),
             Step::Cutoff(share) => timeline.move_cutoff(chosen(share, timeline.disk_consistent_lsn())).unwrap(),
             Step::Branch(share) if self.timelines.len() < 5 => {
                 let lsn = chosen(share, timeline.last_record_lsn());
@@ -723,7 +733,9 @@ proptest! {
 }
 
 fn play(steps: &[Step], seed: Option<u64>, limits: LevelLimits) -> Result<(), TestCaseError> {
-    let mut world = World::with_levels(seed, limits);
+    // Half of the histories are encrypted.
+    let key = limits.stack_bytes.is_multiple_of(2).then(|| format!("{}=", "A".repeat(43)));
+    let mut world = World::with_key(seed, limits, key);
     let mut current = 0;
     for step in steps {
         world.run(step.clone(), &mut current);

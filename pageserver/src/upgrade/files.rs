@@ -27,7 +27,7 @@ use crate::{
     layer::{
         Io, LsnRange, VersionKind,
         desc::LayerDesc,
-        file::{LayerHeader, LayerKind, LayerWriter, Packing, write_file},
+        file::{LayerFileWriter, LayerHeader, LayerKind, LayerWriter, Packing},
         tombstone::Tombstone,
         tree::Tree,
     },
@@ -88,13 +88,26 @@ pub(super) fn write(
     let name = parent.store().tenant().name_layer(start_lsn);
     let (kind, lsns, keys) = (LayerKind::Delta, LsnRange { start: ancestor.lsn, end: start_lsn }, KeyRange::ALL);
     let header = LayerHeader { kind, tenant: parent.tenant, timeline: id, lsns, keys };
-    let file = write_file(&folder.join(LAYERS_FOLDER).join(name.to_string()), &header, packing, |writer| {
-        tombstones.iter().for_each(|range| writer.tombstone(Tombstone { range: *range, lsn: start_lsn }));
-        write_versions(writer, start_lsn, new, values)
+    let file = parent.store().tenant().encryptor(id, name).and_then(|encryptor| {
+        let mut writer =
+            LayerFileWriter::create(&folder.join(LAYERS_FOLDER).join(name.to_string()), packing, encryptor)?;
+        tombstones.iter().for_each(|range| writer.content.tombstone(Tombstone { range: *range, lsn: start_lsn }));
+        write_versions(&mut writer.content, start_lsn, new, values)?;
+        writer.finish(&header)
     });
     let file = file.context("could not write the layer file")?;
     let (size_bytes, index_offset, tombstones) = (file.size_bytes, file.index_offset, tombstones.len() as u32);
-    let desc = LayerDesc { name, kind, lsns, keys, size_bytes, index_offset, history_bytes: 0, tombstones };
+    let desc = LayerDesc {
+        name,
+        kind,
+        lsns,
+        keys,
+        size_bytes,
+        index_offset,
+        history_bytes: 0,
+        tombstones,
+        key_number: file.key_number,
+    };
     let manifest = Manifest {
         tenant: parent.tenant,
         timeline: id,

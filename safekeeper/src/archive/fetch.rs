@@ -56,6 +56,10 @@ impl Archive {
         {
             return Err(ArchiveError::BelowFloor { floor });
         }
+        if let Err(ArchiveError::Store(StoreError::NotFound { .. })) = wal {
+            // Without the key, an encrypted object appears to be missing.
+            self.store.recheck_operator_key().await?;
+        }
         let wal = wal?;
         self.metrics.fetched_bytes.inc_by(wal.len() as u64);
         Ok(wal)

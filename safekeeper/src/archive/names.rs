@@ -6,11 +6,15 @@
 //! ```
 //! TERM and END are 16 hexadecimal digits each. Objects are made once and never changed; a tail goes when a longer tail or the
 //! whole segment is there. Earlier versions wrote the same names without `.zst`, for the same WAL as it is.
+//! The store appends the key number to the name of an encrypted object.
 
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::item::{
-    self, Item,
-    wal::{hex_number, segment_number},
+use ogel_object_store::{
+    encryption::split_key_number,
+    item::{
+        self, Item,
+        wal::{hex_number, segment_number},
+    },
 };
 
 use crate::timeline_key::TimelineKey;
@@ -41,6 +45,7 @@ impl Form {
 
     /// Form, and the name without what says it.
     fn split(name: &str) -> (Form, &str) {
+        let (name, _key_number) = split_key_number(name);
         name.strip_suffix(PACKED).map_or((Form::Raw, name), |raw| (Form::Packed, raw))
     }
 }

@@ -39,9 +39,9 @@ impl WalObject {
         form.of(&self.name)
     }
 
-    /// The object as it is stored, in the first form that is there.
+    /// The object as it is stored, in the first form that is there. With encryption, an uncompressed one is ignored.
     pub async fn find(&self, store: &ObjectStore) -> Result<Option<(Form, Bytes)>, StoreError> {
-        for form in Form::ALL {
+        for form in Form::ALL.into_iter().filter(|form| *form == Form::Packed || !store.is_encrypting()) {
             if let Some(stored) = self.stored(store, form).await? {
                 return Ok(Some((form, stored)));
             }
@@ -61,15 +61,24 @@ impl WalObject {
             Form::Packed => packed::max_bytes(self.length),
             Form::Raw => self.length,
         };
-        there(store.get(&self.key(form), limit).await)
+        there(store.get_decrypted(&self.key(form), limit).await)
     }
 
     /// A range of its WAL, not empty; `None` when there is no such object. Every piece that is unpacked is checked.
     pub async fn range(&self, store: &ObjectStore, range: Range<u64>) -> Result<Option<Bytes>, ArchiveError> {
-        match self.packed_range(store, range.clone()).await? {
-            None => Ok(there(store.get_range(&self.key(Form::Raw), range).await)?),
+        let mut packed = self.packed_range(store, range.clone()).await?;
+        if packed.is_none() && store.is_encrypting() {
+            // It may have been rewritten with another key between two requests.
+            packed = self.packed_range(store, range.clone()).await?;
+        }
+        match packed {
+            None => Ok(there(self.raw_range(store, range).await)?),
             packed => Ok(packed),
         }
+    }
+
+    async fn raw_range(&self, store: &ObjectStore, range: Range<u64>) -> Result<Bytes, StoreError> {
+        store.open_decrypted(&self.key(Form::Raw)).await?.read(range).await
     }
 
     async fn packed_range(&self, store: &ObjectStore, range: Range<u64>) -> Result<Option<Bytes>, ArchiveError> {
@@ -79,10 +88,11 @@ impl WalObject {
             let Some(object) = self.stored(store, Form::Packed).await? else { return Ok(None) };
             spawn_blocking(move || packed::unpack(&object, length)).await
         } else {
-            let index = store.get_range(&key, 0..packed::index_bytes(length)).await;
+            let Some(mut object) = there(store.open_decrypted(&key).await)? else { return Ok(None) };
+            let index = object.read(0..packed::index_bytes(length)).await;
             let Some(index) = there(index)? else { return Ok(None) };
             let index = Index::parse(&index, length).map_err(damaged)?;
-            let Some(stored) = there(store.get_range(&key, index.stored_range(&range)).await)? else { return Ok(None) };
+            let Some(stored) = there(object.read(index.stored_range(&range)).await)? else { return Ok(None) };
             spawn_blocking(move || index.unpack(range, &stored)).await
         };
         unpacked.map_err(io::Error::other)?.map(Some).map_err(damaged)
@@ -90,7 +100,7 @@ impl WalObject {
 }
 
 /// That there is no such object is an answer.
-fn there(result: Result<Bytes, StoreError>) -> Result<Option<Bytes>, StoreError> {
+fn there<T>(result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
     match result {
         Err(StoreError::NotFound { .. }) => Ok(None),
         found => found.map(Some),

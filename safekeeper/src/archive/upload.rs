@@ -49,7 +49,8 @@ impl Archive {
         let (wal, continued) = read_local(threads, local, number, size, decoder.take()).await?;
         *decoder = Some(continued);
         let object = WalObject::segment(local.key, number, size);
-        match object.stored(&self.store, Form::Raw).await? {
+        let raw = if self.store.is_encrypting() { None } else { object.stored(&self.store, Form::Raw).await? };
+        match raw {
             Some(there) => self.compare(&object, (Form::Raw, there), wal).await?,
             None => {
                 if !self.put(threads, &object, wal.clone()).await? {
@@ -119,7 +120,7 @@ impl Archive {
         let packed = Bytes::from(pack.await.map_err(io::Error::other)??);
         let stored_bytes = packed.len() as u64;
         let (store, key) = (self.store.clone(), object.key(Form::Packed));
-        let put = threads.run(async move { store.put_new(&key, packed).await });
+        let put = threads.run(async move { store.put_encrypted(&key, packed).await.map(drop) });
         match put.await.map_err(io::Error::other)? {
             Err(StoreError::AlreadyExists { .. }) => return Ok(false),
             put => put?,

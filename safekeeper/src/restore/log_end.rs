@@ -3,7 +3,10 @@
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::{ObjectStore, item::Item};
+use ogel_object_store::{
+    ObjectStore,
+    item::{Item, wal},
+};
 use ogel_storage_api::restore::PlannedTimeline;
 use quorum::ArchivedTail;
 use wal_decoder::{Version, stream::StreamDecoder, writer::AppendAt};
@@ -121,7 +124,7 @@ impl<'a> Log<'a> {
             Some(timeline) => {
                 self.read(TimelineKey { tenant, timeline }, start_lsn.segment_number(self.size), start_lsn).await?
             }
-            None => self.store.get(&Item::WalPrefix.of_timeline(tenant, timeline), self.size).await?,
+            None => self.store.get_decrypted(&Item::WalPrefix.of_timeline(tenant, timeline), self.size).await?,
         };
         ensure!(
             bytes.len() as u64 == start_lsn.segment_offset(self.size),
@@ -141,7 +144,7 @@ impl<'a> Log<'a> {
         let tails = tails.filter(|(_, tail)| *tail >= end && tail.segment_number(self.size) == number);
         let tails = tails.map(|(name, tail)| (name, tail.segment_offset(self.size)));
         for (name, wal_bytes) in tails.chain(Form::ALL.map(|form| (form.of(&segment), self.size))) {
-            let stored = match self.store.get(&name, packed::max_bytes(wal_bytes).max(wal_bytes)).await {
+            let stored = match self.store.get_decrypted(&name, packed::max_bytes(wal_bytes).max(wal_bytes)).await {
                 Err(error) if error.is_not_found() => continue,
                 stored => stored?,
             };
@@ -165,13 +168,14 @@ impl<'a> Log<'a> {
     /// Deletes the WAL of this segment, and of those behind it.
     async fn delete_from(&self, number: u64) -> anyhow::Result<()> {
         let behind = self.planned.archive_end.map_or(0, |end| end.segment_number(self.size));
-        let segments = (number..behind).map(|number| names::segment(self.key, number, self.size));
-        let segments = segments.flat_map(|segment| Form::ALL.map(|form| form.of(&segment)));
+        let segments = self.store.list_all(&names::segments_folder(self.key)).await?.into_iter().map(|one| one.key);
+        let segments = segments
+            .filter(|name| wal::segment_of(name, self.size).is_some_and(|found| (number..behind).contains(&found)));
         let tails = self.tails(self.key).await?.into_iter().filter(|(_, end)| end.segment_number(self.size) >= number);
         Ok(self.store.delete_all(segments.chain(tails.map(|(name, _)| name))).await?)
     }
 
     async fn put(&self, name: &str, wal: &[u8]) -> anyhow::Result<()> {
-        Ok(self.store.put_new(&Form::Packed.of(name), packed::pack(wal)?).await?)
+        Ok(self.store.put_encrypted(&Form::Packed.of(name), packed::pack(wal)?).await.map(drop)?)
     }
 }

@@ -78,7 +78,7 @@ impl RestoreCommand {
             let term = Term(planned.term_history.last().map_or(0, |last| last.term.0) + 1);
             let end = match Log::new(&store, planned).end(term).await {
                 // An outage must not cause a timeline to be left out.
-                Err(error) if error.downcast_ref().is_none_or(StoreError::is_not_found) => {
+                Err(error) if error.downcast_ref().is_none_or(StoreError::is_object_lost) => {
                     failed.push((timeline, format!("{error:#}")));
                     continue;
                 }

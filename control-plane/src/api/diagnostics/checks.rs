@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ogel_api::storage::pageserver::EncryptionProgress;
 use ogel_diagnostics::{
     cluster::{
         DiagnosticCheck,
@@ -116,6 +117,31 @@ pub fn of_store(url: &str, probe: Option<Result<bool, StoreError>>) -> Diagnosti
         Some(Err(error)) => failed(&error.to_string(), unavailable),
         None => failed("the store did not respond in time", unavailable),
     }
+}
+
+/// `keys` is the result of testing the control plane's operator keys, if it has any. `progress` is `None` if no
+/// pageserver responded.
+pub fn of_encryption(
+    keys: Option<Result<(), StoreError>>,
+    progress: Option<EncryptionProgress>,
+) -> Option<DiagnosticCheck> {
+    let found = |detail: &str| passed("encryption", "cluster", detail);
+    let set_key = "set the same OGEL_KEY on all safekeepers, pageservers and control planes";
+    Some(match (keys, progress) {
+        (None, None | Some(EncryptionProgress { is_enabled: false, .. })) => return None,
+        (None, Some(_)) => problem(Failed, found("the control plane lacks the operator key"), set_key),
+        (Some(Err(StoreError::Refused { cause, remedy, .. })), _) => problem(Failed, found(&cause), &remedy),
+        (Some(Err(error)), _) => problem(Failed, found(&error.to_string()), "check OGEL_KEY and the object store"),
+        (_, None) => problem(Warning, found("no pageserver reports its progress"), "see the logs of the pageservers"),
+        (_, Some(progress)) if !progress.is_enabled => problem(Failed, found(&progress.to_string()), set_key),
+        (_, Some(progress)) if progress.error.is_some() => {
+            problem(Failed, found(&progress.to_string()), "see the logs of the pageservers, and check their OGEL_KEY")
+        }
+        (_, Some(progress)) if !progress.is_surveyed || progress.pending_objects > 0 => {
+            problem(Warning, found(&progress.to_string()), "repeat the check when the rewrite has finished")
+        }
+        (_, Some(progress)) => found(&progress.to_string()),
+    })
 }
 
 pub fn without_backups(cause: &str) -> DiagnosticCheck {

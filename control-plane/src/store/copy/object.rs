@@ -10,6 +10,8 @@ use std::{fmt, io};
 
 use crate::store::revision::Revision;
 
+/// The writer and the revision.
+pub const HEADER_BYTES: u64 = 40;
 const LEVEL: i32 = 1;
 const REVISION_FRAME: [u8; 8] = [0x50, 0x2a, 0x4d, 0x18, 16, 0, 0, 0];
 

@@ -44,7 +44,8 @@ impl Copies {
     }
 
     async fn header_of(&self, name: Name) -> Result<Header, StoreError> {
-        Ok(Header::of(&self.store.get(&self.key(name), MAX_OBJECT_BYTES).await?))
+        let stored = self.store.get(&self.key(name), MAX_OBJECT_BYTES).await?;
+        Ok(Header::of(&self.store.decrypt_start(&self.key(name), stored, object::HEADER_BYTES).await?))
     }
 
     /// All objects in order, including the newest ones, which a listing may lack.
@@ -89,7 +90,7 @@ impl Copies {
             bail!("object {number} is missing");
         }
         let reads = stream::iter(chain).map(|name| async move {
-            let bytes = self.store.get(&self.key(name), MAX_OBJECT_BYTES).await?;
+            let bytes = self.store.get_decrypted(&self.key(name), MAX_OBJECT_BYTES).await?;
             object::content(&bytes).with_context(|| format!("object {name} is corrupt"))
         });
         let contents: Vec<Vec<u8>> = reads.buffered(PARALLEL_READS).try_collect().await?;

@@ -129,3 +129,32 @@ pub struct Moment {
     /// Time of the newest commit before it (RFC 3339).
     pub newest_commit: Option<String>,
 }
+
+/// The progress of encrypting the objects that are unencrypted or have a replaced key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EncryptionProgress {
+    /// Whether the pageserver has an operator key.
+    pub is_enabled: bool,
+    /// Whether the counts cover all tenants.
+    pub is_surveyed: bool,
+    /// Layers and WAL objects that remain, in all tenants of the object store.
+    pub pending_objects: u64,
+    /// Their size.
+    pub pending_bytes: u64,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
+impl std::fmt::Display for EncryptionProgress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self { is_enabled: false, .. } => f.write_str("the pageserver lacks the operator key"),
+            Self { error: Some(error), .. } => write!(f, "could not encrypt older objects: {error}"),
+            Self { is_surveyed: false, .. } => f.write_str("looking for unencrypted objects"),
+            Self { pending_objects: 0, .. } => f.write_str("all layers and archived WAL are encrypted"),
+            Self { pending_objects, pending_bytes, .. } => {
+                write!(f, "{pending_objects} objects, {:.1} MB, remain to be encrypted", *pending_bytes as f64 / 1e6)
+            }
+        }
+    }
+}

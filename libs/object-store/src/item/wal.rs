@@ -10,7 +10,7 @@
 use ogel_ids::{Lsn, TenantId, TimelineId};
 
 use super::Item;
-use crate::{ObjectStore, StoreError};
+use crate::{ObjectStore, StoreError, encryption::split_key_number};
 
 /// Digits of PostgreSQL's name of a segment.
 const SEGMENT_DIGITS: usize = 24;
@@ -31,7 +31,7 @@ pub fn hex_number(digits: &str) -> Option<u64> {
 
 /// The segment of which the object with this key holds WAL, all of it or a tail; none for keys that no safekeeper makes.
 pub fn segment_of(key: &str, segment_size_bytes: u64) -> Option<u64> {
-    let name = key.rsplit('/').next()?;
+    let name = split_key_number(key).0.rsplit('/').next()?;
     let (segment, rest) = name.strip_suffix(".zst").unwrap_or(name).split_at_checked(SEGMENT_DIGITS)?;
     let is_ours = match (Item::of(key)?, &rest.split('-').collect::<Vec<_>>()[..]) {
         (Item::Segment, [""]) => true,

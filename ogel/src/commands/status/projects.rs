@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{print, shortened, versions::Versions};
 use crate::{
-    commands::{pageserver, replica},
+    commands::{encryption, pageserver, replica},
     platform::{Api, Refused},
 };
 
@@ -95,13 +95,14 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     if !projects.is_empty() && projects.iter().all(|project| project.size_bytes.is_none()) {
         complaints.push("the pageserver is not responding; hint: see its log".into());
     }
-    let (replicas, pageservers, versions) = tokio::join!(replicas(api), pageservers(api), Versions::of(Some(api)));
+    let (replicas, pageservers, versions, (encryption, encryption_lines)) =
+        tokio::join!(replicas(api), pageservers(api), Versions::of(Some(api)), encryption::remote_summary(api));
     complaints.extend(pageservers.iter().filter_map(|one| one.trouble.clone()));
     let is_healthy = complaints.is_empty();
     let health = if is_healthy { "The cluster is healthy.".to_owned() } else { complaints.join("\n") };
     let mut value = json!({
         "address": api.root(), "running": true, "healthy": is_healthy, "health": health, "projects": projects, "hosts": hosts,
-        "replicas": replicas,
+        "replicas": replicas, "encryption": encryption,
     });
     versions.add_to(&mut value);
     let mut tables = table(&projects) + &replica_table(&replicas);
@@ -109,7 +110,7 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
         value["pageservers"] = json!(pageservers);
         tables = format!("{tables}\n\n{}", pageserver::report::table(&pageservers));
     }
-    print(json, &value, |_| format!("{tables}\n\n{}{health}", versions.line()));
+    print(json, &value, |_| format!("{tables}\n\n{}{encryption_lines}{health}", versions.line()));
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 

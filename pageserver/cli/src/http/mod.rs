@@ -27,6 +27,7 @@ use ogel_service::http::{
     ApiError,
     described::{self, get},
 };
+use ogel_storage_api::pageserver::EncryptionProgress;
 use pageserver::{
     pageserver::{Pageserver, TimelineSlot, TimelineUnavailable},
     timeline::{InUse, ReadError, Timeline},
@@ -41,6 +42,7 @@ type Routes = described::Routes<Arc<Pageserver>>;
 pub fn routes(base: described::Routes, pageserver: Arc<Pageserver>) -> Router {
     let own = Routes::default()
         .at("/v1/status", get("Get the status of the node and its timelines.", status))
+        .at("/v1/encryption", get("Get the progress of encrypting older objects.", encryption))
         .merge(tenants::routes())
         .merge(ownership::routes())
         .merge(timelines::routes())
@@ -76,6 +78,10 @@ async fn status(State(pageserver): Server) -> Json<Status> {
         state: state_of(slot),
     });
     Json(Status { node_id: pageserver.node_id, version: env!("CARGO_PKG_VERSION"), timelines: open.collect() })
+}
+
+async fn encryption(State(pageserver): Server) -> Json<EncryptionProgress> {
+    Json(pageserver.encryption_progress())
 }
 
 fn state_of(slot: &TimelineSlot) -> &'static str {

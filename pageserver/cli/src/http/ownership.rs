@@ -7,6 +7,7 @@ use axum::{
 use ogel_service::http::{
     ApiError, Sent,
     described::{get, put},
+    uninterrupted,
 };
 use ogel_storage_api::ownership::{Cache, CatchUp, ClaimAnswer, ClaimOrder, Node, Owner, Positions, Warmth};
 use pageserver::{pageserver::OrderError, remote::AttachError};
@@ -60,8 +61,7 @@ fn refused(error: OrderError) -> ApiError {
 async fn carry_out<T: Send + 'static>(
     order: impl Future<Output = Result<T, OrderError>> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
-    let done = tokio::spawn(order).await.map_err(|error| ApiError::internal(error, "report this as a bug"))?;
-    done.map(Json).map_err(refused)
+    uninterrupted(order).await?.map(Json).map_err(refused)
 }
 
 async fn node(State(pageserver): Server) -> Json<Node> {

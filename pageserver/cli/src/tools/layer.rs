@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use ogel_object_store::encryption::envelope;
 use pageserver::{
     keyspace::KEY_SIZE,
     layer::{
@@ -141,6 +142,10 @@ fn summary(examined: &Examined) -> String {
 fn check(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let bytes = read(&args.file)?;
     let (problems, examined) = match examine(&bytes, |_| {}) {
+        // Only the checksum of the whole file can be verified without the key.
+        _ if envelope::is_encrypted(&bytes) => {
+            (Vec::from_iter(envelope::verify(&bytes).err().map(|error| error.to_string())), None)
+        }
         Ok(examined) => (examined.problems.clone(), Some(examined)),
         Err(error) => (vec![error], None),
     };

@@ -27,18 +27,22 @@ enum Command {
     /// Back up the object store to a backup repository
     #[command(subcommand)]
     Store(Box<pageserver_backup::StoreCommand>),
+    /// Show the state of encryption at rest, and rotate or erase keys. Exit status: 0 on success, 1 if the work is
+    /// incomplete, 2 if it could not be done
+    Encryption(Box<pageserver_backup::EncryptionArgs>),
 }
 
 /// Runs the tool that the command line names; `None` when it names none, and the server is meant.
 pub fn run_named() -> Option<ExitCode> {
     let named = std::env::args_os().nth(1)?;
-    if named != "layer" && named != "check" && named != "store" {
+    if named != "layer" && named != "check" && named != "store" && named != "encryption" {
         return None;
     }
     let done = match Tool::parse().command {
         Command::Layer(command) => layer::run(&command),
         Command::Check(args) => remote_check::run(&args),
         Command::Store(command) => pageserver_backup::run(&command),
+        Command::Encryption(args) => args.run(),
     };
     Some(done.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");

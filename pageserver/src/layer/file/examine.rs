@@ -58,6 +58,9 @@ pub fn examine(bytes: &[u8], mut visit: impl FnMut(ExaminedVersion<'_>)) -> Resu
     let (Some(head), Some(end), true) = (ends.0, ends.1, bytes.len() >= HEADER_SIZE + FOOTER_SIZE) else {
         return Err("the file is too short to be a layer file".to_owned());
     };
+    if ogel_object_store::encryption::envelope::is_encrypted(head) {
+        return Err("the file is encrypted; `pageserver check --deep` verifies it with OGEL_KEY".to_owned());
+    }
     let header = LayerHeader::decode(head).map_err(told)?;
     let footer = Footer::decode(end).map_err(told)?;
     let (index_offset, tombstones) = (footer.index_offset, Vec::new());

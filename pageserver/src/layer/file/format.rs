@@ -12,7 +12,8 @@ use crate::{
 pub const FORMAT_VERSION: u16 = 3;
 pub(super) const HEADER_SIZE: usize = 128;
 pub(super) const FOOTER_SIZE: usize = 64;
-const HEADER_MAGIC: &[u8; 8] = b"OGELLAYR";
+/// How an unencrypted layer file begins.
+pub const HEADER_MAGIC: &[u8; 8] = b"OGELLAYR";
 const FOOTER_MAGIC: &[u8; 8] = b"OGELLEND";
 
 /// What a layer file holds.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::{
     BlockCache, FORMAT_VERSION, LayerError, LayerHeader, PackedPage, RemoteLayer,
     block::{self, IndexEntry, RootEntry},
+    content::Content,
     fetch::FileRange,
     format::{BlockRef, FOOTER_SIZE, Footer, FormatError, HEADER_SIZE, is_chunked},
     locator::Locator,
@@ -56,7 +57,7 @@ pub(super) struct Wanted {
 /// A layer file in use. Root and tombstones come into memory with the first read, all else is read by position, through
 /// the cache.
 pub struct LayerFile {
-    source: Arc<Source>,
+    content: Content,
     number: u64,
     header: LayerHeader,
     /// Where the separable index begins, when that is known without reading the file.
@@ -96,7 +97,7 @@ impl LayerFile {
     /// Opens a local file and checks that it is whole and the one expected.
     pub fn open(path: &Path, expected: &LayerHeader, cache: Arc<BlockCache>) -> Result<Self, LayerError> {
         let source = Source::local(path).map_err(|source| LayerError::Io { path: path.to_owned(), source })?;
-        let layer = Self::of(source, *expected, None, cache);
+        let layer = Self::of(Content::new(source, false), *expected, None, cache);
         layer.index(Io::MayBlock)?;
         Ok(layer)
     }
@@ -110,24 +111,25 @@ impl LayerFile {
         remote: RemoteLayer,
         cache: Arc<BlockCache>,
     ) -> Self {
-        Self::of(Source::remote(path, desc.size_bytes, remote), header, Some(desc.index_offset), cache)
+        let content = Content::new(Source::remote(path, desc.size_bytes, remote), desc.key_number > 0);
+        Self::of(content, header, Some(desc.index_offset), cache)
     }
 
-    fn of(source: Source, header: LayerHeader, index_offset: Option<u64>, cache: Arc<BlockCache>) -> Self {
+    fn of(content: Content, header: LayerHeader, index_offset: Option<u64>, cache: Arc<BlockCache>) -> Self {
         let counted = ReadCounts {
             blocks: cache.metrics().cache(CacheLevel::Blocks, header.tenant),
             local: cache.metrics().cache(CacheLevel::Local, header.tenant),
             remote: cache.metrics().cache(CacheLevel::Remote, header.tenant),
         };
-        let (source, number, index) = (Arc::new(source), cache.file_number(), ArcSwapOption::empty());
-        Self { source, number, header, index_offset, index, cache, counted }
+        let (number, index) = (cache.file_number(), ArcSwapOption::empty());
+        Self { content, number, header, index_offset, index, cache, counted }
     }
 
     fn check_header(&self, head: &[u8]) -> Result<(), LayerError> {
         let head = head.try_into().map_err(|_| self.damaged("the header is truncated"))?;
         let header = LayerHeader::decode(head).map_err(|error| self.bad_format(error))?;
         if header != self.header {
-            let (path, what) = (self.source.path.clone(), difference(&header, &self.header));
+            let (path, what) = (self.content.source.path.clone(), difference(&header, &self.header));
             return Err(LayerError::Foreign { path, what });
         }
         Ok(())
@@ -137,7 +139,7 @@ impl LayerFile {
         match error {
             FormatError::Damaged(what) => self.damaged(what),
             FormatError::FutureVersion(found) => {
-                LayerError::FutureVersion { path: self.source.path.clone(), found, known: FORMAT_VERSION }
+                LayerError::FutureVersion { path: self.content.source.path.clone(), found, known: FORMAT_VERSION }
             }
         }
     }
@@ -151,7 +153,7 @@ impl LayerFile {
         }
         let index = match self.load_index() {
             Err(LayerError::Remote(error)) => return Err(LayerError::Remote(error)),
-            Err(_) if self.source.distrust_local() => self.load_index()?,
+            Err(_) if self.content.source.distrust_local() => self.load_index()?,
             other => other?,
         };
         let index = Arc::new(index);
@@ -184,28 +186,28 @@ impl LayerFile {
 
     /// Closes the file descriptor. The next read opens the file again.
     pub fn close(&self) {
-        self.source.close();
+        self.content.source.close();
     }
 
     /// Releases the file's memory and descriptor, and makes it the first to be evicted unless it is read again.
     pub fn retire(&self) {
         self.unload_index();
         self.close();
-        self.source.mark_unused();
+        self.content.source.mark_unused();
     }
 
     /// Seconds since the file was last read.
     pub fn idle_s(&self) -> u32 {
-        self.source.idle_s()
+        self.content.source.idle_s()
     }
 
     fn load_index(&self) -> Result<Index, LayerError> {
-        let size = self.source.size_bytes;
+        let size = self.content.size_bytes;
         let footer_start = size.saturating_sub(FOOTER_SIZE as u64);
         // From far away everything comes at once, and the index blocks go into the cache; a local file is read as it is
         // needed.
         let start = match self.index_offset {
-            Some(start) if !self.source.is_local() && size.saturating_sub(start) <= WHOLE_INDEX_BYTES => start,
+            Some(start) if !self.content.source.is_local() && size.saturating_sub(start) <= WHOLE_INDEX_BYTES => start,
             _ => footer_start,
         };
         if size < (HEADER_SIZE + FOOTER_SIZE) as u64 {
@@ -253,27 +255,27 @@ impl LayerFile {
 
     /// The object is there: the local file may go.
     pub fn mark_uploaded(&self) {
-        self.source.mark_uploaded();
+        self.content.source.mark_uploaded();
     }
 
     /// Gives the local file back, if the object store has it too. Says whether there was one. Blocks.
     pub fn evict(&self) -> bool {
-        self.source.evict()
+        self.content.source.evict()
     }
 
     /// Seconds since the local file was last read, when it may be evicted.
     pub fn evictable_idle_s(&self) -> Option<u32> {
-        self.source.evictable_idle_s()
+        self.content.source.evictable_idle_s()
     }
 
     /// Removes the local file for good: no manifest names the layer any more. Blocks.
     pub fn discard(&self) -> std::io::Result<()> {
-        self.source.discard()
+        self.content.source.discard()
     }
 
     /// Whether it is on the local disk.
     pub fn is_local(&self) -> bool {
-        self.source.is_local()
+        self.content.source.is_local()
     }
 
     /// What it is.
@@ -283,7 +285,12 @@ impl LayerFile {
 
     /// Its size on disk.
     pub fn size_bytes(&self) -> u64 {
-        self.source.size_bytes
+        self.content.source.size_bytes
+    }
+
+    /// The size of its content, which excludes the overhead of encryption.
+    pub(super) fn content_bytes(&self) -> u64 {
+        self.content.size_bytes
     }
 
     /// Its tombstones. Blocks.
@@ -293,7 +300,7 @@ impl LayerFile {
 
     /// Where it is.
     pub fn path(&self) -> &Path {
-        &self.source.path
+        &self.content.source.path
     }
 
     pub(super) fn index_block(&self, place: BlockRef, io: Io) -> Result<Bytes, LayerError> {
@@ -371,7 +378,7 @@ impl LayerFile {
         match bytes.and_then(|bytes| decode(&bytes)) {
             // Another range of the same batch, or another reader, may have evicted the file already.
             Err(LayerError::Damaged { .. } | LayerError::Io { .. })
-                if self.source.distrust_local() || !self.is_local() =>
+                if self.content.source.distrust_local() || !self.is_local() =>
             {
                 decode(&self.read_range(range, io)?)
             }
@@ -422,8 +429,8 @@ impl LayerFile {
     pub(super) fn read_ranges(ranges: &[FileRange<'_>], io: Io) -> Vec<Result<Bytes, LayerError>> {
         let Some((first, _)) = ranges.first() else { return Vec::new() };
         let began = Instant::now();
-        let requests: Vec<_> = ranges.iter().map(|(file, range)| (&file.source, range.clone())).collect();
-        let results = Source::read_all(&requests, io);
+        let requests: Vec<_> = ranges.iter().map(|(file, range)| (&file.content, range)).collect();
+        let results: Vec<_> = Content::read_all(&requests, io).collect();
         if results.iter().all(Result::is_ok) {
             first.cache.metrics().read_rounds.inc();
         }
@@ -438,7 +445,7 @@ impl LayerFile {
     /// Reads for compaction. This neither counts as a use of the file nor triggers its download. Blocks.
     pub(super) fn read_once(&self, range: Range<u64>) -> Result<Bytes, LayerError> {
         let began = Instant::now();
-        let (bytes, origin) = self.source.read_once(range, Io::MayBlock)?;
+        let (bytes, origin) = self.content.read_once(&range)?;
         self.count(origin, bytes.len(), began);
         Ok(bytes)
     }
@@ -446,7 +453,7 @@ impl LayerFile {
     /// The header, and everything from `start` on.
     fn read_ends(&self, start: u64) -> Result<(Bytes, Bytes), LayerError> {
         let began = Instant::now();
-        let (head, tail, origin) = self.source.read_ends(HEADER_SIZE as u64, start)?;
+        let (head, tail, origin) = self.content.read_ends(HEADER_SIZE as u64, start)?;
         self.count(origin, head.len() + tail.len(), began);
         Ok((head, tail))
     }
@@ -469,7 +476,7 @@ impl LayerFile {
     }
 
     pub(super) fn damaged(&self, what: &str) -> LayerError {
-        LayerError::Damaged { path: self.source.path.clone(), what: what.to_owned() }
+        LayerError::Damaged { path: self.content.source.path.clone(), what: what.to_owned() }
     }
 }
 

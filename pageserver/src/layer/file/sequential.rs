@@ -1,15 +1,16 @@
 //! Reading a layer file from end to end, past the cache: what is read once does not push out what is read often.
 
-use std::sync::Arc;
+use std::{io::Write, path::Path, sync::Arc};
 
 use bytes::Bytes;
+use ogel_object_store::encryption::envelope::Encryptor;
 use wal_decoder::key::PAGE_SIZE;
 
 use super::{
-    LayerError, LayerFile,
+    LayerError, LayerFile, LayerOutput, Written,
     block::{self, IndexEntry},
     chunk::Chunk,
-    format::BlockRef,
+    format::{BlockRef, HEADER_SIZE},
     locator::ChunkRef,
     read_ahead::ReadAhead,
     reader::Index,
@@ -18,6 +19,9 @@ use crate::{
     keyspace::{KEY_SIZE, KeyRange},
     layer::{Io, merge::Version},
 };
+
+/// Bytes that [`LayerFile::copy_to`] reads at once.
+const COPY_BYTES: u64 = 4 << 20;
 
 /// The versions of some keys, in the order of (key, LSN). It ends after the first error.
 pub struct Versions(Option<Layout>);
@@ -73,6 +77,29 @@ impl LayerFile {
         let versions = IndexedVersions { file, root, keys, next_index, index, place: 0, block: None, ahead };
         Ok(Versions(Some(Layout::Indexed(versions))))
     }
+
+    /// Writes a file with the same content, without verifying its blocks. Returns `None` if `stop` says so. Blocks.
+    pub fn copy_to(
+        &self,
+        path: &Path,
+        encryptor: Option<Encryptor>,
+        stop: &dyn Fn() -> bool,
+    ) -> Result<Option<Written>, LayerError> {
+        self.index(Io::MayBlock)?;
+        let (size_bytes, failed) = (self.content_bytes(), |source| LayerError::Io { path: path.to_owned(), source });
+        let read = |range: std::ops::Range<u64>| {
+            self.decode_or_refetch(self.read_once(range.clone()), range, Io::MayBlock, |bytes| Ok(bytes.clone()))
+        };
+        let mut output = LayerOutput::create(path, encryptor).map_err(failed)?;
+        for start in (HEADER_SIZE as u64..size_bytes).step_by(COPY_BYTES as usize) {
+            if stop() {
+                return Ok(None);
+            }
+            output.write_all(&read(start..size_bytes.min(start + COPY_BYTES))?).map_err(failed)?;
+        }
+        let content = Written { size_bytes, index_offset: 0, key_number: 0 };
+        output.finish(&read(0..HEADER_SIZE as u64)?, content).map(Some).map_err(failed)
+    }
 }
 
 impl ChunkedVersions {
@@ -96,7 +123,7 @@ impl ChunkedVersions {
 
 impl IndexedVersions {
     fn read(&mut self, stream: Stream, place: BlockRef) -> Result<Vec<u8>, LayerError> {
-        self.ahead[stream as usize].decode(&self.file, place, self.file.size_bytes(), |stored| block::decode(stored))
+        self.ahead[stream as usize].decode(&self.file, place, self.file.content_bytes(), |stored| block::decode(stored))
     }
 
     fn step(&mut self) -> Result<Option<Version>, LayerError> {

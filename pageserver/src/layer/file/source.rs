@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use ogel_object_store::{ObjectStore, StoreError};
+use ogel_object_store::{ObjectStore, StoreError, encryption::envelope::Cipher};
 use parking_lot::RwLock;
 use rustix::io::ReadWriteFlags;
 use tokio::sync::Semaphore;
@@ -270,9 +270,25 @@ impl Source {
         }
     }
 
-    /// The first `head_bytes` of the file, and those from `start` to its end: both in the time of one. Blocks.
-    pub fn read_ends(self: &Arc<Self>, head_bytes: u64, start: u64) -> Result<(Bytes, Bytes, Origin), LayerError> {
-        let end = self.size_bytes;
+    /// Fails if the settings refuse unencrypted layers.
+    pub fn allow_unencrypted(&self) -> Result<(), LayerError> {
+        let allowed = self.remote.as_ref().map(|remote| remote.reader.store.allow_unencrypted(&remote.key));
+        allowed.unwrap_or(Ok(())).map_err(LayerError::Remote)
+    }
+
+    /// The cipher of a file that begins with these bytes. Blocks if its key is not in memory.
+    pub fn cipher(&self, start: &[u8]) -> Result<Cipher, LayerError> {
+        let remote = self.remote.as_ref().expect("only layers of an object store are encrypted");
+        remote.wait_for(remote.reader.store.cipher(&remote.key, start))
+    }
+
+    /// The first `head_bytes` of the file, and a range at its end: both in the time of one. Blocks.
+    pub fn read_ends(
+        self: &Arc<Self>,
+        head_bytes: u64,
+        tail: Range<u64>,
+    ) -> Result<(Bytes, Bytes, Origin), LayerError> {
+        let Range { start, end } = tail;
         match (&self.remote, self.is_local()) {
             (Some(remote), false) => {
                 let (store, key) = (&remote.reader.store, &remote.key[..]);

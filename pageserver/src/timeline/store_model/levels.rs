@@ -42,6 +42,15 @@ pub(super) fn write_local_image(timeline: &Timeline, page: u32) {
     }
 }
 
+/// Replaces one layer by a copy, whichever key it has.
+pub(super) fn reencrypt(timeline: &Timeline, choice: u8) {
+    let layers = timeline.layers_to_reencrypt(u32::MAX);
+    if let Some(desc) = layers.get(usize::from(choice) % layers.len().max(1)) {
+        timeline.reencrypt_layer(desc, &|| false).unwrap();
+        assert!(!timeline.manifest().layers.contains_key(&desc.name));
+    }
+}
+
 /// Compacts. In the middle of a job, a flush and all jobs on other nodes take place.
 pub(super) fn compact_concurrently(timeline: &Timeline, after_keys: usize) {
     let keys = AtomicUsize::new(0);
@@ -196,6 +205,21 @@ fn damaged_local_files_change_neither_reads_nor_compaction() {
         world.check(0).unwrap();
         assert!(timeline.damaged_pages().named.is_empty());
     }
+}
+
+#[test]
+fn a_corrupt_local_file_is_not_encrypted_in_place_of_its_object() {
+    let world = World::loaded(ROOMY);
+    let timeline = &world.timelines[0];
+    world.wait_for_deletions(0);
+    for layer in timeline.stored_layers() {
+        let mut bytes = std::fs::read(layer.file.path()).unwrap();
+        bytes[140] ^= 1;
+        std::fs::write(layer.file.path(), bytes).unwrap();
+        let attempts = [(); 2].map(|()| timeline.reencrypt_layer(&layer.desc, &|| false).is_ok());
+        assert_eq!(attempts, [false, true], "the second attempt reads the object");
+    }
+    world.check(0).unwrap();
 }
 
 #[test]

@@ -31,6 +31,8 @@ pub(super) enum Step {
     Job,
     /// A compaction during which, after so many keys, a flush and other jobs run.
     Concurrent(usize),
+    /// This layer is replaced by a copy, which is encrypted if the world has a key.
+    Reencrypt(u8),
     /// The cutoff moves on by this share of what it can.
     Cutoff(u8),
     Branch(u8),
@@ -81,6 +83,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (0..30_usize).prop_map(Step::Interrupted),
         2 => (0..6_u32).prop_map(Step::LocalImage),
         3 => Just(Step::Job),
+        3 => any::<u8>().prop_map(Step::Reencrypt),
         2 => (0..150_usize).prop_map(Step::Concurrent),
         3 => any::<u8>().prop_map(Step::Cutoff),
         2 => any::<u8>().prop_map(Step::Branch),

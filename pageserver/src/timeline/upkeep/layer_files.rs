@@ -12,7 +12,10 @@ use crate::{
     layer::{
         LsnRange,
         desc::{LayerDesc, LayerName},
-        file::{LayerError, LayerFile, LayerFileWriter, LayerHeader, LayerKind, LayerWriter, Packing, RemoteLayer},
+        file::{
+            LayerError, LayerFile, LayerFileWriter, LayerHeader, LayerKind, LayerOutput, LayerWriter, Packing,
+            RemoteLayer,
+        },
         stored::StoredLayer,
         tree::Tree,
     },
@@ -33,17 +36,25 @@ impl Timeline {
         self.folder.join(LAYERS_FOLDER).join(name.to_string())
     }
 
+    pub(in crate::timeline) fn create_layer(
+        &self,
+        name: LayerName,
+        packing: Packing,
+    ) -> std::io::Result<LayerFileWriter> {
+        LayerFileWriter::create(&self.layer_path(name), packing, self.store.tenant().encryptor(self.id, name)?)
+    }
+
     /// Writes a layer file with what `fill` adds and opens it; on disk when this returns. `fill` returns the estimate of history in it.
     pub(in crate::timeline) fn write_layer(
         &self,
         new: &NewLayer,
-        fill: impl FnOnce(&mut LayerWriter<std::io::BufWriter<std::fs::File>>) -> std::io::Result<u64>,
+        fill: impl FnOnce(&mut LayerWriter<LayerOutput>) -> std::io::Result<u64>,
     ) -> anyhow::Result<Arc<StoredLayer>> {
         let name = self.store.tenant().name_layer(new.lsns.end);
         let path = self.layer_path(name);
         let packing = Packing::fast(self.environment.compress).for_timeline_of(self.pg_version);
         let packing = if self.has_levels() { packing.for_inner_node() } else { packing };
-        let written = LayerFileWriter::create(&path, packing).and_then(|mut writer| {
+        let written = self.create_layer(name, packing).and_then(|mut writer| {
             let history_bytes = fill(&mut writer.content)?;
             Ok((writer, history_bytes))
         });
@@ -74,15 +85,22 @@ impl Timeline {
             index_offset: written.index_offset,
             history_bytes: history_bytes(written.size_bytes),
             tombstones,
+            key_number: written.key_number,
         };
-        let remote = remote_layer(&self.store, name, false, &self.environment);
+        Ok(self.open_new_layer(desc))
+    }
+
+    /// Opens a complete file that has not been uploaded yet.
+    pub(in crate::timeline) fn open_new_layer(&self, desc: LayerDesc) -> Arc<StoredLayer> {
+        let (header, path) = (desc.header(self.tenant, self.id), self.layer_path(desc.name));
+        let remote = remote_layer(&self.store, desc.name, false, &self.environment);
         let file = LayerFile::in_store(&desc, header, path, remote, self.environment.block_cache.clone());
         if self.has_levels() {
             file.preload_index();
         }
         let layer = StoredLayer::new(desc, Arc::new(file));
         layer.written.get_or_init(std::time::Instant::now);
-        Ok(layer)
+        layer
     }
 }
 

@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item};
+use ogel_object_store::{
+    ObjectInfo, ObjectStore, StoreError,
+    encryption::{envelope, split_key_number},
+    item,
+};
 use wal_decoder::{
     Version,
     stream::{StreamDecoder, is_valid_segment_size},
@@ -127,7 +131,7 @@ impl<'a> Checker<'a> {
         for object in segments.iter().chain(tails) {
             let header = match self.header(object).await {
                 Ok(Some(header)) => header,
-                Ok(None) | Err(StoreError::NotFound { .. }) => continue,
+                Ok(None) | Err(StoreError::NotFound { .. } | StoreError::Undecryptable { .. }) => continue,
                 Err(error) => return Err(error),
             };
             let mut system_identifier = [0; 8];
@@ -151,24 +155,25 @@ impl<'a> Checker<'a> {
 
     /// The first [`LONG_HEADER_BYTES`] of the WAL in an object, if it has as many that are good.
     async fn header(&self, object: &ObjectInfo) -> Result<Option<Bytes>, StoreError> {
-        if object.size_bytes < LONG_HEADER_BYTES {
+        if content_bytes(object) < LONG_HEADER_BYTES {
             return Ok(None);
         }
+        let mut content = self.store.open_decrypted(&object.key).await?;
         if names::form(&object.key) == Form::Raw {
-            return Ok(Some(self.store.get_range(&object.key, 0..LONG_HEADER_BYTES).await?));
+            return Ok(Some(content.read(0..LONG_HEADER_BYTES).await?));
         }
-        let head = self.store.get_range(&object.key, 0..packed::HEAD_BYTES).await?;
+        let head = content.read(0..packed::HEAD_BYTES).await?;
         let Ok(wal_bytes) = packed::wal_bytes(&head) else { return Ok(None) };
-        if object.size_bytes < packed::index_bytes(wal_bytes) || wal_bytes < LONG_HEADER_BYTES {
+        if content_bytes(object) < packed::index_bytes(wal_bytes) || wal_bytes < LONG_HEADER_BYTES {
             return Ok(None);
         }
-        let index = self.store.get_range(&object.key, 0..packed::index_bytes(wal_bytes)).await?;
+        let index = content.read(0..packed::index_bytes(wal_bytes)).await?;
         let Ok(index) = Index::parse(&index, wal_bytes) else { return Ok(None) };
         let stored = index.stored_range(&(0..LONG_HEADER_BYTES));
-        if object.size_bytes < stored.end {
+        if content_bytes(object) < stored.end {
             return Ok(None);
         }
-        let stored = self.store.get_range(&object.key, stored).await?;
+        let stored = content.read(stored).await?;
         Ok(index.unpack(0..LONG_HEADER_BYTES, &stored).ok())
     }
 
@@ -179,7 +184,7 @@ impl<'a> Checker<'a> {
             self.report.size_bytes += object.size_bytes;
             match names::parse_segment(last_part(&object.key), size) {
                 None => self.find(&object.key, "not the name of a WAL segment; the object is ignored"),
-                Some((_, Form::Raw)) if object.size_bytes != size => {
+                Some((_, Form::Raw)) if content_bytes(&object) != size => {
                     self.find(
                         &object.key,
                         format!("the object has {} bytes, but the segment size is {size}", object.size_bytes),
@@ -192,7 +197,7 @@ impl<'a> Checker<'a> {
             self.report.size_bytes += object.size_bytes;
             match names::parse_tail(last_part(&object.key), size) {
                 None => self.find(&object.key, "not the name of a partial WAL segment; the object is ignored"),
-                Some((_, end, Form::Raw)) if object.size_bytes != end.segment_offset(size) => {
+                Some((_, end, Form::Raw)) if content_bytes(&object) != end.segment_offset(size) => {
                     let expected = end.segment_offset(size);
                     self.find(
                         &object.key,
@@ -290,17 +295,18 @@ impl<'a> Checker<'a> {
         length: u64,
     ) -> Result<Option<Bytes>, StoreError> {
         if form == Form::Raw {
-            return Ok(Some(self.store.get(&object.key, length).await?));
+            return self.content(object).await;
         }
         let limit = packed::max_bytes(length);
-        if object.size_bytes > limit {
+        if content_bytes(object) > limit {
             self.find(
                 &object.key,
                 format!("the object has {} bytes, but at most {limit} are allowed", object.size_bytes),
             );
             return Ok(None);
         }
-        match packed::unpack(&self.store.get(&object.key, limit).await?, length) {
+        let Some(content) = self.content(object).await? else { return Ok(None) };
+        match packed::unpack(&content, length) {
             Ok(wal) => Ok(Some(wal)),
             Err(error) => {
                 let at = match &error {
@@ -310,6 +316,23 @@ impl<'a> Checker<'a> {
                 self.find(&object.key, format!("could not read WAL from {at} onward in this object: {error}"));
                 Ok(None)
             }
+        }
+    }
+
+    /// Returns `None` after a finding.
+    async fn content(&mut self, object: &ObjectInfo) -> Result<Option<Bytes>, StoreError> {
+        let content = match self.store.get(&object.key, object.size_bytes).await {
+            Err(StoreError::NotFound { .. }) if self.store.is_encrypting() => {
+                self.store.get_decrypted(split_key_number(&object.key).0, object.size_bytes).await
+            }
+            stored => self.store.decrypt(&object.key, stored?).await,
+        };
+        match content {
+            Err(StoreError::Undecryptable { cause, .. }) => {
+                self.find(&object.key, format!("could not decrypt the object: {cause}"));
+                Ok(None)
+            }
+            content => content.map(Some),
         }
     }
 
@@ -377,6 +400,14 @@ impl<'a> Checker<'a> {
             Ok(None) => {}
             Err(error) => self.find(name, format!("could not read the local segment: {error}")),
         }
+    }
+}
+
+/// The size of an object without the overhead of encryption; 0 if no encrypted object has its size.
+fn content_bytes(object: &ObjectInfo) -> u64 {
+    match split_key_number(&object.key) {
+        (_, 0) => object.size_bytes,
+        _ => envelope::content_bytes(object.size_bytes).unwrap_or(0),
     }
 }
 

@@ -18,7 +18,7 @@ impl World {
         let world = World::loaded(ROOMY);
         let lsns = LsnRange { start: START, end: START };
         let (timeline, name) = (&world.timelines[0], world.tenant.name_layer(START));
-        let writer = crate::layer::file::LayerFileWriter::create(&timeline.layer_path(name), Packing::Dense).unwrap();
+        let writer = timeline.create_layer(name, Packing::Dense).unwrap();
         let layer = timeline.finish_layer(name, writer, (LayerKind::Image, lsns, KeyRange::ALL), |_| 0).unwrap();
         world.runtime.block_on(timeline.published().durable()).unwrap();
         (world, [layer])

@@ -10,6 +10,7 @@
 //! | `rewrite.rs` | passes over the whole tree: full compaction, and the removal of discarded data |
 //! | `run.rs` | entry points: chooses and dispatches jobs |
 //! | `job.rs`, `push.rs`, `seal.rs`, `image.rs` | the jobs |
+//! | `reencrypt.rs` | replaces a layer by an encrypted copy |
 //! | `output.rs` | runs the merge and writes its files |
 //! | `backpressure.rs`, `demand.rs` | ingest and flushes that wait for compaction |
 
@@ -22,6 +23,7 @@ mod output;
 mod plan;
 mod plan_levels;
 mod push;
+mod reencrypt;
 mod retry;
 mod rewrite;
 mod run;

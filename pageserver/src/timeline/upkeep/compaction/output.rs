@@ -170,9 +170,8 @@ impl Output<'_> {
 
     fn create(&self) -> Result<OpenFile, LayerError> {
         let name = self.timeline.store.tenant().name_layer(self.recipe.lsns.end);
-        let path = self.timeline.layer_path(name);
-        let writer =
-            LayerFileWriter::create(&path, self.recipe.packing).map_err(|source| LayerError::Io { path, source })?;
+        let writer = self.timeline.create_layer(name, self.recipe.packing);
+        let writer = writer.map_err(|source| LayerError::Io { path: self.timeline.layer_path(name), source })?;
         Ok(OpenFile { name, writer, history: HistoryCount::default() })
     }
 

@@ -1,0 +1,169 @@
+//! What is encrypted in both stores. Needs no operator key.
+
+use std::collections::BTreeSet;
+
+use ogel_ids::TenantId;
+use ogel_object_store::{
+    ObjectStore, StoreError,
+    encryption::{NEVER_ENCRYPTED, Scope},
+    item,
+};
+use pageserver::{
+    keyspace::Timestamp,
+    remote::encryption::{Survey, tenants},
+};
+use serde::Serialize;
+
+use crate::{
+    inventory::{self, Inventory},
+    megabytes,
+};
+
+const DAY_US: i64 = 86_400 * 1_000_000;
+
+#[derive(Default, Serialize)]
+pub struct Report {
+    is_enabled: bool,
+    /// No object of the primary store remains to be rewritten, or lacks its key.
+    pub is_complete: bool,
+    /// Of the operator keys that wrap at least one key.
+    fingerprints: BTreeSet<String>,
+    unencrypted: Amount,
+    /// Encrypted with a key that `rotate --now` has replaced.
+    replaced_key: Amount,
+    projects: Vec<Project>,
+    backups: Option<Backups>,
+    /// Why `backups` is missing although a repository is configured.
+    backups_error: Option<String>,
+    never_encrypted: &'static str,
+}
+
+#[derive(Default, Serialize)]
+struct Amount {
+    objects: u64,
+    bytes: u64,
+}
+
+#[derive(Serialize)]
+struct Project {
+    tenant: TenantId,
+    key_number: u32,
+    is_deleted: bool,
+    /// The numbers of the keys that its objects need, and that the store lacks.
+    missing_keys: BTreeSet<u32>,
+    pending_objects: usize,
+}
+
+#[derive(Serialize)]
+struct Backups {
+    total: usize,
+    /// Those that contain unencrypted data.
+    unencrypted: usize,
+    /// From when on pruning deletes them. `None` if there are none, or no encrypted backup exists yet.
+    unencrypted_until: Option<Timestamp>,
+}
+
+pub async fn report(
+    store: &ObjectStore,
+    repository: Option<anyhow::Result<ObjectStore>>,
+    keep_days: u32,
+) -> anyhow::Result<Report> {
+    let mut keys = store.key_names(Scope::Cluster).await?;
+    let mut report = Report { is_enabled: !keys.is_empty(), never_encrypted: NEVER_ENCRYPTED, ..Report::default() };
+    if !report.is_enabled {
+        return Ok(report);
+    }
+    for tenant in tenants(store).await? {
+        let Survey { keys: own, has_timelines, outdated, missing_keys } = Survey::of(store, tenant).await?;
+        outdated.iter().for_each(|one| report.add(one.key_number, one.object.size_bytes));
+        if has_timelines || !own.is_empty() {
+            let key_number = own.last().map_or(0, |newest| newest.id.number);
+            report.projects.push(Project {
+                tenant,
+                key_number,
+                is_deleted: !has_timelines,
+                missing_keys,
+                pending_objects: outdated.len(),
+            });
+        }
+        keys.extend(own);
+    }
+    let is_catalog = |name: &str| [".base", ".wal", ".json"].iter().any(|suffix| name.ends_with(suffix));
+    for object in store.list_all(item::CONTROL).await?.iter().filter(|object| is_catalog(&object.key)) {
+        match store.key_number(object).await {
+            Ok(0) => report.add(0, object.size_bytes),
+            Ok(_) | Err(StoreError::NotFound { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    report.fingerprints = keys.iter().map(|name| hex::encode(name.wrapper)).collect();
+    report.is_complete = report.unencrypted.objects + report.replaced_key.objects == 0
+        && report.projects.iter().all(|project| project.missing_keys.is_empty());
+    if let Some(repository) = repository {
+        match async { backups(&repository?, keep_days).await }.await {
+            Ok(backups) => report.backups = Some(backups),
+            Err(error) => report.backups_error = Some(format!("{error:#}")),
+        }
+    }
+    Ok(report)
+}
+
+/// Encryption is never turned off, so a binary search finds the first fully encrypted backup.
+async fn backups(repository: &ObjectStore, keep_days: u32) -> anyhow::Result<Backups> {
+    let copies = inventory::copies(repository).await?;
+    let (mut low, mut high) = (0, copies.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        if Inventory::read(repository, &copies[middle].1.key).await?.is_encrypted {
+            high = middle
+        } else {
+            low = middle + 1
+        }
+    }
+    // Pruning keeps the backup that was the newest `keep_days` ago.
+    let until = copies.get(low).filter(|_| low > 0).map(|(time, _)| Timestamp(time.0 + i64::from(keep_days) * DAY_US));
+    Ok(Backups { total: copies.len(), unencrypted: low, unencrypted_until: until })
+}
+
+impl Report {
+    fn add(&mut self, key_number: u32, size_bytes: u64) {
+        let amount = if key_number == 0 { &mut self.unencrypted } else { &mut self.replaced_key };
+        (amount.objects, amount.bytes) = (amount.objects + 1, amount.bytes + size_bytes);
+    }
+
+    pub fn text(&self) -> String {
+        if !self.is_enabled {
+            return "encryption at rest is off; to enable it, start the services with OGEL_KEY".to_owned();
+        }
+        let fingerprints = Vec::from_iter(self.fingerprints.iter().map(String::as_str)).join(", ");
+        let mut lines = vec![format!("encryption at rest is on; operator keys: {fingerprints}")];
+        for (amount, what) in [(&self.unencrypted, "not encrypted yet"), (&self.replaced_key, "with a replaced key")] {
+            if amount.objects > 0 {
+                lines.push(format!("{what}: {} objects, {}", amount.objects, megabytes(amount.bytes)));
+            }
+        }
+        lines.extend(self.projects.iter().map(
+            |Project { tenant, key_number, is_deleted, missing_keys, pending_objects }| {
+                let state = if let Some(number) = missing_keys.first() {
+                    format!("key {number} is MISSING: copy tenants/{tenant}/keys/{number:08x}-* back from a backup")
+                } else if *is_deleted {
+                    "deleted, not erased".into()
+                } else {
+                    format!("{pending_objects} objects to rewrite")
+                };
+                format!("tenant {tenant}: key {key_number}, {state}")
+            },
+        ));
+        lines.extend(self.backups.iter().map(|Backups { total, unencrypted, unencrypted_until }| {
+            let until = match unencrypted_until {
+                Some(time) => format!("; pruning can delete them from {time}"),
+                None if *unencrypted > 0 => "; no fully encrypted backup exists yet".to_owned(),
+                None => String::new(),
+            };
+            format!("backups with unencrypted data: {unencrypted} of {total}{until}")
+        }));
+        lines.extend(self.backups_error.iter().map(|error| format!("could not read the backup repository: {error}")));
+        lines.push(format!("never encrypted: {}", self.never_encrypted));
+        lines.join("\n")
+    }
+}

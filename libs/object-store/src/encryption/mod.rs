@@ -1,0 +1,32 @@
+//! Encryption at rest. `docs/encryption.md` describes its use, and `docs/formats.md` its formats.
+//!
+//! | file | responsibility |
+//! |---|---|
+//! | `envelope.rs` | the format of an encrypted object; pure |
+//! | `names.rs` | names of keys and of encrypted objects; pure |
+//! | `operator_key.rs` | the operator's key, which wraps all others |
+//! | `stored_keys.rs` | creates, unwraps, rotates and rewraps the keys in the store |
+//! | `keyring.rs` | the keys that this process has unwrapped |
+//! | `objects.rs` | writes and reads objects with those keys |
+//!
+//! The other methods of [`crate::ObjectStore`] transfer the stored bytes, so backups and cleanup need no key.
+
+pub mod envelope;
+mod keyring;
+mod names;
+mod objects;
+mod operator_key;
+mod stored_keys;
+#[cfg(test)]
+mod tests;
+
+pub use keyring::KEY_LIST_LIFETIME;
+pub(crate) use keyring::Keyring;
+pub use names::{KeyName, Scope, split_key_number};
+pub use objects::OpenObject;
+pub use operator_key::{KEY_VARIABLES, KeySettings};
+pub use stored_keys::verify_key_object;
+
+/// What encryption at rest does not cover, as status commands list it.
+pub const NEVER_ENCRYPTED: &str = "names, sizes and times of objects; manifests, ownership records, pg_control and backup \
+    inventories; memory and logs; the disks of safekeepers, computes and control planes; the pageserver's upgrades directory";
