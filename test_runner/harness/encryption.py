@@ -37,13 +37,21 @@ def views(stored: bytes) -> Iterator[bytes]:
 
 
 def files_with(text: str, directory: Path) -> list[str]:
-    """The files below `directory` that contain `text`, compressed or not."""
-    found = []
-    for parent, _, names in os.walk(directory):
-        for path in (Path(parent) / name for name in names):
+    """The files below `directory` that contain `text`, compressed or not.
+
+    Services replace files during the search. If one has vanished, another pass searches the files that are new.
+    """
+    found, searched, has_vanished = [], set[Path](), True
+    while has_vanished:
+        has_vanished = False
+        for path in [Path(parent) / name for parent, _, names in os.walk(directory) for name in names]:
+            if path in searched:
+                continue
+            searched.add(path)
             try:
                 stored = path.read_bytes()
-            except FileNotFoundError:  # compaction has replaced it
+            except FileNotFoundError:
+                has_vanished = True
                 continue
             if any(text.encode() in view for view in views(stored)):
                 found.append(str(path.relative_to(directory)))

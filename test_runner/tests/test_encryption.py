@@ -97,6 +97,20 @@ def doctor(cluster: Cluster) -> list[str]:
     return [check["status"] for check in checks if check["check"] == "encryption"]
 
 
+def test_the_search_finds_text_that_compaction_moves_meanwhile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    (old := tmp_path / "layers/old").parent.mkdir()
+    old.write_text(TEXT)
+    (tmp_path / "first").touch()
+
+    def compact_during_search(stored: bytes) -> list[bytes]:
+        if old.exists():
+            old.rename(old.with_name("new"))
+        return [stored]
+
+    monkeypatch.setattr("harness.encryption.views", compact_during_search)
+    assert files_with(TEXT, tmp_path) == ["layers/new"]
+
+
 def test_a_cluster_is_encrypted_while_it_serves(make_cluster: MakeCluster, repository: Path, tmp_path: Path):
     cluster = make_cluster().up()
     earlier = write(cluster)
@@ -106,7 +120,7 @@ def test_a_cluster_is_encrypted_while_it_serves(make_cluster: MakeCluster, repos
     cluster.ogel("store", "copy")
     places = [cluster.dir / "remote", cluster.dir / "pageserver", repository]
     everywhere = {"layers", "wal", "tails", "catalog"}
-    assert [kinds_with_text(place) >= everywhere for place in places[::2]] == [True, True]
+    assert [everywhere - kinds_with_text(place) for place in places[::2]] == [set(), set()]
     assert "layers" in kinds_with_text(places[1])
 
     cluster.prefix = ["env", f"OGEL_KEY={new_key(tmp_path / 'early.key')}", "OGEL_ENCRYPTION=required"]
