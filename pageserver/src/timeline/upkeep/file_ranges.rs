@@ -6,6 +6,9 @@ use crate::keyspace::{Key, KeyRange};
 
 /// The pages at each end of a bulk range that stay out of it, because the previous or next flush also writes to them.
 const MARGIN_PAGES: u32 = 2;
+/// PostgreSQL extends a table by up to this many pages, and the compute logs the last of them at once. So the previous
+/// flush may have a page this far into the range.
+const EXTENSION_PAGES: u32 = 64;
 
 /// Joins adjacent ranges, given with their sizes, while both are smaller than `small_bytes`.
 pub fn combine_small(mut sizes: Vec<(KeyRange, u64)>, small_bytes: u64) -> Vec<KeyRange> {
@@ -48,7 +51,25 @@ pub fn bulk_ranges<'a>(sizes: impl Iterator<Item = (&'a Key, u64)>, min_bytes: u
     }
     let large = runs.into_iter().filter(|(_, pages, total)| *total >= min_bytes && *pages > 4 * MARGIN_PAGES);
     let inner = |(first, pages, _): (Key, u32, u64)| {
-        Some(KeyRange { start: first.plus_blocks(MARGIN_PAGES)?, end: first.plus_blocks(pages - MARGIN_PAGES)? })
+        let skipped = MARGIN_PAGES + EXTENSION_PAGES.min(pages / 16);
+        Some(KeyRange { start: first.plus_blocks(skipped)?, end: first.plus_blocks(pages - MARGIN_PAGES)? })
     };
     large.filter_map(inner).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use wal_decoder::key::{Fork, Rel};
+
+    use super::*;
+
+    #[test]
+    fn a_bulk_range_has_no_page_of_the_flushes_before_and_after_it() {
+        let page = |block| Key::rel_page(Rel { spc: 1663, db: 5, rel: 9 }.fork(Fork::Main), block);
+        let pages: Vec<Key> = (5000..9000).map(page).collect();
+        let ranges = bulk_ranges(pages.iter().map(|key| (key, 7000)), 16 << 20);
+        let is_bulk = |block| ranges.iter().any(|range| range.contains(&page(block)));
+        // The previous flush has filled block 5000 in part, and has extended the table to block 5063.
+        assert_eq!([5000, 5063, 5100, 8990, 8999].map(is_bulk), [false, false, true, true, false]);
+    }
 }
