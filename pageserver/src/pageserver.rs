@@ -13,6 +13,7 @@
 mod activity;
 mod attach;
 mod compaction_pool;
+mod compaction_throttle;
 mod compactor;
 mod encryption;
 mod eviction;

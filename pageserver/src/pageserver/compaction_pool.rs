@@ -2,7 +2,8 @@
 //!
 //! A thread runs one job and then queues again, and each tenant has a bounded number of places in that queue. So a
 //! tenant with a backlog can use all threads, but cannot starve another. The threads have normal priority, because
-//! ingest would stop without them. Small timelines have their own thread: see `compactor.rs`.
+//! ingest would stop without them; `compaction_throttle.rs` slows them down until that is a risk. Small timelines have
+//! their own thread: see `compactor.rs`.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -10,7 +11,7 @@ use ogel_ids::{TenantId, TimelineId};
 use ogel_service::Shutdown;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::Pageserver;
+use super::{Pageserver, compaction_throttle::Throttle};
 use crate::timeline::Timeline;
 
 /// Local images and retries become due without a notification.
@@ -62,6 +63,7 @@ impl Pool {
 impl Pageserver {
     pub(super) async fn run_compaction_pool(&self) {
         let mut pool = Pool::new(self.compaction_workers);
+        let throttle = Throttle::new(self.metrics().pages_served.clone());
         loop {
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
@@ -70,9 +72,12 @@ impl Pageserver {
             }
             pool.forget_finished();
             let open = self.timeline_ids().into_iter().filter_map(|(tenant, id)| self.timeline(tenant, id).ok());
-            for timeline in open.filter(|timeline| timeline.has_levels() && timeline.is_compaction_due()) {
-                let shutdown = self.shutdown.clone();
-                pool.start(timeline.tenant, timeline.id, move || run_job(&timeline, &shutdown));
+            let large: Vec<_> = open.filter(|timeline| timeline.has_levels()).collect();
+            // All timelines share the threads, so a slow job of one would delay an urgent job of another.
+            throttle.set_urgent(large.iter().any(|timeline| timeline.is_compaction_urgent()));
+            for timeline in large.into_iter().filter(|timeline| timeline.is_compaction_due()) {
+                let (shutdown, throttle) = (self.shutdown.clone(), throttle.clone());
+                pool.start(timeline.tenant, timeline.id, move || run_job(&timeline, &shutdown, &throttle));
             }
         }
         while pool.lanes.join_next().await.is_some() {}
@@ -80,12 +85,17 @@ impl Pageserver {
 }
 
 /// Returns whether a job has run and succeeded. Blocks.
-fn run_job(timeline: &Timeline, shutdown: &Shutdown) -> bool {
+fn run_job(timeline: &Timeline, shutdown: &Shutdown, throttle: &Throttle) -> bool {
     // The output would only wait on the local disk.
     if timeline.store().tenant().standing().is_paused() || timeline.is_upload_queue_full() {
         return false;
     }
-    timeline.compact_once(&|| shutdown.has_begun() || timeline.closing.has_begun()).unwrap_or_else(|error| {
+    let pause_if_due = throttle.for_job();
+    let stop = || {
+        pause_if_due();
+        shutdown.has_begun() || timeline.closing.has_begun()
+    };
+    timeline.compact_once(&stop).unwrap_or_else(|error| {
         if !timeline.closing.has_begun() {
             let (tenant, timeline, error) = (timeline.tenant, timeline.id, format!("{error:#}"));
             tracing::warn!(%tenant, %timeline, error, "compaction failed and will be retried");

@@ -8,7 +8,7 @@ use std::{
 use super::{
     job::Worker,
     plan::{Pace, pause_for_merges, rest},
-    plan_levels::backlog,
+    plan_levels::{backlog, is_urgent},
     stack::Stack,
 };
 use crate::{keyspace::KeyRange, timeline::Timeline};
@@ -69,6 +69,13 @@ impl Timeline {
 
     fn backlog_of(&self, root: &Stack<'_>) -> f64 {
         backlog(root.runs().len(), root.total_bytes(), &self.environment.compaction.levels)
+    }
+
+    /// Whether ingest will soon have to wait for the compaction of this large timeline.
+    pub fn is_compaction_urgent(&self) -> bool {
+        let (tree, limits) = (self.pin_tree(), &self.environment.compaction.levels);
+        let mut roots = Stack::all(&tree, tree.top_level(), KeyRange::ALL);
+        roots.any(|root| is_urgent(root.runs().len(), root.total_bytes(), limits))
     }
 
     /// Whether a flush waits for a partition. A low-priority merge then stops, and the flush merges by itself.

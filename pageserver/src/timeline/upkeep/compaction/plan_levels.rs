@@ -88,6 +88,11 @@ pub fn backlog(depth: usize, bytes: u64, limits: &LevelLimits) -> f64 {
     by_depth.max(bytes as f64 / limits.stack_bytes as f64 - 2.0).clamp(0.0, 1.0)
 }
 
+/// Whether the top level is beyond any threshold for a push, and approaches the point where ingest slows down.
+pub fn is_urgent(depth: usize, bytes: u64, limits: &LevelLimits) -> bool {
+    4 * depth > 5 * limits.max_depth || 2 * bytes > 3 * limits.stack_bytes
+}
+
 /// Neighboring partitions below this size are joined. A seal never ends a base below it, except its last.
 pub fn min_base_bytes(limits: &LevelLimits) -> u64 {
     limits.stack_bytes / 3
@@ -147,6 +152,15 @@ mod tests {
         assert_eq!(planned(&[100; 4], None, 3.0), Some(Task::Push));
         assert_eq!(planned(&[100; 4], Some(200), 3.0), Some(Task::Seal));
         assert_eq!(planned(&[], Some(600), 3.0), Some(Task::Seal));
+    }
+
+    #[test]
+    fn compaction_becomes_urgent_before_ingest_slows_down() {
+        let limits = CompactionLimits::default().levels;
+        assert!(!is_urgent(limits.max_depth, limits.stack_bytes, &limits));
+        for (depth, bytes) in [(36, 0), (1, 512 << 20)] {
+            assert!(is_urgent(depth, bytes, &limits) && backlog(depth, bytes, &limits) == 0.0);
+        }
     }
 
     #[test]
