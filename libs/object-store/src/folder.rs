@@ -50,9 +50,11 @@ impl Folder {
     pub(crate) async fn copy_new(&self, key: &str, file: Arc<fs::File>, size_bytes: u64) -> io::Result<bool> {
         let Ok(number) = getrandom::u64() else { return Ok(false) };
         let (object, unfinished) = (self.0.join(key), self.0.join(format!("{key}#{number}")));
+        let caller = Arc::new(());
+        let waiting_caller = Arc::downgrade(&caller);
         let create = move || {
             let Some(Ok(out)) = (!object.exists()).then(|| fs::File::create_new(&unfinished)) else { return Ok(false) };
-            let copied = copy_durably(&file, size_bytes, &out);
+            let copied = copy_durably(&file, size_bytes, &out, || waiting_caller.strong_count() == 0);
             drop(out); // some mounts take a file's content only now
             let copied = copied.and_then(|()| check_length(&unfinished, size_bytes));
             // Unlike a rename, a link is refused where another writer was quicker.
@@ -93,14 +95,19 @@ impl Folder {
     }
 }
 
-fn copy_durably(from: &fs::File, size_bytes: u64, to: &fs::File) -> io::Result<()> {
+/// Fails if it is canceled: the caller may already have deleted the object that it no longer wants.
+fn copy_durably(from: &fs::File, size_bytes: u64, to: &fs::File, is_canceled: impl Fn() -> bool) -> io::Result<()> {
+    let check = || if is_canceled() { Err(io::Error::other("the copy was canceled")) } else { Ok(()) };
     let mut buffer = vec![0; COPY_BYTES.min(size_bytes) as usize];
     for start in (0..size_bytes).step_by(COPY_BYTES as usize) {
+        check()?;
         let piece = &mut buffer[..COPY_BYTES.min(size_bytes - start) as usize];
         from.read_exact_at(piece, start)?;
         to.write_all_at(piece, start)?;
     }
-    to.sync_all()
+    // Readers use the original, which a cached copy would displace from the kernel's page cache.
+    durable_file::sync_and_read_anew(to)?;
+    check()
 }
 
 /// The standard library does not tell when closing a file fails.
@@ -120,6 +127,8 @@ fn is_unfinished(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
 
     #[tokio::test]
@@ -133,6 +142,21 @@ mod tests {
         assert!(!folder.copy_new("whole", file, 3).await.unwrap());
         let all = fs::read_dir(temp.path()).unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
         assert_eq!(all.collect::<Vec<_>>(), [b"content"]);
+    }
+
+    #[test]
+    fn a_canceled_copy_creates_no_object() {
+        let (temp, file) = (tempfile::tempdir().unwrap(), Arc::new(tempfile::tempfile().unwrap()));
+        file.write_all_at(b"content", 0).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+        runtime.block_on(async {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            let _occupies_the_thread = tokio::task::spawn_blocking(move || released.recv());
+            assert!(Folder::new(temp.path()).copy_new("late", file, 7).now_or_never().is_none());
+            drop(release);
+            tokio::task::spawn_blocking(|| ()).await.unwrap();
+        });
+        assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0);
     }
 
     #[test]

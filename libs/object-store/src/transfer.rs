@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::{MultipartUpload, PutPayload, multipart::MultipartStore, path::Path};
 use tokio::time::timeout;
 
-use crate::{ObjectStore, StoreError, error::Failure};
+use crate::{ObjectStore, StoreError, error::Failure, folder::Folder};
 
 /// Length of all parts but the last: some stores (R2) demand equal ones, all demand 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
@@ -36,6 +36,14 @@ impl Source {
     }
 }
 
+/// Returns `false` if the library must create the object instead.
+async fn copy_to_folder(folder: &Folder, path: &Path, file: &Arc<File>, size: u64) -> Result<bool, Failure> {
+    folder.copy_new(path.as_ref(), file.clone(), size).await.map_err(|error| {
+        let source = format!("could not copy a local file to the object store: {error}").into();
+        object_store::Error::Generic { store: "folder", source }.into()
+    })
+}
+
 impl ObjectStore {
     /// Uploads a file as a new object under a name that is used only once. Above 16 MiB in equal parts: there the store does not check
     /// that the name is free, so an object that is there is taken for an earlier upload of the same file when its length is the same.
@@ -52,9 +60,7 @@ impl ObjectStore {
         self.probe().await?;
         let path = self.path(key)?;
         let outcome = self.attempts("put", key, size, || async {
-            let copied = folder.copy_new(path.as_ref(), file_handle.clone(), size).await;
-            let failed = |error| format!("could not copy {} to the object store: {error}", file.display()).into();
-            if copied.map_err(|error| object_store::Error::Generic { store: "folder", source: failed(error) })? {
+            if copy_to_folder(folder, &path, &file_handle, size).await? {
                 return Ok(Ok(()));
             }
             match read(&file_handle, 0, size).await {
@@ -141,6 +147,11 @@ impl ObjectStore {
 
     async fn upload_local(&self, key: &str, path: &Path, source: &Source, size: u64) -> Result<(), StoreError> {
         self.attempts("put", key, size, || async {
+            if let (Source::File(file), Some(folder)) = (source, &self.inner.backend.folder)
+                && copy_to_folder(folder, path, file, size).await?
+            {
+                return Ok(());
+            }
             let mut upload = self.inner.backend.store.put_multipart_opts(path, Default::default()).await?;
             for start in (0..size).step_by(PART_BYTES as usize) {
                 let put = match source.read(start, PART_BYTES.min(size - start)).await {
