@@ -246,12 +246,18 @@ impl<'a> Worker<'a> {
             self.timeline.apply_and_write_elsewhere(AcceptorEvent::BackedUp { backup_lsn: floor });
             return;
         }
-        let done = self.upload(number).await.map(|()| self.uploaded(view, number));
+        let timeline = self.timeline;
+        let is_archived = || timeline.state().backup_lsn.segment_number(view.segment_size_bytes) > number;
+        pace::rest(timeline, number).await;
+        let done = if is_archived() { Ok(()) } else { self.upload(number).await };
+        self.past.is_overtaken = is_archived();
+        if done.is_ok() && !self.past.is_overtaken {
+            self.uploaded(view, number);
+        }
         self.note("could not archive a WAL segment", done);
     }
 
     async fn upload(&mut self, number: u64) -> Result<(), ArchiveError> {
-        pace::rest(self.timeline, number).await;
         let (archive, local) = (&self.offload.archive, self.timeline.local_wal());
         archive.upload_segment(&local, number, &mut self.decoder, pace::is_behind(self.timeline, number)).await?;
         // They are parts of what is there now. A listing costs as much as the upload, so there is none for each segment.

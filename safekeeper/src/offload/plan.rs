@@ -38,6 +38,9 @@ pub struct Past {
     pub waiting_since: Duration,
     /// The last progress was this node's own: it goes on without waiting for the others.
     pub mine: bool,
+    /// Another member finished the segment of this node's last attempt first. Even the first member then waits, or both
+    /// would compress every further segment.
+    pub is_overtaken: bool,
     /// The last step was an upload, so what can be removed comes before the next one.
     pub has_just_uploaded: bool,
     /// Something failed: nothing is tried before.
@@ -76,6 +79,7 @@ pub fn next(view: &View, past: &Past, now: Duration) -> Step {
     }
     let mut due = None;
     if let (Some(rank), Some(number)) = (view.rank, waiting_segment(view)) {
+        let rank = rank.max(past.is_overtaken.into());
         let turn = if past.mine { Duration::ZERO } else { past.waiting_since + TAKE_OVER * rank };
         let at = turn.max(past.retry_at);
         if at <= now {
@@ -154,6 +158,9 @@ mod tests {
         assert_eq!(next(&third, &past, NOW), Step::Wait(NOW + 2 * TAKE_OVER));
         assert!(2 * TAKE_OVER < Duration::from_secs(5));
         assert_eq!(next(&second, &Past { mine: true, ..past }, NOW), Step::Upload(1), "it has taken over");
+        let overtaken = Past { is_overtaken: true, ..past };
+        assert_eq!(next(&view(399, 130), &overtaken, NOW), Step::Wait(NOW + TAKE_OVER));
+        assert_eq!(next(&third, &overtaken, NOW), Step::Wait(NOW + 2 * TAKE_OVER));
         let failed = Past { retry_at: NOW + TAKE_OVER, ..past };
         assert_eq!(next(&view(399, 130), &failed, NOW), Step::Wait(NOW + TAKE_OVER));
         assert_eq!(next(&View { rank: None, ..second }, &past, NOW), Step::Done, "no member");
