@@ -50,17 +50,21 @@ pub fn keep(segment: &Path, wal: &[u8]) -> io::Result<bool> {
         return Ok(false);
     }
     let packed = packed::pack(wal)?;
-    let is_worth_it = packed.len() < wal.len() / 2;
+    let is_worth_it = is_worth_packing(wal, &packed);
     if is_worth_it && !share(&path(segment), &packed)? {
         keep_packed(segment, &packed)?;
     }
     Ok(is_worth_it)
 }
 
+fn is_worth_packing(wal: &[u8], packed: &[u8]) -> bool {
+    packed.len() < wal.len() / 2
+}
+
 /// Judges by a sample, because compressing 16 MiB in vain would dominate the creation of a branch.
 fn is_incompressible(wal: &[u8]) -> io::Result<bool> {
     let sample: Vec<u8> = wal.chunks_exact(1 << 20).flat_map(|part| &part[..32 << 10]).copied().collect();
-    Ok(!sample.is_empty() && packed::pack(&sample)?.len() > sample.len() * 2 / 3)
+    Ok(!sample.is_empty() && !is_worth_packing(&sample, &packed::pack(&sample)?))
 }
 
 /// Lets the next timelines of its tenant have what was kept, if they begin with the same. The segment is where it stays.

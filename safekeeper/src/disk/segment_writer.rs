@@ -244,7 +244,8 @@ impl SegmentWriter {
         while offset < size {
             let count = (size - offset).min(ZERO_STEP_BYTES as u64 - offset % ZERO_STEP_BYTES as u64) as usize;
             file.read_exact_at(&mut piece[..count], offset)?;
-            if piece[..count].iter().any(|byte| *byte != 0) {
+            // Unlike `any`, this is vectorized. Each first election of a branch scans up to a whole segment.
+            if piece[..count].iter().fold(0, |all, byte| all | byte) != 0 {
                 piece[..count].fill(0);
                 file.write_all_at(&piece[..count], offset)?;
             }
