@@ -15,6 +15,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from bench.commit import processor_us
+from harness import metrics
 from harness.cluster import Cluster, lsn, wait_until
 from harness.encryption import new_key
 
@@ -61,6 +62,12 @@ def sequential_scans(cluster: Cluster, table: str, _rows: int, _turn: int) -> No
     cluster.sql(f"SELECT sum(length(filler)) FROM {table}")
 
 
+def compacted_mb(cluster: Cluster) -> int:
+    """The timing of background jobs decides how often data is rewritten, so the two clusters' work can differ."""
+    family = metrics.of(cluster.http_port("pageserver"))["pageserver_layers_compacted_bytes_total"]
+    return int(sum(family.values.values())) >> 20
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=6, help="turns of each cluster")
@@ -89,6 +96,8 @@ def main() -> None:
                         used[side] += processor_us(clusters[side].dir) - before
                 ratio = used[1]["pageserver"] / used[0]["pageserver"]
                 print(f"round {number}, {work.__name__}: {ratio:.2f} of the pageserver's CPU time", flush=True)
+                if work is ingest:
+                    print(f"round {number}, compacted so far:", *(f"{compacted_mb(one)} MB" for one in clusters))
                 for side, spent in enumerate(used):
                     for program, us in [*((name, spent[name]) for name in PROGRAMS), ("all processes", spent.total())]:
                         totals.setdefault((work.__name__, program), [0.0, 0.0])[side] += us / 1e6

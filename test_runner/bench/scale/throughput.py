@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import math
+import os
 import random
 import subprocess
 import time
 from collections import Counter
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -41,7 +43,10 @@ class Sample:
 
     def figures(self) -> dict[str, float]:
         totals, transactions = dict(self.totals), self.latencies_us.total()
-        figures = {"tps": transactions / totals.pop("seconds")}
+        seconds = totals.pop("seconds")
+        figures = {"tps": transactions / seconds}
+        if "steal_s" in totals:
+            figures["steal_percent"] = 100 * totals.pop("steal_s") / seconds
         figures |= {f"{name}_ms": self.percentile_ms(at) for name, at in (("p50", 0.5), ("p99", 0.99), ("max", 1))}
         if "puts" in totals:
             wal_bytes = max(totals["wal_bytes"], 1)
@@ -54,9 +59,16 @@ def show(label: str, figures: dict[str, float]) -> None:
     print(f"{label}:", *(f"{name}={value:.{0 if value >= 100 else 2}f}" for name, value in figures.items()), flush=True)
 
 
+def steal_s() -> float:
+    """The time that a hypervisor has withheld from the average CPU. It lowers the throughput of that interval."""
+    ticks = int(Path("/proc/stat").read_text().split()[8])
+    return ticks / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
 def totals(system: System, connection: psycopg.Connection) -> dict[str, float]:
     cpu_us = processor_us(system.dir)
     return {
+        "steal_s": steal_s(),
         "cpu_ms": cpu_us.total() / 1000,
         **{f"{name}_cpu_ms": cpu_us[name] / 1000 for name in ("postgres", "pageserver") if name in cpu_us},
         "wal_bytes": row(connection, "SELECT (pg_current_wal_lsn() - '0/0')::bigint")[0],
