@@ -5,8 +5,8 @@
 
 use std::{fs, io, path::Path};
 
-use anyhow::{Context, bail, ensure};
-use ogel_object_store::{ObjectStore, StoreMetrics, encryption::KeySettings};
+use anyhow::{Context, anyhow, bail, ensure};
+use ogel_object_store::{ObjectStore, StoreError, StoreMetrics, encryption::KeySettings};
 use ogel_service::durable_file;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -136,6 +136,14 @@ async fn refuse_unencrypted_objects(layout: &Layout, cluster: &Cluster) -> anyho
     Ok(())
 }
 
+/// For a fault of the key alone. A new cluster has no store that the message could name.
+fn without_store(error: StoreError) -> anyhow::Error {
+    match error {
+        StoreError::Refused { cause, remedy, .. } => anyhow!("{cause}; hint: {remedy}"),
+        other => other.into(),
+    }
+}
+
 /// What to save for the shell's settings. Refuses a missing key, and another one than the stored data needs.
 pub async fn plan(layout: &Layout, cluster: &Cluster) -> anyhow::Result<Saved> {
     let (settings, before) = (of_shell(layout)?, Saved::load(layout)?);
@@ -149,13 +157,13 @@ pub async fn plan(layout: &Layout, cluster: &Cluster) -> anyhow::Result<Saved> {
     }
     let store = match cluster.created {
         true => stored::open_with_keys(layout, &cluster.environment(), &settings)?,
-        false => ObjectStore::memory(StoreMetrics::default()).with_keys(&settings)?,
+        false => ObjectStore::memory(StoreMetrics::default()).with_keys(&settings).map_err(without_store)?,
     };
     let fingerprints = store.key_fingerprints();
     // With unchanged keys, the cluster starts during an outage of its store or its KMS.
     if fingerprints != before.fingerprints {
         store.check_operator_key().await?;
-        store.try_operator_keys().await?;
+        store.try_operator_keys().await.map_err(without_store)?;
     }
     if is_required(&settings.mode) && !is_required(&before.mode) && cluster.created && cluster.follows.is_none() {
         refuse_unencrypted_objects(layout, cluster).await?;

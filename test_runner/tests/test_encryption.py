@@ -284,6 +284,34 @@ def test_a_lost_key_is_reported_and_can_be_put_back(make_cluster: MakeCluster, k
 
 
 @pytest.mark.slow
+def test_a_lost_first_key_or_a_corrupt_key_is_reported_and_deletes_nothing(make_cluster: MakeCluster, key: str):
+    """The services create another key with the number 1, which must not hide the loss."""
+    cluster = make_cluster().up()
+    digest = write(cluster, rounds=1)
+    cluster.ogel("down")
+    (path,) = (cluster.dir / "remote").glob("tenants/*/keys/00000001-*")
+    wrapped, layers = path.read_bytes(), set((cluster.dir / "pageserver").rglob("*.layer"))
+    path.write_bytes(wrapped.replace(b'"wrapped":"', b'"wrapped":"AAAA'))
+    assert encryption_status(cluster)["projects"][0]["missing_keys"] == [1]
+
+    path.unlink()
+    cluster.run("up", "--no-compute")
+    with pytest.raises(urllib.error.HTTPError):
+        cluster.http("pageserver", cluster.timeline_path() + "/relations")
+    (project,) = encryption_status(cluster)["projects"]
+    assert (project["key_number"], project["missing_keys"]) == (1, [1])
+    wait_until(lambda: doctor(cluster) == ["failed"], "the doctor reports the key")
+    check = cluster.run("store", "check")
+    assert check.returncode == 1 and "could not decrypt" in check.stdout, check.stdout + check.stderr
+    assert layers and layers <= set((cluster.dir / "pageserver").rglob("*.layer"))
+
+    path.write_bytes(wrapped)
+    cluster.ogel("down", "--immediate")
+    assert cluster.up().sql(DIGEST) == digest
+    assert encryption_status(cluster)["is_complete"]
+
+
+@pytest.mark.slow
 def test_the_old_operator_key_stays_until_a_backup_has_the_new_one(
     make_cluster: MakeCluster, repository: Path, key: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):

@@ -27,6 +27,8 @@ use super::{
     verify::REPLACEMENTS,
 };
 
+const HOW_TO_ENABLE: &str =
+    "hint: set OGEL_KEY, and restart the services or, in a local cluster, run `ogel encryption enable`";
 /// The least time between two surveys of a command that waits.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A command stops waiting after this time without progress. A replaced layer can stay for ten minutes.
@@ -137,8 +139,8 @@ impl EncryptionArgs {
         if now {
             wait(store, &chosen).await?;
         }
-        let scope = if now { "all their objects now use them" } else { "they apply to new objects within a minute" };
-        let text = format!("created new keys for {} projects; {scope}", chosen.len());
+        let scope = if now { "all their objects now use it" } else { "it applies to new objects within a minute" };
+        let text = format!("projects with a new key: {}; {scope}", chosen.len());
         answer(self.json, &json!({ "rotated": rotated, "cluster_key_number": cluster }), &text)?;
         Ok(ExitCode::SUCCESS)
     }
@@ -232,7 +234,7 @@ impl EncryptionArgs {
 
 async fn require_encryption(store: &ObjectStore) -> anyhow::Result<()> {
     let has_keys = !store.key_names(Scope::Cluster).await?.is_empty();
-    ensure!(has_keys, "{} is not encrypted: first start the services with OGEL_KEY", store.url());
+    ensure!(has_keys, "{} is not encrypted; {HOW_TO_ENABLE}", store.url());
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use pageserver::{
 };
 use serde::Serialize;
 
+use super::HOW_TO_ENABLE;
 use crate::{
     inventory::{self, Inventory},
     megabytes,
@@ -49,7 +50,7 @@ struct Project {
     tenant: TenantId,
     key_number: u32,
     is_deleted: bool,
-    /// The numbers of the keys that its objects need, and that the store lacks.
+    /// The numbers of the keys that are corrupt, or that its objects need and the store lacks.
     missing_keys: BTreeSet<u32>,
     pending_objects: usize,
 }
@@ -133,7 +134,7 @@ impl Report {
 
     pub fn text(&self) -> String {
         if !self.is_enabled {
-            return "encryption at rest is off; to enable it, start the services with OGEL_KEY".to_owned();
+            return format!("encryption at rest is off; {HOW_TO_ENABLE}");
         }
         let fingerprints = Vec::from_iter(self.fingerprints.iter().map(String::as_str)).join(", ");
         let mut lines = vec![format!("encryption at rest is on; operator keys: {fingerprints}")];
@@ -144,8 +145,8 @@ impl Report {
         }
         lines.extend(self.projects.iter().map(
             |Project { tenant, key_number, is_deleted, missing_keys, pending_objects }| {
-                let state = if let Some(number) = missing_keys.first() {
-                    format!("key {number} is MISSING: copy tenants/{tenant}/keys/{number:08x}-* back from a backup")
+                let state = if let Some(problem) = Survey::key_problem(missing_keys, *tenant) {
+                    problem
                 } else if *is_deleted {
                     "deleted, not erased".into()
                 } else {

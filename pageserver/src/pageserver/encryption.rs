@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use futures::future::BoxFuture;
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::{
@@ -144,6 +144,9 @@ impl Pageserver {
 
     async fn survey_tenant(&self, task: &mut Task, tenant: TenantId) -> anyhow::Result<Survey> {
         let survey = Survey::of(&self.store, tenant).await?;
+        if let Some(problem) = Survey::key_problem(&survey.missing_keys, tenant).filter(|_| survey.has_timelines) {
+            bail!(problem);
+        }
         let scope = Scope::Tenant(tenant);
         // Flushes and compaction do not ask the store for a newer key.
         if let Some(used) = self.store.last_current_key(scope).filter(|_| survey.has_timelines)

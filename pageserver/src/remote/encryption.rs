@@ -6,13 +6,20 @@ use anyhow::ensure;
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::{
     ObjectInfo, ObjectStore, StoreError,
-    encryption::{KeyName, Scope, split_key_number},
+    encryption::{
+        KeyName, Scope,
+        envelope::{self, KeyId},
+        split_key_number, verify_key_object,
+    },
     item::Item,
 };
 use wal_decoder::packed;
 
 use super::{AttachError, NewestClaim, layout, manifest_log};
 use crate::failpoints;
+
+/// Far more than any wrapped key needs.
+const MAX_KEY_OBJECT_BYTES: u64 = 1 << 20;
 
 /// An object that is to be rewritten.
 #[derive(Debug, Clone)]
@@ -30,7 +37,7 @@ pub struct Survey {
     /// `false` once the project has been deleted permanently.
     pub has_timelines: bool,
     pub outdated: Vec<Outdated>,
-    /// The numbers of the keys that objects need, and that the store lacks.
+    /// The numbers of the keys that are corrupt, or that objects need and the store lacks.
     pub missing_keys: BTreeSet<u32>,
 }
 
@@ -44,7 +51,7 @@ impl Survey {
     pub async fn of(store: &ObjectStore, tenant: TenantId) -> Result<Self, AttachError> {
         let mut survey = Self { keys: store.key_names(Scope::Tenant(tenant)).await?, ..Self::default() };
         let generation = NewestClaim::find(store, tenant).await?.owner().generation;
-        let oldest_number = survey.oldest_number();
+        let (oldest_number, mut needed) = (survey.oldest_number(), BTreeSet::new());
         for timeline in store.folders(&layout::timelines(tenant)).await?.iter().filter_map(|name| name.parse().ok()) {
             let mut objects = store.list_all(&layout::timeline(tenant, timeline)).await?;
             survey.has_timelines |= objects.iter().any(|object| Item::of(&object.key) == Some(Item::Manifest));
@@ -61,6 +68,8 @@ impl Survey {
                 modified_unix_s: 0,
             });
             objects.extend(named.filter(|object| !listed.contains(&object.key)));
+            objects.sort_by_key(|object| object.modified_unix_s);
+            let mut sampled = BTreeSet::from([0]);
             for object in objects.into_iter().filter(|object| has_user_data(&object.key)) {
                 let listed = object.key.rsplit('/').next().and_then(|name| layers.get(&name.parse().ok()?));
                 let key_number = match listed {
@@ -71,6 +80,13 @@ impl Survey {
                     },
                 };
                 survey.missing_keys.extend((key_number > 0).then_some(key_number));
+                // A writer that finds no key creates one with the number 1. The oldest object names the original.
+                if !sampled.contains(&key_number)
+                    && let Some(id) = key_of(store, &object).await?
+                {
+                    sampled.insert(key_number);
+                    needed.insert(id);
+                }
                 survey.outdated.extend((key_number < oldest_number).then_some(Outdated {
                     timeline,
                     object,
@@ -78,12 +94,44 @@ impl Survey {
                 }));
             }
         }
-        if !survey.missing_keys.iter().all(|number| survey.keys.iter().any(|name| name.id.number == *number)) {
-            survey.keys = store.key_names(Scope::Tenant(tenant)).await?; // one may have been created meanwhile
-        }
-        survey.missing_keys.retain(|number| survey.keys.iter().all(|name| name.id.number != *number));
+        // Again, because a key may have been created meanwhile.
+        survey.keys = store.key_names(Scope::Tenant(tenant)).await?;
+        let intact = intact_keys(store, &survey.keys).await?;
+        needed.extend(survey.keys.iter().map(|name| name.id));
+        survey.missing_keys.retain(|number| intact.iter().all(|id| id.number != *number));
+        survey.missing_keys.extend(needed.difference(&intact).map(|id| id.number));
         Ok(survey)
     }
+
+    /// What to do about the first of `missing_keys`.
+    pub fn key_problem(missing_keys: &BTreeSet<u32>, tenant: TenantId) -> Option<String> {
+        let (number, directory) = (missing_keys.first()?, Scope::Tenant(tenant).directory());
+        Some(format!("key {number} is MISSING or corrupt: copy {directory}/{number:08x}-* back from a backup"))
+    }
+}
+
+/// The key that an object's header names. `None` if the object is lost or has no such header.
+async fn key_of(store: &ObjectStore, object: &ObjectInfo) -> Result<Option<KeyId>, StoreError> {
+    if object.size_bytes < envelope::HEADER_BYTES {
+        return Ok(None);
+    }
+    match store.get_range(&object.key, 0..envelope::HEADER_BYTES).await {
+        Err(StoreError::NotFound { .. }) => Ok(None),
+        header => Ok(envelope::key_of(&header?).ok()),
+    }
+}
+
+/// The keys that have an object with a valid checksum. A deleted object counts, because a rewrap has replaced it.
+async fn intact_keys(store: &ObjectStore, names: &[KeyName]) -> Result<BTreeSet<KeyId>, StoreError> {
+    let mut intact = BTreeSet::new();
+    for name in names {
+        let is_intact = match store.get(&name.to_string(), MAX_KEY_OBJECT_BYTES).await {
+            Err(StoreError::NotFound { .. }) => true,
+            stored => verify_key_object(&name.to_string(), &stored?).is_ok(),
+        };
+        intact.extend(is_intact.then_some(name.id));
+    }
+    Ok(intact)
 }
 
 fn has_user_data(name: &str) -> bool {

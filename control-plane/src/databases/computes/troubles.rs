@@ -25,7 +25,7 @@ const PREFIX: &str = "the compute does not start: ";
 /// Why a compute is started that is forgotten when it does not start.
 pub const WAS_MADE: &str = "it was just created";
 const CORRECT_MAIN: &str = "correct OGEL_PG_SETTING (--pg-setting), and restart the control plane";
-const LONGEST_REASON: usize = 300;
+const LONGEST_REASON: usize = 600;
 
 pub struct Troubles {
     config: Arc<Config>,

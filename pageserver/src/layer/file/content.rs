@@ -84,8 +84,10 @@ impl Content {
         let first_frame = self.stored_range(&head_range);
         let (head, tail, origin) = self.source.read_ends(first_frame.end, self.stored_range(&tail_range))?;
         let cipher = self.source.cipher(&head).map_err(|error| match error {
-            // The local header may be corrupt. For an object, the key may still be restored.
-            LayerError::Remote(StoreError::Undecryptable { cause, .. }) if origin == Origin::Local => {
+            // A corrupt local file is deleted. One whose key is missing must stay.
+            LayerError::Remote(StoreError::Undecryptable { cause, .. })
+                if origin == Origin::Local && self.source.differs_from_object(&head) =>
+            {
                 self.damaged(cause)
             }
             other => other,

@@ -282,6 +282,14 @@ impl Source {
         remote.wait_for(remote.reader.store.cipher(&remote.key, start))
     }
 
+    /// Whether the object exists, and begins with other bytes than these. Blocks.
+    pub fn differs_from_object(&self, start: &[u8]) -> bool {
+        self.remote.as_ref().is_some_and(|remote| {
+            let stored = remote.wait_for(remote.reader.store.get_range(&remote.key, 0..start.len() as u64));
+            stored.is_ok_and(|stored| stored != start)
+        })
+    }
+
     /// The first `head_bytes` of the file, and a range at its end: both in the time of one. Blocks.
     pub fn read_ends(
         self: &Arc<Self>,

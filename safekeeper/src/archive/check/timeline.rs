@@ -128,10 +128,15 @@ impl<'a> Checker<'a> {
             let segment_size = identity.wal_segment_size_bytes;
             return Ok(Some(Parameters { version, segment_size, system_identifier: identity.system_identifier }));
         }
+        let mut undecryptable = None;
         for object in segments.iter().chain(tails) {
             let header = match self.header(object).await {
                 Ok(Some(header)) => header,
-                Ok(None) | Err(StoreError::NotFound { .. } | StoreError::Undecryptable { .. }) => continue,
+                Ok(None) | Err(StoreError::NotFound { .. }) => continue,
+                Err(StoreError::Undecryptable { cause, .. }) => {
+                    undecryptable.get_or_insert((object, cause));
+                    continue;
+                }
                 Err(error) => return Err(error),
             };
             let mut system_identifier = [0; 8];
@@ -144,7 +149,9 @@ impl<'a> Checker<'a> {
                 return Ok(Some(Parameters { version, segment_size, system_identifier }));
             }
         }
-        if let Some(object) = segments.iter().chain(tails).next() {
+        if let Some((object, cause)) = undecryptable {
+            self.find(&object.key, format!("could not decrypt the object: {cause}"));
+        } else if let Some(object) = segments.iter().chain(tails).next() {
             self.find(
                 &object.key.clone(),
                 "no object of this timeline has a valid WAL header: they are corrupt or not WAL",
