@@ -121,10 +121,15 @@ impl Comparison {
         )
     }
 
+    /// Sort expressions for the pairs, each followed by a comma. They give the index order of integers and UUIDs.
+    pub(crate) fn by_key(&self) -> String {
+        let value = |at: &usize| format!("(coalesce(old_row, new_row))[{}]", at + 1);
+        join(self.key.iter().map(|at| format!("length({0}), {0}, ", value(at))), "")
+    }
+
     /// Selects the JSON of a `HistoryLine` for each pair: deletions, updates, then insertions, in the order of the key.
     pub fn row_lines(&self, limit: Option<u64>) -> String {
-        let value = |at: &usize| format!("(coalesce(old_row, new_row))[{}]", at + 1);
-        let by_key = join(self.key.iter().map(|at| format!("length({0}), {0}, ", value(at))), "");
+        let by_key = self.by_key();
         format!(
             "SELECT json_build_object('row', json_build_object('old', old_row, 'new', new_row)) FROM {}
              ORDER BY new_row IS NOT NULL, old_row IS NULL, {by_key} old_row, new_row LIMIT {}",

@@ -190,13 +190,15 @@ impl<'a> Plan<'a> {
         text_array(self.columns.iter().map(|column| text_of(&column.name)))
     }
 
-    /// Selects each pair with the target's row, which it locks.
+    /// Selects each pair with the target's row, which it locks. In the arbitrary order of the pairs, nearly every lookup
+    /// in a large table would miss the caches.
     fn matched_rows(&self) -> String {
         let (pairs, table, row) = (self.comparison.pairs(), &self.table().name, self.present_row());
         match &self.lookup {
             Some(lookup) => format!(
-                "SELECT c.*, r.* FROM {pairs} c LEFT JOIN LATERAL (
-                     SELECT t.ctid, {row} FROM ONLY {table} t WHERE {lookup} FOR UPDATE) r(tid, present) ON true"
+                "SELECT c.*, r.* FROM (TABLE {pairs} ORDER BY {by_key} old_row IS NULL OFFSET 0) c LEFT JOIN LATERAL (
+                     SELECT t.ctid, {row} FROM ONLY {table} t WHERE {lookup} FOR UPDATE) r(tid, present) ON true",
+                by_key = self.comparison.by_key()
             ),
             None if !self.needs_table_lock() => {
                 format!("SELECT *, NULL::tid AS tid, NULL::text[] AS present FROM {pairs}")
@@ -215,7 +217,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Locks the target's rows, and decides under these locks what becomes of each (R12).
+    /// Locks the target's rows, and decides under these locks what becomes of each (R12). The plan is in the physical
+    /// order of these rows, so that the writes read each page once.
     pub fn decide(&self, on_conflict: OnConflict) -> String {
         let (plan, Range { start: compared, end: writable }) = (self.name(), self.extra.clone());
         let (own, extra) = (format!("present[1:{compared}]"), format!("present[{}:{writable}]", compared + 1));
@@ -244,7 +247,9 @@ impl<'a> Plan<'a> {
                      WHEN old_row IS NULL OR {own} = old_row THEN new_row || {extra}
                      ELSE ARRAY(SELECT CASE WHEN o IS DISTINCT FROM n THEN n ELSE p END {cells} ORDER BY i) || {extra}
                  END AS wanted
-                 FROM ({matched} OFFSET 0) m OFFSET 0) d;",
+                 FROM ({matched} OFFSET 0) m OFFSET 0) d
+             ORDER BY d.tid, {by_key} is_conflict;",
+            by_key = self.comparison.by_key(),
             overwrites = on_conflict == OnConflict::Overwrite,
             is_multiset = self.lookup.is_none(),
             defaults = text_array(defaults),
