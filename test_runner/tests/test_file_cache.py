@@ -168,6 +168,7 @@ def test_damage_in_the_middle_of_a_run(make_cluster):
     settings = {"autovacuum": "off", "ogel.readahead": "0", "max_parallel_workers_per_gather": "0", "bgwriter_lru_maxpages": "0"}
     cluster = make_cluster(shared_buffers="1MB", **settings, **{"ogel.file_cache_max_size": "64MB", "ogel.file_cache_size": "64MB"}).up()
     cluster.sql(STATS)
+    cluster.sql("CREATE EXTENSION ogel")
     cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 16000) i")
     cluster.sql("VACUUM (FREEZE) t")
     right = [(16000, 8000 * 16001)]
@@ -183,13 +184,18 @@ def test_damage_in_the_middle_of_a_run(make_cluster):
                 file.write(b"\xde\xad")
                 damaged += 1
     assert damaged > 100
-    before, served = stats(cluster), pages_served(cluster)
-    for _ in range(3):
-        assert cluster.sql("SELECT count(*), sum(i) FROM t") == right
+    before = stats(cluster)
+    with cluster.connect() as session:
+        # The session's own count: the supervisor's sessions fetch catalog pages at any time.
+        own_pages = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+        fetched = -session.execute(own_pages).fetchone()[0]
+        for _ in range(3):
+            assert session.execute("SELECT count(*), sum(i) FROM t").fetchall() == right
+        fetched += session.execute(own_pages).fetchone()[0]
     after = stats(cluster)
     found = after["bad_checksums"] - before["bad_checksums"]
     assert damaged - 16 <= found <= damaged, (damaged, found)
-    assert found <= pages_served(cluster) - served < found + 50, "only they are fetched anew, and only once"
+    assert found <= fetched < found + 50, "only they are fetched anew, and only once"
     assert after["hits"] - before["hits"] > 3 * 2000 - found - 400
     assert after["io_errors"] == 0
 

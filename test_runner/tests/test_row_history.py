@@ -101,13 +101,17 @@ def test_r1_r6_a_prepared_transaction_wrote_before_the_previous_commit(shop: Pro
 
 def test_r2_r3_sibling_branches_reuse_transaction_ids_and_files(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE same_xid (id int); CREATE TABLE same_file AS SELECT 0 id")
-    states, identities = [], []
-    for name, value in ("left", 1), ("right", 2):
-        with shop.branch(name) as branch:
-            branch.execute(f"INSERT INTO same_xid VALUES ({value}); UPDATE same_file SET id = {value}")
-            branch.execute("VACUUM FULL same_file")
-            identities.append(row(branch, "SELECT ctid, xmin, pg_relation_filenode('same_file') FROM same_xid"))
-            states.append((name, position(branch)))
+    # A background process can take a transaction ID on one side, which spoils that attempt.
+    for attempt in range(5):
+        states, identities = [], []
+        for name, value in (f"left{attempt}", 1), (f"right{attempt}", 2):
+            with shop.branch(name) as branch:
+                branch.execute(f"INSERT INTO same_xid VALUES ({value}); UPDATE same_file SET id = {value}")
+                branch.execute("VACUUM FULL same_file")
+                identities.append(row(branch, "SELECT ctid, xmin, pg_relation_filenode('same_file') FROM same_xid"))
+                states.append((name, position(branch)))
+        if identities[0] == identities[1]:
+            break
     assert identities[0] == identities[1]
     replaced = [(["1"], None), (None, ["2"])]
     assert shop.changed_rows(*states) == {"same_file": replaced, "same_xid": replaced}
