@@ -1,7 +1,7 @@
 """The CPU time of encryption at rest, measured in turns with and without it (`make bench-encryption`).
 
-Each round loads and compacts incompressible rows, and then reads them at random and sequentially. The compute's and the
-pageserver's caches hold almost none of the data, so each page is read from a layer file and decrypted.
+Each round loads incompressible rows into two new clusters, and reads them at random and sequentially, before and after
+a compaction. The caches hold almost none of the data, so each page is read from a layer file and decrypted.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ import os
 import tempfile
 import time
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 from bench.commit import processor_us
-from harness import metrics
 from harness.cluster import Cluster, lsn, wait_until
 from harness.encryption import new_key
 
@@ -23,22 +23,28 @@ SETTINGS = {"shared_buffers": "16MB", "ogel.file_cache_size": "0", "autovacuum":
 PROGRAMS = ("pageserver", "safekeeper")
 ROWS_PER_MB = 4000
 # The speed of a shared machine changes within seconds, so the clusters alternate in short turns.
-READ_TURNS = 32
+READ_TURNS, SCAN_TURNS = 12, 4
 READS_PER_TURN = 1000
 # A cluster is idle if it uses less than this share of a core for this long.
 IDLE_SHARE, IDLE_S = 0.04, 1.0
+# The CPU time of each cluster, by program.
+Usage = list[Counter[str]]
 
 
-def ingest(cluster: Cluster, table: str, rows: int, _turn: int) -> None:
+def ingest(cluster: Cluster, rows: int, _turn: int) -> None:
     filler = " || ".join(f"sha512((n * 3 + {part})::text::bytea)" for part in range(3))
-    cluster.sql(f"CREATE TABLE {table} (id int PRIMARY KEY, filler bytea)")
-    cluster.sql(f"INSERT INTO {table} SELECT n, {filler} FROM generate_series(1, {rows}) n")
+    cluster.sql("CREATE TABLE t (id int PRIMARY KEY, filler bytea)")
+    cluster.sql(f"INSERT INTO t SELECT n, {filler} FROM generate_series(1, {rows}) n")
     written, path = lsn(cluster.sql("SELECT pg_current_wal_flush_lsn()")[0][0]), cluster.timeline_path()
     wait_until(lambda: lsn(cluster.http("pageserver", path)["last_record_lsn"]) >= written, "it is ingested")
     cluster.http("pageserver", f"{path}/checkpoint", "POST")
-    cluster.http("pageserver", f"{path}/compact", "POST")
     wait_until(lambda: lsn(cluster.http("pageserver", path)["remote_consistent_lsn"]) >= written, "it is uploaded")
     wait_until(lambda: lsn(cluster.http("safekeeper-1", path)["backup_lsn"]) >= written >> 24 << 24, "it is archived")
+    wait_until_idle(cluster)
+
+
+def compaction(cluster: Cluster, _rows: int, _turn: int) -> None:
+    cluster.http("pageserver", f"{cluster.timeline_path()}/compact?full=true", "POST")
     wait_until_idle(cluster)
 
 
@@ -53,54 +59,54 @@ def wait_until_idle(cluster: Cluster) -> None:
     wait_until(is_idle, "the cluster is idle")
 
 
-def random_reads(cluster: Cluster, table: str, rows: int, turn: int) -> None:
-    row = f"SELECT length(filler) FROM {table} WHERE id = 1 + abs(hashint4(n + {turn * READS_PER_TURN}) % {rows})"
+def random_reads(cluster: Cluster, rows: int, turn: int) -> None:
+    row = f"SELECT length(filler) FROM t WHERE id = 1 + abs(hashint4(n + {turn * READS_PER_TURN}) % {rows})"
     cluster.sql(f"SELECT sum(({row})) FROM generate_series(1, {READS_PER_TURN}) n")
 
 
-def sequential_scans(cluster: Cluster, table: str, _rows: int, _turn: int) -> None:
-    cluster.sql(f"SELECT sum(length(filler)) FROM {table}")
+def sequential_scans(cluster: Cluster, _rows: int, _turn: int) -> None:
+    cluster.sql("SELECT sum(length(filler)) FROM t")
 
 
-def compacted_mb(cluster: Cluster) -> int:
-    """The timing of background jobs decides how often data is rewritten, so the two clusters' work can differ."""
-    family = metrics.of(cluster.http_port("pageserver"))["pageserver_layers_compacted_bytes_total"]
-    return int(sum(family.values.values())) >> 20
+def measure_round(number: int, options: argparse.Namespace, keys: list[str]) -> Iterator[tuple[str, Usage]]:
+    """New clusters have equal layers. Older ones compact at different times, which would outweigh the encryption."""
+    reads = [(random_reads, READ_TURNS), (sequential_scans, SCAN_TURNS)]
+    with ExitStack() as stack:
+        clusters = []
+        for key in keys:
+            os.environ["OGEL_KEY"] = key
+            clusters.append(Cluster(SETTINGS))
+            stack.callback(clusters[-1].remove)
+            wait_until_idle(clusters[-1].up())
+        for work, turns in [(ingest, 1), *reads, (compaction, 1), *reads]:
+            used: Usage = [Counter(), Counter()]
+            for turn in range(turns):
+                for side in (0, 1)[:: -1 if (number + turn) % 2 else 1]:
+                    before = processor_us(clusters[side].dir)
+                    work(clusters[side], options.size_mb * ROWS_PER_MB, turn)
+                    used[side] += processor_us(clusters[side].dir) - before
+            yield work.__name__, used
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=6, help="turns of each cluster")
-    parser.add_argument("--size-mb", type=int, default=150, help="loaded in each turn")
+    parser.add_argument("--rounds", type=int, default=6, help="each with new clusters")
+    parser.add_argument("--size-mb", type=int, default=150, help="loaded in each round")
     parser.add_argument("--layout", choices=("small", "levels"), default="levels", help="of the layer store")
     parser.add_argument("--control", action="store_true", help="encrypt neither cluster, to measure the noise")
     options = parser.parse_args()
     os.environ["OGEL_LEVELS_FROM_MB"] = "1" if options.layout == "levels" else str(1 << 20)
     os.environ.update(OGEL_PAGE_CACHE_MB="1", OGEL_BLOCK_CACHE_MB="1")
     totals: dict[tuple[str, str], list[float]] = {}
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        clusters = []
-        for key in ("", "" if options.control else new_key(directory / "key")):
-            os.environ["OGEL_KEY"] = key
-            clusters.append(Cluster(SETTINGS))
-            stack.callback(clusters[-1].remove)
-            clusters[-1].up()
+    with tempfile.TemporaryDirectory() as directory:
+        keys = ["", "" if options.control else new_key(Path(directory) / "key")]
         for number in range(options.rounds):
-            for work, turns in ((ingest, 1), (random_reads, READ_TURNS), (sequential_scans, 4)):
-                used = [Counter[str](), Counter[str]()]
-                for turn in range(turns):
-                    for side in (0, 1)[:: -1 if (number + turn) % 2 else 1]:
-                        before = processor_us(clusters[side].dir)
-                        work(clusters[side], f"t{number}", options.size_mb * ROWS_PER_MB, turn)
-                        used[side] += processor_us(clusters[side].dir) - before
-                ratio = used[1]["pageserver"] / used[0]["pageserver"]
-                print(f"round {number}, {work.__name__}: {ratio:.2f} of the pageserver's CPU time", flush=True)
-                if work is ingest:
-                    print(f"round {number}, compacted so far:", *(f"{compacted_mb(one)} MB" for one in clusters))
+            for work, used in measure_round(number, options, keys):
+                ratio = used[1].total() / used[0].total()
+                print(f"round {number}, {work}: {ratio:.2f} of the CPU time of all processes", flush=True)
                 for side, spent in enumerate(used):
                     for program, us in [*((name, spent[name]) for name in PROGRAMS), ("all processes", spent.total())]:
-                        totals.setdefault((work.__name__, program), [0.0, 0.0])[side] += us / 1e6
+                        totals.setdefault((work, program), [0.0, 0.0])[side] += us / 1e6
     print(f"{'CPU seconds':<34} {'clear':>8} {'encrypted':>10} {'ratio':>6}")
     for (name, program), (clear, encrypted) in totals.items():
         if program != "safekeeper" or name == ingest.__name__:
