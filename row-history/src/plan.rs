@@ -190,8 +190,8 @@ impl<'a> Plan<'a> {
         text_array(self.columns.iter().map(|column| text_of(&column.name)))
     }
 
-    /// Selects each pair with the target's row, which it locks. In the arbitrary order of the pairs, nearly every lookup
-    /// in a large table would miss the caches.
+    /// Selects each pair with the target's row, which it locks. In the arbitrary order of the pairs, nearly every
+    /// lookup in a large table would miss the caches.
     fn matched_rows(&self) -> String {
         let (pairs, table, row) = (self.comparison.pairs(), &self.table().name, self.present_row());
         match &self.lookup {
@@ -218,7 +218,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Locks the target's rows, and decides under these locks what becomes of each (R12). The plan is in the physical
-    /// order of these rows, so that the writes read each page once.
+    /// order of these rows, and new rows follow in key order.
     pub fn decide(&self, on_conflict: OnConflict) -> String {
         let (plan, Range { start: compared, end: writable }) = (self.name(), self.extra.clone());
         let (own, extra) = (format!("present[1:{compared}]"), format!("present[{}:{writable}]", compared + 1));

@@ -108,7 +108,6 @@ def run(
         intervals.append({"end_s": end_s, **figures})
         if number >= len(starts) // 3:
             steady.add(sample)
-    assert row(connection, workload.CONSISTENCY_CHECK) == (True,), f"{system.name}: the data is inconsistent"
     show(f"{system.name}, {label}, after warm-up", steady.figures())
     return {"intervals": intervals, "summary": steady.figures()}
 
@@ -134,5 +133,7 @@ def compare(ours: OgelBase, stock: Stock, workload: Workload) -> dict[str, Any]:
                     fixed[system.name] = run(
                         system, connection, workload, f"at {rate} tps", options.latency_minutes, f"--rate={rate}"
                     )
+                # Last, because its scan displaces the cached pages.
+                assert row(connection, workload.CONSISTENCY_CHECK) == (True,), f"{system.name}: inconsistent data"
         rounds.append(with_ratios(label, runs))
     return {"rounds": rounds} | ({"fixed_rate": with_ratios(f"at {rate} tps", fixed)} if fixed else {})
