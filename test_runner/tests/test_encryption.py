@@ -301,6 +301,7 @@ def test_a_lost_first_key_or_a_corrupt_key_is_reported_and_deletes_nothing(make_
     (project,) = encryption_status(cluster)["projects"]
     assert (project["key_number"], project["missing_keys"]) == (1, [1])
     wait_until(lambda: doctor(cluster) == ["failed"], "the doctor reports the key")
+    assert cluster.run("encryption", "wait").returncode == 2
     check = cluster.run("store", "check")
     assert check.returncode == 1 and "could not decrypt" in check.stdout, check.stdout + check.stderr
     assert layers and layers <= set((cluster.dir / "pageserver").rglob("*.layer"))

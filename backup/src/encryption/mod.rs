@@ -253,17 +253,23 @@ async fn require_backup_of_keys(repository: &ObjectStore, fingerprint: &str) -> 
 }
 
 /// Returns when none of these tenants has outdated objects. The pageservers do the work, so Ctrl-C does not stop it.
+/// They skip a tenant that lacks a key, which is an error once the others are done.
 async fn wait(store: &ObjectStore, tenants: &[TenantId]) -> anyhow::Result<()> {
     let (mut pending, mut least, mut progressed_at, mut reminded_at) =
         (tenants.to_vec(), usize::MAX, Instant::now(), Instant::now());
+    let mut key_problem = None;
     loop {
         let (began, mut outdated) = (Instant::now(), Vec::new());
         for tenant in std::mem::take(&mut pending) {
-            let found = Survey::of(store, tenant).await?.outdated;
+            let Survey { outdated: found, missing_keys, has_timelines, .. } = Survey::of(store, tenant).await?;
+            if let Some(problem) = Survey::key_problem(&missing_keys, tenant).filter(|_| has_timelines) {
+                key_problem = Some(anyhow::anyhow!("tenant {tenant}: {problem}"));
+                continue;
+            }
             pending.extend((!found.is_empty()).then_some(tenant));
             outdated.extend(found);
         }
-        let Some(first) = outdated.first() else { return Ok(()) };
+        let Some(first) = outdated.first() else { return key_problem.map_or(Ok(()), Err) };
         if outdated.len() < least {
             (least, progressed_at, reminded_at) = (outdated.len(), Instant::now(), Instant::now());
             let has_only_layers = outdated.iter().all(|one| Item::of(&one.object.key) == Some(Item::Layer));
