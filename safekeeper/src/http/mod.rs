@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use axum::{
     Json,
-    body::{Body, to_bytes},
+    body::Body,
     extract::{Path, Query, State, rejection::QueryRejection},
 };
+use futures::TryStreamExt;
 use ogel_ids::{Generation, Lsn, NodeId, StoreUuid, TenantId, TimelineId};
 use ogel_service::http::{
     ApiError, Made, asked,
@@ -172,11 +173,20 @@ async fn read_prefix(body: Body, identity: &TimelineIdentity) -> Result<axum::bo
         let error = format!("invalid wal_segment_size {segment_size}");
         return Err(ApiError::bad_request(error, "specify a power of two from 1 MiB to 1 GiB"));
     }
-    let expected = identity.start_lsn.segment_offset(segment_size.into());
-    to_bytes(body, expected as usize).await.map_err(|error| {
-        let error = format!("could not read the body ({error}); it must have {expected} bytes");
+    let expected = identity.start_lsn.segment_offset(segment_size.into()) as usize;
+    let refused = |reason: &dyn std::fmt::Display| {
+        let error = format!("could not read the body ({reason}); it must have {expected} bytes");
         ApiError::bad_request(error, "send the WAL from the start of start_lsn's segment up to start_lsn")
-    })
+    };
+    // Collecting the frames first would hold the segment in memory twice.
+    let (mut prefix, mut frames) = (Vec::with_capacity(expected), body.into_data_stream());
+    while let Some(frame) = frames.try_next().await.map_err(|error| refused(&error))? {
+        if frame.len() > expected - prefix.len() {
+            return Err(refused(&"it is too long"));
+        }
+        prefix.extend_from_slice(&frame);
+    }
+    Ok(prefix.into())
 }
 
 fn parse_members(text: &str) -> Result<Vec<Member>, ApiError> {
