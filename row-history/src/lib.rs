@@ -32,7 +32,7 @@ pub struct Refusal(pub String);
 
 /// The settings of every session. They make the text of a value exact and the same on all sides (R7), turn row-level
 /// security into an error (R9), and override what users have set for their roles and databases.
-pub const SETTINGS: [(&str, &str); 22] = [
+pub const SETTINGS: [(&str, &str); 23] = [
     ("search_path", "pg_catalog,pg_temp"),
     ("row_security", "off"),
     ("DateStyle", "ISO"),
@@ -52,6 +52,8 @@ pub const SETTINGS: [(&str, &str); 22] = [
     ("transaction_timeout", "0"),
     ("idle_session_timeout", "0"),
     ("enable_tidscan", "on"),
+    // R18: a hashed `EXCEPT` ignores `work_mem`, whereas a sort spills to disk.
+    ("enable_hashagg", "off"),
     ("jit", "off"),
     // These two release the locks if the control plane hangs or disconnects.
     ("idle_in_transaction_session_timeout", "1min"),

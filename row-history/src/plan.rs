@@ -19,6 +19,10 @@ use crate::{
 
 /// Conflicts and already equal rows that are listed per table.
 const MAX_LISTED: usize = 100;
+/// Precedes [`Plan::writes`], so that they visit the rows in the plan's physical order. A hash join in batches would
+/// read each page of a large table once per batch.
+pub const BEFORE_WRITES: &str = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
+pub const AFTER_WRITES: &str = "SET LOCAL enable_hashjoin TO DEFAULT; SET LOCAL enable_mergejoin TO DEFAULT";
 
 /// The table on the target.
 #[derive(Debug, Clone, Deserialize)]

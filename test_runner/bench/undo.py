@@ -1,8 +1,8 @@
 """A diff of 100 rows in a large table, and the undo of a mass update (`make bench-undo`).
 
 The page counts are the blocks that the pageserver lists for the table, once for each of the two temporary
-computes. Memory is the peak resident size of each service above its size before the undo. The undo is then undone,
-which shows the growth once the pageserver's caches are full.
+computes. Memory is the peak private size of each service, and of the largest PostgreSQL process, above its size
+before the undo. The undo is then undone, which shows the growth once the pageserver's caches are full.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from __future__ import annotations
 import argparse
 import json
 import math
-import threading
 import time
 from collections.abc import Callable
 
-from harness.cluster import Cluster, process_status, row
+from harness.cluster import Cluster, row
+from harness.peak_memory import growth, largest_backend_mb, private_mb
 from harness.row_history import Project, commit, position
 
 CHANGED_ROWS = 100
@@ -75,25 +75,14 @@ def measure_undo(project: Project, xid: int) -> tuple[int, dict[str, float]]:
     project.ogel("history", "--limit", "1")
     pids = {name: project.cluster.node(name)["process"]["pid"] for name in SERVICES}
 
-    def resident_mb() -> dict[str, int]:
-        return {name: int(process_status(pid)["RssAnon"].split()[0]) >> 10 for name, pid in pids.items()}
+    def sizes_mb() -> dict[str, int]:
+        return {name: private_mb(pid) for name, pid in pids.items()} | {"backend": largest_backend_mb(project.cluster)}
 
-    samples, stop = [resident_mb()], threading.Event()
-
-    def sample() -> None:
-        while not stop.wait(0.05):
-            samples.append(resident_mb())
-
-    (thread := threading.Thread(target=sample)).start()
-    try:
-        began = time.perf_counter()
+    before_mb, began = private_mb(pids["pageserver"]), time.perf_counter()
+    with growth(sizes_mb) as grown:
         xid = project.ogel("undo", str(xid), "--yes")["xid"]
         took = round(time.perf_counter() - began, 2)
-    finally:
-        stop.set()
-        thread.join()
-    growth = {f"{name}_growth_mb": max(one[name] for one in samples) - samples[0][name] for name in SERVICES}
-    return xid, {"undo_s": took, **growth}
+    return xid, {"undo_s": took, "pageserver_mb": before_mb, **{f"{name}_growth_mb": mb for name, mb in grown.items()}}
 
 
 def main() -> None:

@@ -12,6 +12,7 @@ import psycopg
 import pytest
 
 from harness.cluster import PG_MAJOR, Cluster, pg_bin, row, wait_until
+from harness.peak_memory import growth, largest_backend_mb
 from harness.row_history import Failed, Project, commit, current_xid, position, rows
 
 WAITING = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'ogel history' AND wait_event_type = 'Lock'"
@@ -226,6 +227,18 @@ def test_r18_the_preview_reports_table_locks_and_takes_none(shop: Project, db: p
         assert shop.undo(xid, dry_run=True)["locked"] == ["public.swapped"]
     assert shop.undo(xid)["outcome"] == "applied"
     assert rows(db, "swapped") == [(1, 1, "later"), (2, 2, "later")]
+
+
+def test_r18_a_large_comparison_spills_to_disk(shop: Project) -> None:
+    """Without a key, each row is one entry of an `EXCEPT ALL`. A hash table of them takes 128 MB."""
+    with shop.branch("wide") as branch:
+        branch.execute("CREATE TABLE wide AS SELECT repeat(md5(i::text), 40) FROM generate_series(1, 60000) i")
+        start = position(branch)
+        branch.execute("TRUNCATE wide")
+        with growth(lambda: {"backend": largest_backend_mb(shop.cluster)}) as grown:
+            report = shop.ogel("diff", f"wide@{start}")
+    assert [table["deleted"] for table in report["tables"]] == [60000]
+    assert 0 < grown["backend"] < 40
 
 
 def test_r14_r15_a_second_merge_starts_from_the_first(shop: Project, db: psycopg.Connection) -> None:

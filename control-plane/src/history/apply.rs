@@ -146,10 +146,12 @@ impl<'a> Writer<'a> {
     async fn write(&mut self, plan: &Plan<'_>, summary: &Summary) -> Result<(), Failure> {
         let name = &plan.table().name;
         let mut is_as_planned = true;
+        self.connection.execute(plan::BEFORE_WRITES).await?;
         for (statement, rows) in plan.writes(summary, self.reinserted.contains(name)) {
             self.current = (name.clone(), summary.written.updated > 0);
             is_as_planned &= self.connection.execute(&statement).await? == rows;
         }
+        self.connection.execute(plan::AFTER_WRITES).await?;
         if let Some(verify) = plan.verify() {
             is_as_planned &= !self.connection.has_row(&verify).await?;
         }
