@@ -103,8 +103,9 @@ impl Comparison {
         let pairs = self.pairs();
         let fill = self.rows(NEW).map(|rows| format!("INSERT INTO pg_temp.new_rows {rows};")).unwrap_or_default();
         let select = if self.key.is_empty() {
-            "SELECT v, NULL FROM (TABLE pg_temp.old_rows EXCEPT ALL TABLE pg_temp.new_rows) o
-             UNION ALL SELECT NULL, v FROM (TABLE pg_temp.new_rows EXCEPT ALL TABLE pg_temp.old_rows) n"
+            // R18: a sort of a single column does not count the size of its values against `work_mem`.
+            "(SELECT v, NULL::text[] FROM pg_temp.old_rows EXCEPT ALL SELECT v, NULL FROM pg_temp.new_rows) UNION ALL
+             (SELECT NULL::text[], v FROM pg_temp.new_rows EXCEPT ALL SELECT NULL, v FROM pg_temp.old_rows)"
                 .to_owned()
         } else {
             let same = join(self.key.iter().map(|at| format!("o.v[{0}] = n.v[{0}]", at + 1)), " AND ");

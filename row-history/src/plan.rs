@@ -394,13 +394,14 @@ impl<'a> Plan<'a> {
         writes
     }
 
-    /// Returns a row if an `ENABLE ALWAYS` trigger has changed what was written (R10).
+    /// Returns a row if an `ENABLE ALWAYS` trigger has changed what was written (R10). The constant column lets the
+    /// sorts spill to disk, as in [`Comparison::pair_rows`].
     pub fn verify(&self) -> Option<String> {
         let (plan, written, compared) = (self.name(), self.written(), self.extra.start);
         self.target.has_always_trigger.then(|| {
             format!(
-                "SELECT 1 FROM (SELECT wanted[1:{compared}] FROM {plan} WHERE is_written AND wanted IS NOT NULL
-                     EXCEPT ALL SELECT present[1:{compared}] FROM {written}) changed LIMIT 1"
+                "SELECT 1 FROM (SELECT wanted[1:{compared}], 0 FROM {plan} WHERE is_written AND wanted IS NOT NULL
+                     EXCEPT ALL SELECT present[1:{compared}], 0 FROM {written}) changed LIMIT 1"
             )
         })
     }

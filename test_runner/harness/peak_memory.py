@@ -9,7 +9,7 @@ from pathlib import Path
 
 from harness.cluster import Cluster, process_status
 
-INTERVAL_S = 0.05
+INTERVAL_S = 0.2
 
 
 def private_mb(pid: int) -> int:

@@ -37,6 +37,9 @@ INSERT INTO parent (u, n, big) SELECT i, i, repeat('y', i % 9 * 300) FROM genera
 INSERT INTO child SELECT i, 1 + i % 150, i FROM generate_series(1, 300) i;
 INSERT INTO bag SELECT i % 150, 0 FROM generate_series(1, 300) i;
 INSERT INTO parts SELECT i, i FROM generate_series(1, 300) i"""
+# Each temporary compute copies the WAL of its first segment, so the run is faster near the start of one.
+FILL_SEGMENT = """SELECT pg_logical_emit_message(
+  true, 'test', repeat('x', (16777216 - (pg_current_wal_insert_lsn() - '0/0') % 16777216)::int))"""
 TABLES = ["parent", "child", "bag", "part0", '"Part 1"']
 WRITTEN = ["parent", "child", "bag", "parts"]
 
@@ -253,6 +256,8 @@ class Run:
 
 def run_seeds(cluster: Cluster, seeds: range, diffs: int, undos: int, merges: int) -> None:
     project, seen = Project(cluster.up(), "random"), Counter[str]()
+    with project.connect() as connection:
+        connection.execute(FILL_SEGMENT)
     for seed in seeds:
         run = Run(project, seed, seen)
         run.undos(undos)
