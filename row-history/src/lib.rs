@@ -30,10 +30,15 @@ pub mod sequences;
 #[error("{0}")]
 pub struct Refusal(pub String);
 
+/// The first statement of every session (R7). As a startup setting, it would hide the role's own path, which
+/// [`plan::BEFORE_WRITES`] needs.
+pub const RESTRICT_SEARCH_PATH: &str = "SET search_path = pg_catalog, pg_temp";
+/// The hint for changes that cannot be applied.
+pub const PRINT_CHANGES: &str = "`ogel history XID --rows` or `ogel diff BRANCH --sql` prints the changes";
+
 /// The settings of every session. They make the text of a value exact and the same on all sides (R7), turn row-level
 /// security into an error (R9), and override what users have set for their roles and databases.
-pub const SETTINGS: [(&str, &str); 23] = [
-    ("search_path", "pg_catalog,pg_temp"),
+pub const SETTINGS: [(&str, &str); 22] = [
     ("row_security", "off"),
     ("DateStyle", "ISO"),
     ("IntervalStyle", "postgres"),

@@ -9,7 +9,7 @@ use ogel_api::history::{OnConflict, RowConflict, TableChanges};
 use serde::Deserialize;
 
 use crate::{
-    Refusal,
+    PRINT_CHANGES, Refusal,
     catalog::{Column, TABLES, Table},
     compare::Comparison,
     foreign_keys::{Check, FOREIGN_KEYS, ForeignKey},
@@ -21,8 +21,14 @@ use crate::{
 const MAX_LISTED: usize = 100;
 /// Precedes [`Plan::writes`], so that they visit the rows in the plan's physical order. A hash join in batches would
 /// read each page of a large table once per batch.
-pub const BEFORE_WRITES: &str = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off";
-pub const AFTER_WRITES: &str = "SET LOCAL enable_hashjoin TO DEFAULT; SET LOCAL enable_mergejoin TO DEFAULT";
+///
+/// The functions of constraints, indexes and triggers may rely on the role's search path. The statements themselves use
+/// only qualified functions and exactly matching operators, so nothing on that path can replace them.
+pub const BEFORE_WRITES: &str = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
+    SELECT set_config('search_path', concat_ws(',', 'pg_catalog', nullif(trim(reset_val), ''), 'pg_temp'), true)
+    FROM pg_settings WHERE name = 'search_path'";
+pub const AFTER_WRITES: &str = "SET LOCAL search_path = pg_catalog, pg_temp;
+    SET LOCAL enable_hashjoin TO DEFAULT; SET LOCAL enable_mergejoin TO DEFAULT";
 
 /// The table on the target.
 #[derive(Debug, Clone, Deserialize)]
@@ -144,7 +150,7 @@ impl<'a> Plan<'a> {
         let temporal = temporal.map(|key| format!("the temporal foreign key {}", key.name));
         if let Some(obstacle) = target.obstacle.clone().or(temporal) {
             return Err(Refusal(format!(
-                "cannot apply changes to {name}, because of {obstacle}; hint: `ogel diff --sql` prints the changes"
+                "cannot apply changes to {name}, because of {obstacle}; hint: {PRINT_CHANGES}"
             )));
         }
         let counterpart = |column: &Column| {
@@ -175,6 +181,10 @@ impl<'a> Plan<'a> {
 
     pub fn table(&self) -> &Table {
         &self.target.table
+    }
+
+    pub fn has_always_trigger(&self) -> bool {
+        self.target.has_always_trigger
     }
 
     /// R12: rows without a key cannot be locked one by one.

@@ -17,10 +17,10 @@ pub fn join(items: impl IntoIterator<Item = impl ToString>, separator: &str) -> 
 }
 
 /// The text of a column of the table `t`, from the type's output function (R7). A cast to `text` would trim `char(n)`,
-/// and `IS NULL` is true of `ROW(NULL)`.
+/// and `IS NULL` is true of `ROW(NULL)`. The functions are qualified, because writes use the role's search path.
 pub fn text_of(column: &str) -> String {
     let column = identifier(column);
-    format!("CASE num_nulls(t.{column}) WHEN 0 THEN format('%s', t.{column}) COLLATE \"C\" END")
+    format!("CASE pg_catalog.num_nulls(t.{column}) WHEN 0 THEN pg_catalog.format('%s', t.{column}) COLLATE \"C\" END")
 }
 
 pub fn text_array(values: impl IntoIterator<Item = impl ToString>) -> String {

@@ -63,8 +63,8 @@ fn first_difference(one: &str, other: &str) -> Option<String> {
 
 pub fn altered(xid: u64, object: &str) -> Refusal {
     Refusal(format!(
-        "cannot undo transaction {xid}, because it altered {object}; hint: use `ogel psql --at` to read the old values, \
-         or --table to undo its changes to other tables"
+        "cannot undo transaction {xid}, because it altered {object}; hint: use `ogel psql --at TIME` to read the old \
+         values, or --table to undo its changes to other tables"
     ))
 }
 

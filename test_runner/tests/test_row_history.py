@@ -187,6 +187,42 @@ def test_r10_a_trigger_that_always_fires_cannot_change_the_result(shop: Project,
     assert rows(db, "stamped") == []
 
 
+def test_r7_r10_user_functions_run_with_the_search_path_of_the_role(shop: Project, db: psycopg.Connection) -> None:
+    """The overloaded `format` must not be called by the undo's own statements."""
+    db.execute("""CREATE TABLE fired (id int);
+        CREATE FUNCTION maximum() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 100';
+        CREATE FUNCTION fits(int) RETURNS bool LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN $1 < maximum(); END';
+        CREATE DOMAIN small AS int CHECK (fits(VALUE));
+        CREATE TABLE checked (id int PRIMARY KEY CHECK (fits(id)), v small); INSERT INTO checked VALUES (1, 1), (2, 2);
+        CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fired VALUES (1); RETURN NULL; END';
+        CREATE TRIGGER fire AFTER INSERT ON checked EXECUTE FUNCTION fire();
+        ALTER TABLE checked ENABLE ALWAYS TRIGGER fire;
+        CREATE FUNCTION format(text, int) RETURNS text LANGUAGE sql AS 'SELECT (1 / ($2 - $2))::text'""")
+    report = shop.undo(commit(db, "DELETE FROM checked WHERE id = 1; UPDATE checked SET v = 3"))
+    db.execute("DROP FUNCTION public.format(text, int)")
+    assert (rows(db, "checked"), rows(db, "fired"), len(report["warnings"])) == ([(1, 1), (2, 2)], [(1,)], 1)
+
+
+@pytest.mark.slow
+def test_a_reused_name_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE reused AS SELECT 1 id")
+    xid = commit(db, "DROP TABLE reused")
+    db.execute("CREATE TABLE reused AS SELECT 2 other")
+    assert shop.run("undo", str(xid), "--yes").returncode == 3
+    db.execute("ALTER TABLE reused RENAME TO newer")
+    assert shop.undo(xid)["outcome"] == "applied"
+    assert (rows(db, "reused"), rows(db, "newer")) == ([(1,)], [(2,)])
+
+
+@pytest.mark.slow
+def test_the_command_in_a_hint_runs_on_the_same_project(shop: Project, db: psycopg.Connection) -> None:
+    with db.transaction(force_rollback=True):
+        aborted = current_xid(db)
+    xid = commit(db, "CREATE TABLE hinted AS SELECT 1 id")
+    program, *arguments = shop.run("undo", str(aborted), "--yes").stderr.split("`")[1].partition(" --dir")[0].split()
+    assert (program, shop.cluster.ogel(*arguments)["transactions"][0]["xid"]) == ("ogel", xid)
+
+
 def test_r11_constraints_that_replica_mode_skips_still_hold(shop: Project, db: psycopg.Connection) -> None:
     db.execute("""CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int REFERENCES parent);
         INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1);

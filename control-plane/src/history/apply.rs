@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, OnConflict, RowConflict};
 use ogel_pgwire::ServerMessage;
 use row_history::{
+    PRINT_CHANGES,
     catalog::{ENUM_LABELS, EnumLabel, renamed_enum},
     ledger::{self, Entry, Operation},
     output::short_name,
@@ -35,6 +36,8 @@ const LOCK_FAILURES: [&str; 2] = ["55P03", "40P01"];
 const NEED_REINSERTION: [&str; 3] = ["23505", "23P01", "428C9"];
 /// `integrity_constraint_violation` and `dependent_objects_still_exist`.
 const CONFLICT_CLASSES: [&str; 2] = ["23", "2B"];
+/// `duplicate_table`, `duplicate_object`, `duplicate_function` and `duplicate_schema`.
+const REUSED_NAMES: [&str; 4] = ["42P07", "42710", "42723", "42P06"];
 
 pub struct Change<'a> {
     pub operation: Operation,
@@ -124,6 +127,12 @@ impl<'a> Writer<'a> {
             let written = &summary.written;
             if !plan.table().is_ledger() && written.inserted + written.updated + written.deleted > 0 {
                 self.report.tables.push(written.clone());
+                if plan.has_always_trigger() {
+                    self.report.warnings.push(format!(
+                        "the ENABLE ALWAYS triggers of {} fire for these rows, so their effects may occur twice",
+                        short_name(&written.table)
+                    ));
+                }
             }
             plans.push((plan, summary));
         }
@@ -160,7 +169,7 @@ impl<'a> Writer<'a> {
         }
         Err(Problem::rule(format!(
             "cannot apply changes to {}, because an ENABLE ALWAYS trigger changes or skips its rows; hint: disable the \
-             trigger, or print the changes with `ogel diff --sql`",
+             trigger; {PRINT_CHANGES}",
             short_name(name)
         ))
         .into())
@@ -242,7 +251,7 @@ impl<'a> Writer<'a> {
         let (initial, mut lock_failures) = (self.report.clone(), 0);
         loop {
             self.report = initial.clone();
-            let error: Box<ServerMessage> = match self.attempt().await {
+            let mut error: Box<ServerMessage> = match self.attempt().await {
                 Err(Failure::Statement(error)) => error,
                 done => return done,
             };
@@ -253,7 +262,14 @@ impl<'a> Writer<'a> {
                 self.add_fatal(format!("{}{detail}", error.message));
                 return Ok(());
             }
+            if self.current.0.is_empty() && REUSED_NAMES.contains(&code) {
+                self.add_fatal(format!("{}; rename or drop it, so that the undo can restore its own", error.message));
+                return Ok(());
+            }
             if !reinserts && !LOCK_FAILURES.contains(&code) {
+                if !self.current.0.is_empty() {
+                    error.message = format!("could not change {}: {}", short_name(&self.current.0), error.message);
+                }
                 return Err(Failure::Statement(error));
             }
             self.connection.execute("ROLLBACK").await?;
@@ -313,8 +329,7 @@ impl Change<'_> {
         match self.differences.renamed_enum.as_deref().or(renamed_enum(source, &present)) {
             None => Ok(()),
             Some(name) => Err(Problem::rule(format!(
-                "cannot apply the changes, because a label of the enum type {name} was renamed; hint: `ogel diff --sql` \
-                 prints the changes"
+                "cannot apply the changes, because a label of the enum type {name} was renamed; hint: {PRINT_CHANGES}"
             ))),
         }
     }

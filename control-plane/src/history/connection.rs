@@ -69,8 +69,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(client: Client) -> Self {
-        Self { client, error: None }
+    pub async fn open(client: Client) -> Result<Self, Failure> {
+        let mut connection = Self { client, error: None };
+        connection.execute(row_history::RESTRICT_SEARCH_PATH).await?;
+        Ok(connection)
     }
 
     /// The next message of the running query, or `None` at its end.

@@ -60,7 +60,8 @@ impl Request {
         let branch = self.branch.clone();
         let parent = self.parts.store.with(move |tx| past::parent(tx, &branch)).await?.ok_or_else(|| {
             Problem::rule(format!(
-                "branch {} has no parent; hint: to compare it with its past, specify a point in time",
+                "branch {} has no parent; hint: name a child branch; `ogel diff BRANCH@TIME` compares a branch with its \
+                 own past",
                 self.branch.name
             ))
         })?;

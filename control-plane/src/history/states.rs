@@ -86,7 +86,7 @@ impl Request {
         let keys = keys.ok_or_else(|| Problem::internal("could not derive SCRAM keys from a generated password"))?;
         let server = Endpoint::with_keys(Address::Tcp(look.address.clone()), keys);
         let client = Client::connect(&configure(login_options(server, &self.database, &role))).await;
-        Ok(Session { connection: Connection::new(client.map_err(login_failure)?), role, look })
+        Ok(Session { connection: Connection::open(client.map_err(login_failure)?).await?, role, look })
     }
 
     /// `at` is a time or an LSN; `None` means now.
@@ -126,7 +126,7 @@ impl Request {
                 branch.name
             )));
         }
-        Ok(connection.insert(Box::new(Connection::new(client))))
+        Ok(connection.insert(Box::new(Connection::open(client).await?)))
     }
 
     pub(super) async fn transaction(&self, xid: u64) -> Result<CommittedTransaction, Problem> {
@@ -135,8 +135,8 @@ impl Request {
             self.parts.storage.scan((self.tenant, self.branch.timeline), "transactions", &request).await?;
         let mut transaction = page.transactions.pop().ok_or_else(|| {
             Problem::rule(format!(
-                "transaction {xid} did not commit on {} within its retained history; hint: `ogel history` lists the \
-                 transactions",
+                "transaction {xid} did not commit on {0} within its retained history; hint: `ogel history -b {0}` lists \
+                 the transactions",
                 self.branch.name
             ))
         })?;

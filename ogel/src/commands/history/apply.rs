@@ -199,7 +199,7 @@ fn conclusion(project: &Project, report: &ApplyReport, options: &Options) -> Str
             "Nothing was changed. Choose --on-conflict keep or overwrite, or edit the rows.".to_owned()
         }
         (ApplyOutcome::Conflicts, _) => {
-            "Nothing was changed. --on-conflict cannot resolve all of these conflicts, so edit the rows first."
+            "Nothing was changed. --on-conflict cannot resolve all of these conflicts, so resolve them by hand."
                 .to_owned()
         }
         (ApplyOutcome::NoChanges, _) => "There are no row changes to apply.".to_owned(),

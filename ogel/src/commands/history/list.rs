@@ -76,6 +76,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     ensure!(args.scope.tables.len() <= 1, "the list can be filtered by only one table");
     let page = list(&project, &branch, args).await?;
     print(json, &json!(page), |_| table(&page.transactions));
+    if let Some(table) = args.scope.tables.first().filter(|_| page.transactions.is_empty() && !json) {
+        say(&format!("either {table:?} was not changed, or no table has that name"));
+    }
     if page.transactions.is_empty() && args.scope.database.is_none() && !json {
         say("only the default database was searched; hint: select another with --database");
     }

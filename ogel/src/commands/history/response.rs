@@ -26,13 +26,16 @@ pub struct Response {
     /// The step that has not been printed yet.
     step: Option<String>,
     printed_at: Instant,
+    /// The project, as the option `-p` takes it.
+    project: String,
 }
 
 impl Response {
     pub async fn open(project: &Project, branch: &str, route: &str, request: &impl Serialize) -> anyhow::Result<Self> {
         let path = format!("/ogel/v1/projects/{}/branches/{branch}/{route}", project.id);
         let body = project.api.stream(&path, &serde_json::to_value(request)?).await?;
-        Ok(Self { body, buffer: Vec::new(), start: 0, searched: 0, step: None, printed_at: Instant::now() })
+        let project = project.typed().to_owned();
+        Ok(Self { body, buffer: Vec::new(), start: 0, searched: 0, step: None, printed_at: Instant::now(), project })
     }
 
     /// The next line that is neither progress nor an error.
@@ -52,10 +55,21 @@ impl Response {
             }
             match serde_json::from_slice(line).context("could not parse the response of the control plane")? {
                 HistoryLine::Progress(step) => self.step = Some(step),
-                HistoryLine::Error(error) => bail!(Failed(error)),
+                HistoryLine::Error(error) => {
+                    bail!(Failed(HistoryError { message: self.with_project(&error.message), ..error }))
+                }
                 line => return Ok(line),
             }
         }
+    }
+
+    /// Names the project in each command that a hint suggests.
+    fn with_project(&self, message: &str) -> String {
+        let parts = message.split('`').map(|part| match part.starts_with("ogel ") && !part.contains(" -p ") {
+            true => format!("{part} -p {}", self.project),
+            false => part.to_owned(),
+        });
+        parts.collect::<Vec<_>>().join("`")
     }
 
     async fn receive(&mut self) -> anyhow::Result<()> {
