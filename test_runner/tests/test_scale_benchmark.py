@@ -22,5 +22,6 @@ def test_a_short_run(options: str):
         assert 24 < report["load"][system]["size_mb"] < 56
         assert [interval["end_s"] for interval in result[system]["intervals"]] == [2, 4, 6]
         assert all(result[system]["summary"][name] > 0 for name in ("tps", "pages_per_tx", "wal_bytes_per_tx"))
+    assert result["ogelbase"]["intervals"][-1]["layers_mb"] > 0
     assert ("fixed_rate" in report) == ("--latency-minutes" in options)
     assert "--then" not in options or report["warm-up"]["downloaded_mb"] > 0 < report["backup"]["restore_s"]

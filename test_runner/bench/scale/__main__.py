@@ -54,12 +54,15 @@ def parse_options() -> argparse.Namespace:
     add("--clients", type=at_least(1), default=16, help="pgbench clients")
     add("--latency-minutes", type=at_least(0, float), default=0, help="a further run at 70%% of OgelBase's tps")
     add("--statements", action="store_true", help="count waits and pages of single statements instead")
+    add("--without-stock", action="store_true", help="run only OgelBase, for results that are not ratios to stock")
     add("--then", nargs="+", choices=storage.SCENARIOS, default=[], help="further measurements after the runs")
     add("--seed", type=at_least(0), default=1, help="of the data and the keys")
     add("--json", action="store_true", help="print all results as JSON, and the reports to standard error")
     options = parser.parse_args()
     if options.statements and (options.workload, options.keys) != ("random", "uniform"):
         parser.error("--statements requires --workload random and --keys uniform")
+    if options.without_stock and (options.statements or options.latency_minutes):
+        parser.error("--statements and --latency-minutes need stock PostgreSQL")
     free_mb = shutil.disk_usage(tempfile.gettempdir()).free >> 20
     if free_mb < (needed_mb := DISK_FACTOR * options.size_mb):
         parser.error(f"the run needs about {needed_mb} MB in {tempfile.gettempdir()}, but only {free_mb} MB are free")
@@ -85,17 +88,19 @@ def run(options: argparse.Namespace, stack: ExitStack) -> dict[str, Any]:
     load(ours)
     with running(ours) as connection:
         caches = ours.cache_sizes_mb(connection)
+    results = {"options": vars(options), "load": loads, "caches_mb": caches}
+    if options.without_stock:
+        return results | throughput.compare([ours], workload) | storage.measure(ours, workload)
     # A file cache of default size corresponds to the kernel's cache below stock PostgreSQL.
     buffers_mb = sum(caches.values()) - (caches["file_cache"] if options.caches == "default" else 0)
     stock = stack.enter_context(closing(Stock(options, buffers_mb)))
     load(stock)
     caches["stock_shared_buffers"] = buffers_mb
     print("caches:", ", ".join(f"{name} {size} MB" for name, size in caches.items()))
-    results = {"options": vars(options), "load": loads, "caches_mb": caches}
     if options.statements:
         assert isinstance(workload, RandomRows)
         return results | {"statements": statements.compare(ours, stock, workload)}
-    return results | throughput.compare(ours, stock, workload) | storage.measure(ours, workload)
+    return results | throughput.compare([ours, stock], workload) | storage.measure(ours, workload)
 
 
 def main() -> None:

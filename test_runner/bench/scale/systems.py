@@ -126,6 +126,7 @@ class OgelBase:
             **read_counts(connection),
             "cache_writes": row(connection, "SELECT writes FROM ogel.file_cache")[0],
             "layer_reads": total("pageserver_cache_hits_total", "3_local", "4_remote"),
+            "flushed_bytes": sum(found["pageserver_layers_flushed_bytes_total"].values.values()),
             "uploaded_bytes": total("pageserver_object_store_moved_bytes_total", "put", "part"),
             "puts": total("pageserver_object_store_requests_total", "put", "part"),
         }
@@ -133,9 +134,13 @@ class OgelBase:
     def end_interval(self, connection: psycopg.Connection) -> dict[str, float]:
         """Returns the gauges of a report."""
         pid = self.cluster.node("pageserver")["process"]["pid"]
+        layers = self.cluster.http("pageserver", self.cluster.timeline_path())["layers"]
         return {
             "lag_mb": row(connection, "SELECT pageserver_lag_bytes FROM ogel.lsn")[0] / MB,
             "store_mb": directory_mb(self.dir / "remote"),
+            "layers_mb": layers["file_bytes"] / MB,
+            "partitions": layers["partitions"],
+            "epochs": layers["epochs"],
             "pageserver_mb": int(process_status(pid)["VmRSS"].split()[0]) / 1024,
             "open_files": len(os.listdir(f"/proc/{pid}/fd")),
         }

@@ -113,23 +113,25 @@ def run(
 
 
 def with_ratios(label: str, runs: dict[str, Any]) -> dict[str, Any]:
+    if Stock.name not in runs:
+        return runs
     ours, stock = runs[OgelBase.name]["summary"], runs[Stock.name]["summary"]
     ratios = {name: ours[name] / stock[name] for name in ("tps", "p99_ms", "cpu_ms_per_tx") if stock[name]}
     show(f"{OgelBase.name} / {Stock.name}, {label}", ratios)
     return runs | {"ratios": ratios}
 
 
-def compare(ours: OgelBase, stock: Stock, workload: Workload) -> dict[str, Any]:
+def compare(systems: list[System], workload: Workload) -> dict[str, Any]:
     """Each system's run at a fixed rate follows its last round without a restart, so that both have warm caches."""
     options, rounds, rate = workload.options, [], 0
     fixed: dict[str, Any] = {}
     for number in range(1, options.rounds + 1):
         label, runs = f"round {number}", {}
-        for system in (ours, stock):
+        for system in systems:
             with running(system) as connection:
                 runs[system.name] = run(system, connection, workload, label, options.minutes)
                 if number == options.rounds and options.latency_minutes:
-                    rate = math.ceil(LATENCY_RATE_SHARE * runs[ours.name]["summary"]["tps"])
+                    rate = math.ceil(LATENCY_RATE_SHARE * runs[OgelBase.name]["summary"]["tps"])
                     fixed[system.name] = run(
                         system, connection, workload, f"at {rate} tps", options.latency_minutes, f"--rate={rate}"
                     )
