@@ -55,6 +55,7 @@ def small_diff(project: Project, table_mb: int, rounds: int) -> dict[str, float]
             "heap_pages_after_vacuum": 2 * listed_blocks(project, start, position(db), *ids),
             "median_s": times[rounds // 2],
             "p95_s": times[math.ceil(0.95 * rounds) - 1],
+            "maximum_s": times[-1],
         }
 
 

@@ -194,7 +194,8 @@ def test_r7_r10_user_functions_run_with_the_search_path_of_the_role(shop: Projec
         CREATE FUNCTION fits(int) RETURNS bool LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN $1 < maximum(); END';
         CREATE DOMAIN small AS int CHECK (fits(VALUE));
         CREATE TABLE checked (id int PRIMARY KEY CHECK (fits(id)), v small); INSERT INTO checked VALUES (1, 1), (2, 2);
-        CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO fired VALUES (1); RETURN NULL; END';
+        CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN INSERT INTO fired VALUES (1); RETURN NULL; END';
         CREATE TRIGGER fire AFTER INSERT ON checked EXECUTE FUNCTION fire();
         ALTER TABLE checked ENABLE ALWAYS TRIGGER fire;
         CREATE FUNCTION format(text, int) RETURNS text LANGUAGE sql AS 'SELECT (1 / ($2 - $2))::text'""")
