@@ -80,7 +80,8 @@ def run(options: argparse.Namespace, stack: ExitStack) -> dict[str, Any]:
             began = time.monotonic()
             workload.load(connection)
             seconds = time.monotonic() - began
-            size_mb = row(connection, "SELECT pg_database_size(current_database()) >> 20")[0]
+            # pg_database_size() returns an older size while the pageserver lags.
+            size_mb = row(connection, "SELECT sum(pg_relation_size(oid))::bigint >> 20 FROM pg_class")[0]
         loads[system.name] = {"seconds": seconds, "size_mb": size_mb}
         print(f"{system.name}: loaded {size_mb} MB in {seconds:.1f} s", flush=True)
 
