@@ -48,7 +48,7 @@ def parse_options() -> argparse.Namespace:
     add("--rounds", type=at_least(1), default=1, help="runs of each system")
     add("--report-s", type=at_least(1), default=60, help="seconds between reports")
     add("--keys", choices=("uniform", "zipfian"), default="uniform", help="distribution of rows or warehouses")
-    add("--caches", choices=("default", "small"), default="default", help="small: 5/32 of the data in total")
+    add("--caches", choices=("default", "small", "both"), default="default", help="small: 5/32 of the data in total")
     add("--bucket-ms", type=at_least(0), default=30, help="latency of the object store")
     add("--network-ms", type=at_least(0, float), default=0, help="added to a round trip to the pageserver")
     add("--clients", type=at_least(1), default=16, help="pgbench clients")
@@ -61,6 +61,8 @@ def parse_options() -> argparse.Namespace:
     options = parser.parse_args()
     if options.statements and (options.workload, options.keys) != ("random", "uniform"):
         parser.error("--statements requires --workload random and --keys uniform")
+    if options.caches == "both" and (options.statements or options.network_ms or options.without_stock):
+        parser.error("--caches both cannot be combined with --statements, --network-ms or --without-stock")
     if options.without_stock and (options.statements or options.latency_minutes):
         parser.error("--statements and --latency-minutes need stock PostgreSQL")
     free_mb = shutil.disk_usage(tempfile.gettempdir()).free >> 20
@@ -101,7 +103,8 @@ def run(options: argparse.Namespace, stack: ExitStack) -> dict[str, Any]:
     if options.statements:
         assert isinstance(workload, RandomRows)
         return results | {"statements": statements.compare(ours, stock, workload)}
-    return results | throughput.compare([ours, stock], workload) | storage.measure(ours, workload)
+    systems: list[System] = [ours, stock, *([ours.with_default_caches()] if options.caches == "both" else [])]
+    return results | throughput.compare(systems, workload) | storage.measure(ours, workload)
 
 
 def main() -> None:

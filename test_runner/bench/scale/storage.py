@@ -16,7 +16,7 @@ from pathlib import Path
 import psycopg
 
 from bench.scale.systems import MB, STOP_TIMEOUT_S, OgelBase, directory_mb, running
-from bench.scale.throughput import Sample, run_interval, show
+from bench.scale.throughput import Sample, run, run_interval, show
 from bench.scale.workloads import Workload
 from harness.cluster import Cluster, row, wait_until
 from harness.far_store import REQUEST_MB_PER_S
@@ -113,18 +113,19 @@ def small_disk(system: OgelBase, _workload: Workload) -> dict[str, float]:
 
 
 def backup(system: OgelBase, workload: Workload) -> dict[str, float]:
-    """Takes a backup under the workload, restores it, and checks the restored data."""
+    """Takes a backup under the workload after three intervals of warm-up, restores it, and checks the restored data."""
     repository, load = system.scratch / "backup", Sample()
-    with (
-        system.setting("OGEL_SECOND_REMOTE", repository.as_uri()),
-        running(system) as connection,
-        ThreadPoolExecutor() as threads,
-    ):
+    with running(system) as connection, ThreadPoolExecutor() as threads:
+        before = run(system, connection, workload, "before the backup", 3 * system.options.report_s / 60)
+        # Set after the start, which would otherwise begin a scheduled backup as well.
+        system.cluster.prefix.append(f"OGEL_SECOND_REMOTE={repository.as_uri()}")
         began, copy = time.monotonic(), threads.submit(system.cluster.ogel, "store", "copy", timeout_s=STOP_TIMEOUT_S)
         while not copy.done():
             load.add(run_interval(system, connection, workload, ["--time=5"]))
         copy.result()
-        figures = {"backup_s": time.monotonic() - began, "tps_meanwhile": load.figures()["tps"]}
+        figures = {"backup_s": time.monotonic() - began, "backup_mb": directory_mb(repository)}
+        figures |= {"tps_before": before["intervals"][-1]["tps"], "tps_meanwhile": load.figures()["tps"]}
+        figures["p99_ms_meanwhile"] = load.figures()["p99_ms"]
     restored, began = Cluster(), time.monotonic()
     try:
         assert not restored.ogel("restore", repository.as_uri(), "--port", "0", timeout_s=STOP_TIMEOUT_S)["problems"]

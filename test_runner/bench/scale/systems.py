@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import socket
 import subprocess
@@ -43,18 +44,32 @@ class OgelBase:
 
     def __init__(self, options: Namespace, scratch: Path) -> None:
         self.options, self.scratch = options, scratch
-        self.cluster = Cluster(common_settings(options) | ({"ogel.hot_pages": "0"} if options.statements else {}))
+        self.cluster = Cluster()
         self.dir = self.cluster.dir
         self.relay: subprocess.Popen[bytes] | None = None
-        self.environment = {name: os.environ[name] for name in PAGESERVER_CACHES.values() if name in os.environ}
-        if options.caches == "small":
+        self.environment: dict[str, str] = {}
+        self.has_small_caches = options.caches != "default"
+
+    def with_default_caches(self) -> OgelBase:
+        """The same cluster and data, started with default cache sizes."""
+        other = copy.copy(self)
+        other.name, other.has_small_caches = f"{self.name} with default caches", False
+        return other
+
+    def configure(self) -> None:
+        options = self.options
+        self.cluster.settings = common_settings(options) | ({"ogel.hot_pages": "0"} if options.statements else {})
+        for name in PAGESERVER_CACHES.values():
+            self.environment[name] = os.environ.get(name, str(DEFAULT_PAGESERVER_CACHE_MB))
+        if self.has_small_caches:
             # The pages in smaller caches below shared_buffers would mostly be duplicates.
             pageserver_mb = max(options.size_mb // 512, 1)
             self.cluster.settings |= dict.fromkeys(("ogel.file_cache_size", "ogel.file_cache_max_size"), "0")
             self.cluster.settings["shared_buffers"] = f"{options.size_mb * 5 // 32 - 2 * pageserver_mb}MB"
-            self.environment = dict.fromkeys(PAGESERVER_CACHES.values(), str(pageserver_mb))
+            self.environment |= dict.fromkeys(PAGESERVER_CACHES.values(), str(pageserver_mb))
 
     def start(self) -> None:
+        self.configure()
         if not self.cluster.exists():
             self.cluster.up().sql("CREATE EXTENSION ogel")
             self.stop()
@@ -111,8 +126,7 @@ class OgelBase:
         query = "SELECT pg_size_bytes(current_setting('shared_buffers')), size_bytes FROM ogel.file_cache"
         buffers, file_cache = row(connection, query)
         return {"shared_buffers": buffers // MB, "file_cache": file_cache // MB} | {
-            name: int(self.environment.get(variable, DEFAULT_PAGESERVER_CACHE_MB))
-            for name, variable in PAGESERVER_CACHES.items()
+            name: int(self.environment[variable]) for name, variable in PAGESERVER_CACHES.items()
         }
 
     def counters(self, connection: psycopg.Connection) -> dict[str, float]:

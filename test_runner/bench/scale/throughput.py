@@ -115,10 +115,13 @@ def run(
 def with_ratios(label: str, runs: dict[str, Any]) -> dict[str, Any]:
     if Stock.name not in runs:
         return runs
-    ours, stock = runs[OgelBase.name]["summary"], runs[Stock.name]["summary"]
-    ratios = {name: ours[name] / stock[name] for name in ("tps", "p99_ms", "cpu_ms_per_tx") if stock[name]}
-    show(f"{OgelBase.name} / {Stock.name}, {label}", ratios)
-    return runs | {"ratios": ratios}
+    stock = runs[Stock.name]["summary"]
+    for system, ours in runs.items():
+        if system != Stock.name:
+            figures = ("tps", "p99_ms", "cpu_ms_per_tx")
+            ours["ratios"] = {name: ours["summary"][name] / stock[name] for name in figures if stock[name]}
+            show(f"{system} / {Stock.name}, {label}", ours["ratios"])
+    return runs | {"ratios": runs[OgelBase.name]["ratios"]}
 
 
 def compare(systems: list[System], workload: Workload) -> dict[str, Any]:
@@ -130,7 +133,7 @@ def compare(systems: list[System], workload: Workload) -> dict[str, Any]:
         for system in systems:
             with running(system) as connection:
                 runs[system.name] = run(system, connection, workload, label, options.minutes)
-                if number == options.rounds and options.latency_minutes:
+                if number == options.rounds and options.latency_minutes and system.name in (OgelBase.name, Stock.name):
                     rate = math.ceil(LATENCY_RATE_SHARE * runs[OgelBase.name]["summary"]["tps"])
                     fixed[system.name] = run(
                         system, connection, workload, f"at {rate} tps", options.latency_minutes, f"--rate={rate}"
