@@ -77,7 +77,9 @@ typedef struct Held
 
 StaticAssertDecl(FILE_CACHE_MAX_BLOCKS <= PG_IOV_MAX, "a run is read in one call");
 
-static uint32 last_way = 0;		/* where this process found a free place last */
+/* Where this process found a free place last */
+static const CacheSet *last_set = NULL;
+static uint32 last_way = 0;
 
 static void
 hold(Held *held, const CacheSet *set, CacheEntry *entry, LWLock *lock, int position)
@@ -112,6 +114,30 @@ fill_iovec(struct iovec *pages, const Held *held, int nheld, void *const *buffer
 	}
 }
 
+static bool
+is_free(CacheEntry *entry)
+{
+	return entry->state == ENTRY_FREE && pg_atomic_read_u32(&entry->pins) == 0;
+}
+
+/*
+ * The way that continues the run of the previous block, or else the lowest free
+ * one; nways if none is free.  Preferring low ways keeps the file dense.  With
+ * a hole after every few pages it would have an extent for each, and a file
+ * system can take minutes to delete that many.
+ */
+static uint32
+find_free_way(CacheSet *set, uint32 nways)
+{
+	uint32		way = 0;
+
+	if (last_set != NULL && set == last_set + 1 && last_way < nways && is_free(&set->entries[last_way]))
+		return last_way;
+	while (way < nways && !is_free(&set->entries[way]))
+		way++;
+	return way;
+}
+
 /*
  * An entry to be overwritten, or NULL when all are busy, or taken and there is
  * to be no victim.  Caller holds the set's lock exclusively.
@@ -120,18 +146,13 @@ static CacheEntry *
 find_place(CacheSet *set, bool passing)
 {
 	uint32		nways = pg_atomic_read_u32(&cache_table->nways);
+	uint32		way = find_free_way(set, nways);
 
-	/* first the way that makes a run with the block before */
-	for (uint32 i = 0; i < nways; i++)
+	if (way < nways)
 	{
-		uint32		way = (last_way + i) % nways;
-		CacheEntry *entry = &set->entries[way];
-
-		if (entry->state == ENTRY_FREE && pg_atomic_read_u32(&entry->pins) == 0)
-		{
-			last_way = way;
-			return entry;
-		}
+		last_set = set;
+		last_way = way;
+		return &set->entries[way];
 	}
 	for (uint32 step = 0; !passing && step < nways * (LARGEST_USAGE + 1); step++)
 	{

@@ -1,5 +1,6 @@
 """The compute's local file cache: it saves requests, follows every change, and trusts the disk with nothing."""
 
+import itertools
 import json
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -49,6 +50,21 @@ def test_pages_come_from_the_local_file(make_cluster):
     assert after["hits"] - before["hits"] > 2000, (before, after)
     assert pages_served(cluster) - served < CATALOG
     assert after["bad_checksums"] == after["io_errors"] == 0
+
+
+def test_random_reads_leave_few_holes_in_the_file(make_cluster):
+    """Each hole costs an extent. A cache of 6 GB with a hole every few pages takes minutes to delete."""
+    cluster = start(make_cluster, **{"ogel.hot_pages": "0"})
+    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 24000) i")
+    cluster.ogel("compute", "stop", "main")
+    cluster.ogel("compute", "start", "main")
+    with cluster.connect() as connection:
+        for block in random.Random(1).sample(range(3000), 3000):
+            connection.execute(f"SELECT FROM t WHERE ctid = '({block},1)'")
+    assert 20 << 20 < stats(cluster)["used_bytes"] < 30 << 20
+    with cache_file(cluster).open("rb") as file:
+        is_used = [any(page) for page in iter(lambda: file.read(8192), b"")]
+    assert sum(used and not following for used, following in itertools.pairwise(is_used)) < 150
 
 
 @pytest.mark.slow
