@@ -15,6 +15,8 @@ RELEASED = "8e4254d"
 LAST_RELEASE = "7b067bba"
 # Its PostgreSQL is compiled without the profile, which changes its speed and takes most of the time.
 PROFILE, WITHOUT = "can_profile() {", "can_profile() {\n\treturn 1"
+# By default, the last release optimizes its Rust code less than its packages do, which would favor us in benchmarks.
+AS_PACKAGED = "OPTIMISED=--config package/optimised.toml"
 
 
 def build(commit: str = RELEASED) -> Path:
@@ -27,7 +29,7 @@ def build(commit: str = RELEASED) -> Path:
         script = checkout / "pgxn" / "lib" / "profile.sh"
         script.write_text(script.read_text().replace(PROFILE, WITHOUT))
         env = {name: value for name, value in os.environ.items() if name not in ("OGEL_PROFILE", "CARGO_TARGET_DIR")}
-        subprocess.run(["make", "build"], cwd=checkout, env=env, check=True)
+        subprocess.run(["make", "build", AS_PACKAGED], cwd=checkout, env=env, check=True)
         subprocess.run(["docker/collect", "unfinished"], cwd=checkout, env=env, check=True)
         (checkout / "unfinished").rename(checkout / "out")
         shutil.rmtree(checkout / "target")
