@@ -1,7 +1,7 @@
 """Small databases, compared with the last release in turns (`make bench-small-databases`).
 
 It measures pgbench TPC-B with its WAL and CPU time per transaction, a cold start and the creation of a branch, each
-to the first row, and the pageserver's memory per idle project. The last release is built once for that.
+to the first row, and the pageserver's memory with idle projects. The last release is built once for that.
 """
 
 from __future__ import annotations
@@ -57,20 +57,16 @@ def starts(cluster: Cluster, number: int) -> dict[str, float]:
     return {"cold start, ms": statistics.median(cold), "branch creation, ms": statistics.median(branched)}
 
 
-def pageserver_kb(cluster: Cluster) -> int:
-    """After a restart, because the allocator keeps much of what the creation of projects has used."""
-    cluster.ogel("down")
-    cluster.up("--no-compute")
-    return int(process_status(cluster.node("pageserver")["process"]["pid"])["RssAnon"].split()[0])
-
-
-def idle_project_kb(cluster: Cluster, count: int) -> float:
-    before = pageserver_kb(cluster)
+def idle_pageserver_mb(cluster: Cluster, count: int) -> float:
+    """The total varies by more than these projects add; `make bench-density` measures the memory per project."""
     api = Api(cluster)
     for number in range(count):
         made = api.create(f"idle-{number}")
         api.ask("POST", f"/projects/{made['project']['id']}/endpoints/{made['endpoints'][0]['id']}/suspend")
-    return (pageserver_kb(cluster) - before) / count
+    # The allocator keeps much of what the creation of projects has used.
+    cluster.ogel("down")
+    cluster.up("--no-compute")
+    return int(process_status(cluster.node("pageserver")["process"]["pid"])["RssAnon"].split()[0]) / 1024
 
 
 def main() -> None:
@@ -96,8 +92,8 @@ def main() -> None:
             medians = f"{statistics.median(ours):.0f}; {LAST_RELEASE}: {statistics.median(theirs):.0f}"
             print(f"{name}: {medians}; ratio {ratio:.2f} ({low:.2f} to {high:.2f})", flush=True)
         if options.projects:
-            ours_kb, theirs_kb = (idle_project_kb(cluster, options.projects) for cluster in rounds)
-            print(f"pageserver memory per idle project, kB: {ours_kb:.1f}; {LAST_RELEASE}: {theirs_kb:.1f}")
+            ours_mb, theirs_mb = (idle_pageserver_mb(cluster, options.projects) for cluster in rounds)
+            print(f"pageserver memory with idle projects, MB: {ours_mb:.1f}; {LAST_RELEASE}: {theirs_mb:.1f}")
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import os
 import shutil
 import sys
 import tempfile
@@ -63,6 +64,8 @@ def parse_options() -> argparse.Namespace:
         parser.error("--statements requires --workload random and --keys uniform")
     if options.caches == "both" and (options.statements or options.network_ms or options.without_stock):
         parser.error("--caches both cannot be combined with --statements, --network-ms or --without-stock")
+    if "backlog" in options.then and (options.workload != "random" or "OGEL_COMPACTION_SCALE" not in os.environ):
+        parser.error("--then backlog requires --workload random and OGEL_COMPACTION_SCALE")
     if options.without_stock and (options.statements or options.latency_minutes):
         parser.error("--statements and --latency-minutes need stock PostgreSQL")
     free_mb = shutil.disk_usage(tempfile.gettempdir()).free >> 20

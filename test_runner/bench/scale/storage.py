@@ -1,4 +1,4 @@
-"""Measures the aged database with a new pageserver, with a small disk, and during a backup."""
+"""Measures the aged database with a new pageserver, a small disk, a compaction backlog, and during a backup."""
 
 from __future__ import annotations
 
@@ -17,12 +17,14 @@ import psycopg
 
 from bench.scale.systems import MB, STOP_TIMEOUT_S, OgelBase, directory_mb, running
 from bench.scale.throughput import Sample, run, run_interval, show
-from bench.scale.workloads import Workload
+from bench.scale.workloads import RandomRows, Workload
 from harness.cluster import Cluster, row, wait_until
 from harness.far_store import REQUEST_MB_PER_S
 
 PARALLEL_REQUESTS = 32
 REQUEST_BYTES = 8 * MB
+# Compaction has finished when it has written nothing for this long.
+QUIET_S = 8
 LARGEST_TABLE = "SELECT relname, relpages FROM pg_class WHERE relkind = 'r' ORDER BY relpages DESC LIMIT 1"
 
 
@@ -112,6 +114,32 @@ def small_disk(system: OgelBase, _workload: Workload) -> dict[str, float]:
     return sample.figures() | {"downloaded_kb_per_miss": downloaded / 1000 / max(misses, 1)}
 
 
+def clear_backlog(system: OgelBase, workload: RandomRows, workers: int) -> tuple[float, float]:
+    """Returns the megabytes that compaction writes for a new backlog, and the seconds that it takes."""
+    # With unscaled limits, the root accumulates what the scaled limits then push down.
+    with system.setting("OGEL_COMPACTION_SCALE", "1"), running(system) as connection:
+        connection.execute("SET enable_seqscan = off; SET enable_bitmapscan = off")
+        connection.execute("UPDATE accounts SET token = gen_random_uuid() WHERE k <= %s", (workload.rows // 2,))
+        connection.execute("VACUUM accounts")
+    with system.setting("OGEL_COMPACTION_WORKERS", str(workers)), running(system):
+        samples = [(time.monotonic(), system.compacted_bytes())]
+        while samples[-1][0] < (end := max(samples, key=lambda sample: sample[1]))[0] + QUIET_S:
+            time.sleep(0.2)
+            samples.append((time.monotonic(), system.compacted_bytes()))
+    megabytes, seconds = (end[1] - samples[0][1]) / MB, end[0] - samples[0][0]
+    show(f"{system.name}, backlog", {"workers": workers, "compacted_mb": megabytes, "seconds": seconds})
+    assert seconds, "there was no backlog: raise OGEL_COMPACTION_SCALE"
+    return megabytes, seconds
+
+
+def backlog(system: OgelBase, workload: Workload) -> dict[str, float]:
+    """The output rate of compaction with one worker and with two, twice each, without other load."""
+    assert isinstance(workload, RandomRows)
+    first, second, third, fourth = (clear_backlog(system, workload, workers) for workers in (1, 2, 2, 1))
+    one, two = ((a[0] + b[0]) / (a[1] + b[1]) for a, b in ((first, fourth), (second, third)))
+    return {"one_worker_mb_per_s": one, "two_workers_mb_per_s": two, "speedup": two / one}
+
+
 def backup(system: OgelBase, workload: Workload) -> dict[str, float]:
     """Takes a backup under the workload after three intervals of warm-up, restores it, and checks the restored data."""
     repository, load = system.scratch / "backup", Sample()
@@ -141,6 +169,7 @@ SCENARIOS: dict[str, Callable[[OgelBase, Workload], dict[str, float]]] = {
     "warm-up": warm_up,
     "small-disk": small_disk,
     "backup": backup,
+    "backlog": backlog,
 }
 
 

@@ -94,6 +94,10 @@ class OgelBase:
         moved = metrics.of(self.cluster.http_port("pageserver"))["pageserver_object_store_moved_bytes_total"]
         return sum(value for labels, value in moved.values.items() if '"get' in labels)
 
+    def compacted_bytes(self) -> float:
+        found = metrics.of(self.cluster.http_port("pageserver"))
+        return sum(found["pageserver_layers_compacted_bytes_total"].values.values())
+
     def delay_pageserver(self) -> None:
         program = self.scratch / "delay_relay"
         if not program.exists():
