@@ -108,6 +108,15 @@ impl Registry {
 
     /// Opens the timeline, or returns it when it is open.
     pub async fn get(&self, key: TimelineKey) -> Slot {
+        self.get_with(key, Checks::LookBack).await
+    }
+
+    /// As [`Registry::get`], directly after [`Registry::create`] has returned `created`.
+    pub async fn get_created(&self, key: TimelineKey, created: &Created) -> Slot {
+        self.get_with(key, if *created == Created::New { Checks::Created } else { Checks::LookBack }).await
+    }
+
+    async fn get_with(&self, key: TimelineKey, checks: Checks) -> Slot {
         if let Some(time) = self.folder.tombstones().find(key) {
             return Err(self.deleted(key, time));
         }
@@ -127,7 +136,7 @@ impl Registry {
             }
             None => self.slots.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone(),
         };
-        let slot = cell.get_or_init(|| self.open(key, Checks::LookBack)).await.clone();
+        let slot = cell.get_or_init(|| self.open(key, checks)).await.clone();
         if slot.as_ref().is_err_and(|refused| refused.code == RefusalCode::OutOfSpace) {
             // Whoever asks next tries again.
             let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);

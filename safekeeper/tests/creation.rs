@@ -35,6 +35,12 @@ async fn a_prefix_that_is_not_the_timelines_wal_is_refused() {
         let (status, error) = node.create(timeline(1), &wal, &[node.member]).await;
         assert_eq!(status, 400, "byte {damage}: {error}");
     }
+    let wal = Wal::new();
+    let parameters = (wal.version().release_num(), node::wal::SYSTEM_ID, node::wal::SEGMENT_SIZE, wal.start());
+    for body in [&wal.prefix()[1..], &[wal.prefix(), &[0]].concat()] {
+        let (status, error) = node.create_from(timeline(1), parameters, body, &[node.member]).await;
+        assert_eq!(status, 400, "{} bytes: {error}", body.len());
+    }
     assert_eq!(node.get("/v1/status").await.1.matches("\"timeline\"").count(), 0, "nothing is left of them");
 }
 

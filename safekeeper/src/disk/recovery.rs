@@ -76,6 +76,8 @@ impl RecoveryError {
 /// How much of the WAL is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Checks {
+    /// Nothing before commit_lsn, because the timeline's creation has just verified it.
+    Created,
     /// From the persisted commit_lsn on.
     End,
     /// The megabytes before it too.
@@ -118,7 +120,8 @@ pub fn recover(path: &Path, sync: bool, checks: Checks) -> Result<Recovered, Rec
     let acked = AckedFile::open(path)?;
     let acknowledged = acked.end().max(state.commit_lsn);
     let (number, size) = (state.commit_lsn.segment_number(folder.segment_size_bytes()), folder.segment_size_bytes());
-    match beginning::checksum(&folder.segment_path(number)) {
+    let checksum = if checks == Checks::Created { Ok(None) } else { beginning::checksum(&folder.segment_path(number)) };
+    match checksum {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
             return Err(RecoveryError::Rot {
                 acked: acknowledged,

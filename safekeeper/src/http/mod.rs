@@ -151,7 +151,7 @@ async fn create_timeline(
     let created = node.registry.create(key, AcceptorState::new(identity, membership), body).await;
     match created {
         Ok(created @ (Created::New | Created::Present)) => {
-            let timeline = node.registry.get(key).await.map_err(|refused| refused_error(&refused))?;
+            let timeline = node.registry.get_created(key, &created).await.map_err(|refused| refused_error(&refused))?;
             Ok(Made { is_new: created == Created::New, answer: describe(&timeline) })
         }
         Ok(Created::Differs(how)) => {
