@@ -119,15 +119,28 @@ def mean_ratio(ours: list[float], stock: list[float]) -> tuple[float, float, flo
     return math.exp(mean), math.exp(mean - error), math.exp(mean + error)
 
 
+def read_processes() -> dict[int, tuple[str, str]]:
+    """The command line and the `stat` file of every process.
+
+    The scan is repeated if a process ends during it: its CPU time is lost if its parent has been read already.
+    """
+    for _ in range(20):
+        pids, found = [int(name) for name in os.listdir("/proc") if name.isdigit()], {}
+        for pid in pids:
+            try:
+                found[pid] = Path(f"/proc/{pid}/cmdline").read_text(), Path(f"/proc/{pid}/stat").read_text()
+            except OSError:
+                continue
+        if len(found) == len(pids):
+            break
+    return found
+
+
 def processor_us(folder: Path) -> Counter[str]:
     """Processor time so far of all server processes of a folder, and of their children that have ended, by program."""
     parents, programs, used = {}, {}, {}
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        try:
-            command, text = (stat.parent / "cmdline").read_text(), stat.read_text()
-        except OSError:
-            continue
-        pid, program = int(stat.parent.name), text[text.index("(") + 1:text.rindex(")")]
+    for pid, (command, text) in read_processes().items():
+        program = text[text.index("(") + 1:text.rindex(")")]
         fields = text[text.rindex(")") + 2:].split()
         parents[pid], programs[pid] = int(fields[1]), program
         used[pid] = sum(map(int, fields[11:15])), str(folder) in command
