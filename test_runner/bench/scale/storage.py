@@ -133,9 +133,10 @@ def clear_backlog(system: OgelBase, workload: RandomRows, workers: int) -> tuple
 
 
 def backlog(system: OgelBase, workload: Workload) -> dict[str, float]:
-    """The output rate of compaction with one worker and with two, twice each, without other load."""
+    """The output rate of compaction with one worker and with two, twice each, without store delay or other load."""
     assert isinstance(workload, RandomRows)
-    first, second, third, fourth = (clear_backlog(system, workload, workers) for workers in (1, 2, 2, 1))
+    with system.setting("LD_PRELOAD", ""):
+        first, second, third, fourth = (clear_backlog(system, workload, workers) for workers in (1, 2, 2, 1))
     one, two = ((a[0] + b[0]) / (a[1] + b[1]) for a, b in ((first, fourth), (second, third)))
     return {"one_worker_mb_per_s": one, "two_workers_mb_per_s": two, "speedup": two / one}
 

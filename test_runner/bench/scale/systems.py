@@ -86,9 +86,10 @@ class OgelBase:
     @contextmanager
     def setting(self, variable: str, value: str) -> Iterator[None]:
         """Sets an environment variable for the starts within the block."""
-        self.environment[variable] = value
+        before = self.environment
+        self.environment = before | {variable: value}
         yield
-        del self.environment[variable]
+        self.environment = before
 
     def downloaded_bytes(self) -> float:
         moved = metrics.of(self.cluster.http_port("pageserver"))["pageserver_object_store_moved_bytes_total"]
