@@ -124,6 +124,7 @@ def clear_backlog(system: OgelBase, workload: RandomRows, workers: int) -> tuple
     with system.setting("OGEL_COMPACTION_WORKERS", str(workers)), running(system):
         samples = [(time.monotonic(), system.compacted_bytes())]
         while samples[-1][0] < (end := max(samples, key=lambda sample: sample[1]))[0] + QUIET_S:
+            # A sampling interval: `wait_until` would take up to a quarter of a core from the workers.
             time.sleep(0.2)
             samples.append((time.monotonic(), system.compacted_bytes()))
     megabytes, seconds = (end[1] - samples[0][1]) / MB, end[0] - samples[0][0]
