@@ -41,7 +41,13 @@ async fn a_prefix_that_is_not_the_timelines_wal_is_refused() {
         let (status, error) = node.create_from(timeline(1), parameters, body, &[node.member]).await;
         assert_eq!(status, 400, "{} bytes: {error}", body.len());
     }
+    let header = wal.range(Wal::first(), Wal::first().record_start(node::wal::SEGMENT_SIZE.into()));
+    let after_header = (parameters.0, parameters.1, parameters.2, ogel_ids::Lsn(Wal::first().0 + header.len() as u64));
+    let (status, error) = node.create_from(timeline(1), after_header, &vec![0; header.len()], &[node.member]).await;
+    assert_eq!(status, 400, "a page header of zeros: {error}");
     assert_eq!(node.get("/v1/status").await.1.matches("\"timeline\"").count(), 0, "nothing is left of them");
+    let (status, error) = node.create_from(timeline(1), after_header, header, &[node.member]).await;
+    assert_eq!(status, 201, "{error}");
 }
 
 #[tokio::test]
