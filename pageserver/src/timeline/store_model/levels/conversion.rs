@@ -38,6 +38,25 @@ fn a_small_timeline_converts_with_crashes_during_and_after_its_jobs() {
     assert!(after.levels >= 2 && after.epochs > 0 && after.partitions < before.partitions, "{before:?} {after:?}");
 }
 
+#[test]
+fn a_retired_timeline_does_not_grow_when_it_converts() {
+    let mut world = World::loaded(LevelLimits { from_bytes: u64::MAX, ..ROOMY });
+    world.churn(0, 3);
+    world.run(Step::Branch(255), &mut 0);
+    world.churn(0, 1);
+    let retired = world.timelines[0].clone();
+    world.record_edit(&retired, &Edit::State { state: TimelineState::Retired { trimmed_to: Lsn::MAX } });
+    retired.trim_discarded(&|| false).unwrap();
+    let before = retired.layer_summary();
+    world.record_edit(&retired, &Edit::LevelAdded { level: 1 });
+    retired.compact(&|| false).unwrap();
+    let after = retired.layer_summary();
+    assert!(after.epochs > 0 && after.file_bytes < before.file_bytes / 4 * 5, "{before:?} {after:?}");
+    drop(retired);
+    world.crash();
+    world.check(1).unwrap();
+}
+
 /// A pageserver that has opened the released tenant on an empty disk. Dropping it is a crash.
 struct Process {
     timelines: Vec<Arc<Timeline>>,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ogel_ids::Lsn;
+
 use super::{
     job::Worker,
     output::Recipe,
@@ -61,7 +63,10 @@ impl Worker<'_> {
             .chain(lsns_of(&inputs).map(|lsns| lsns.end))
             .fold(first.since, Ord::max);
         let lsns = LsnRange { start: lsns_of(&inputs).map_or(lsn, |lsns| lsns.start), end: lsn };
+        let ceiling = self.timeline.ceiling();
         let recipe = Recipe {
+            // If the new epochs serve the ceiling, nobody reads the new bases.
+            ceiling: if lsn > ceiling { Lsn::INVALID } else { ceiling },
             max_file_bytes: max_base_bytes(old_bytes, limits),
             min_file_bytes: min_base_bytes(limits),
             ..self.base_recipe(stacks.iter().map(|stack| (stack.keys, stack.layers)).collect(), lsns)
