@@ -166,11 +166,12 @@ impl Subject<'_> {
         let (store, tenant, timeline) = (self.store, self.tenant, self.timeline);
         let generation = self::claims(store, tenant, claims).await?;
         let notes = self.notes().await?;
-        let Some(loaded) = manifest_log::load(store, tenant, timeline, generation).await? else {
-            // A new owner removes the logs of those before it.
-            let is_same = self::claims(store, tenant, claims).await? == generation;
-            return if is_same { Ok(None) } else { Err(SurveyError::Gone(layout::manifests(tenant, timeline))) };
+        let Some(loaded) = manifest_log::load_current(store, tenant, timeline, generation).await? else {
+            return Ok(None);
         };
+        if loaded.last.generation > generation {
+            self::claims(store, tenant, claims).await?;
+        }
         let manifest = &loaded.manifest;
         if manifest.state == TimelineState::Deleting {
             return Ok(None);

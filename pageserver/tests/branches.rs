@@ -249,3 +249,28 @@ async fn branches_leases_and_deletions_survive_a_restart() {
     server.pageserver.delete(TENANT, TIMELINE).await.unwrap();
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timeline_without_a_base_loses_its_objects_only_if_it_was_being_deleted() {
+    let Some(template) = template() else { return };
+    for state in [TimelineState::Deleting, TimelineState::Active] {
+        let folder = tempfile::tempdir().unwrap();
+        let (server, writer) = cluster(folder.path(), &template).await;
+        server.timeline().record(&Edit::State { state }).await.unwrap();
+        let store = server.timeline().store().store().clone();
+        server.stop().await;
+        let keys = async || -> Vec<String> {
+            let listed = store.list_all(&pageserver::remote::layout::timeline(TENANT, TIMELINE)).await.unwrap();
+            listed.into_iter().map(|object| object.key).collect()
+        };
+        store.delete_all(keys().await.into_iter().filter(|key| key.ends_with(".base"))).await.unwrap();
+        let before = keys().await;
+
+        let server = Server::start(folder.path(), &template, &[&writer.safekeeper.address], &[]).await;
+        let is_deleted = server.pageserver.delete(TENANT, TIMELINE).await.is_ok();
+        let expected = if state == TimelineState::Deleting { (true, Vec::new()) } else { (false, before) };
+        assert_eq!((is_deleted, keys().await), expected);
+        assert_eq!(folder.path().join(format!("tenants/{TENANT}/timelines/{TIMELINE}")).exists(), !is_deleted);
+        server.stop().await;
+    }
+}

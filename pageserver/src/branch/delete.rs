@@ -7,7 +7,7 @@ use std::{
 };
 
 use ogel_ids::{Lsn, TenantId, TimelineId};
-use ogel_object_store::{ObjectStore, StoreError, item::Item};
+use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item::Item};
 
 use crate::{
     failpoints,
@@ -46,7 +46,12 @@ fn list(branches: &BTreeMap<TimelineId, Lsn>) -> String {
 impl Pageserver {
     /// Deletes a timeline without branches.
     pub async fn delete(&self, tenant: TenantId, id: TimelineId) -> Result<(), DeleteError> {
-        self.attached(tenant, id).await?; // may itself have something to finish, under the same lock
+        // Attaching may itself have something to finish, under the same lock.
+        if let Err(error) = self.attached(tenant, id).await {
+            let is_resumed = matches!(error, TimelineUnavailable::Unknown(..))
+                && self.resume_deletion(tenant, id).await.map_err(DeleteError::Storage)?;
+            return if is_resumed { Ok(()) } else { Err(error.into()) };
+        }
         let entry = self.tenants.get(tenant);
         let _one_at_a_time = entry.branching.lock().await;
         let timeline = self.attached(tenant, id).await?;
@@ -55,8 +60,6 @@ impl Pageserver {
         if !branches.is_empty() {
             return Err(DeleteError::HasBranches { timeline: id, branches });
         }
-        timeline.record(&Edit::State { state: TimelineState::Deleting }).await.map_err(DeleteError::Storage)?;
-        failpoints::reach(failpoints::DELETION_MARKED);
         self.carry_out(&timeline).await.map_err(DeleteError::Storage)
     }
 
@@ -82,22 +85,38 @@ impl Pageserver {
                 break;
             }
             let Err(TimelineUnavailable::Unknown(..)) = self.attached(timeline.tenant, child).await else { break };
+            self.resume_deletion(timeline.tenant, child).await?;
             timeline.forget_unmade_child(child).await?;
         }
         Ok(())
     }
 
-    /// Deletes what is marked for it.
+    /// Marks a timeline as being deleted, and deletes it. A resumed deletion repeats the mark in the new generation's log.
     async fn carry_out(&self, timeline: &InUse) -> anyhow::Result<()> {
         let (tenant, id) = (timeline.tenant, timeline.id);
+        timeline.record(&Edit::State { state: TimelineState::Deleting }).await?;
+        failpoints::reach(failpoints::DELETION_MARKED);
         timeline.closing.begin();
         let _ingest_has_ended = timeline.ingest_running.lock().await;
         let _no_floor_comes_after = timeline.wal_trim.lock().await;
         let flushes = timeline.clone();
         tokio::task::spawn_blocking(move || flushes.end_flushes()).await?;
         timeline.store().drained().durable().await?;
-        delete_objects(timeline.store().store(), tenant, id).await?;
+        delete_bases(timeline.store().store(), tenant, id, timeline.store().last_queued()).await?;
+        failpoints::reach(failpoints::DELETION_BASES_GONE);
+        self.delete_remainder(tenant, id).await?;
         failpoints::reach(failpoints::DELETION_OBJECTS_GONE);
+        self.forget(timeline);
+        if let Some(ancestor) = timeline.ancestor.as_ref().filter(|found| found.timeline.branches().contains_key(&id)) {
+            ancestor.timeline.record(&Edit::BranchRemoved { timeline: id }).await?;
+        }
+        tracing::info!(%tenant, timeline = %id, "timeline deleted");
+        Ok(())
+    }
+
+    /// Deletes the files and objects of a timeline that has no base. The edit that marks the deletion goes last,
+    /// because without it the others could be all that is left of a timeline (H48).
+    async fn delete_remainder(&self, tenant: TenantId, id: TimelineId) -> Result<(), StoreError> {
         let folder = self.timelines_folder(tenant).join(id.to_string());
         match tokio::fs::remove_dir_all(&folder).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -105,12 +124,25 @@ impl Pageserver {
             }
             _ => {}
         }
-        self.forget(timeline);
-        if let Some(ancestor) = timeline.ancestor.as_ref().filter(|found| found.timeline.branches().contains_key(&id)) {
-            ancestor.timeline.record(&Edit::BranchRemoved { timeline: id }).await?;
+        let mut rest = self.store.list_all(&layout::timeline(tenant, id)).await?;
+        let mark = last_of_log(&rest).map(|info| info.key.clone());
+        rest.retain(|info| Some(&info.key) != mark.as_ref());
+        self.store.delete_all(rest.into_iter().map(|info| info.key)).await?;
+        self.store.delete_all(mark).await
+    }
+
+    /// Completes a deletion that was interrupted after the last base had gone. Returns `false` if there is none.
+    async fn resume_deletion(&self, tenant: TenantId, id: TimelineId) -> anyhow::Result<bool> {
+        let log = self.store.list_all(&layout::manifests(tenant, id)).await?;
+        let Some(last) = last_of_log(&log) else { return Ok(false) };
+        let is_marked = match self.store.get(&last.key, last.size_bytes).await {
+            Err(StoreError::NotFound { .. }) => false,
+            bytes => matches!(Edit::decode(&bytes?), Ok(Edit::State { state: TimelineState::Deleting })),
+        };
+        if is_marked {
+            self.delete_remainder(tenant, id).await?;
         }
-        tracing::info!(%tenant, timeline = %id, "timeline deleted");
-        Ok(())
+        Ok(is_marked)
     }
 
     /// Carries on what a crash interrupted: deletions, and creations of branches of which only the ancestor's record
@@ -141,6 +173,7 @@ impl Pageserver {
         for child in timeline.branches().into_keys() {
             if let Err(TimelineUnavailable::Unknown(..)) = self.attached(timeline.tenant, child).await {
                 tracing::info!(timeline = %timeline.id, branch = %child, "removing a branch whose creation or deletion was interrupted");
+                self.resume_deletion(timeline.tenant, child).await?;
                 timeline.forget_unmade_child(child).await?;
             }
         }
@@ -166,17 +199,22 @@ impl Timeline {
 }
 
 /// The newest base goes last of the bases, and before all else: without a base the timeline does not exist, with it its
-/// log ends with the mark of the deletion.
-async fn delete_objects(store: &ObjectStore, tenant: TenantId, id: TimelineId) -> Result<(), StoreError> {
+/// log ends with the mark of the deletion. `last` is the end of the log, which a listing may not show yet.
+pub(crate) async fn delete_bases(
+    store: &ObjectStore,
+    tenant: TenantId,
+    id: TimelineId,
+    last: LogPlace,
+) -> Result<(), StoreError> {
     let manifests = store.list_all(&layout::manifests(tenant, id)).await?;
     let place = |key: &str| LogPlace::parse(key.rsplit('/').next()?);
-    let mut bases: Vec<LogPlace> =
-        manifests.iter().filter_map(|info| place(&info.key)).filter(LogPlace::is_base).collect();
-    bases.sort_unstable();
-    for base in bases {
+    let listed = manifests.iter().filter_map(|info| place(&info.key)).filter(LogPlace::is_base);
+    for base in listed.chain([last.base()]).collect::<BTreeSet<_>>() {
         store.delete_all([layout::manifest(tenant, id, base)]).await?;
     }
-    failpoints::reach(failpoints::DELETION_BASES_GONE);
-    let rest = store.list_all(&layout::timeline(tenant, id)).await?;
-    store.delete_all(rest.into_iter().map(|info| info.key)).await
+    Ok(())
+}
+
+fn last_of_log(objects: &[ObjectInfo]) -> Option<&ObjectInfo> {
+    objects.iter().filter(|info| Item::of(&info.key) == Some(Item::Manifest)).max_by_key(|info| &info.key)
 }

@@ -198,11 +198,11 @@ impl Checker<'_> {
         let folder = layout::timeline(tenant, timeline);
         self.say(&folder);
         let objects = self.objects(&folder).await?;
-        let loaded = match manifest_log::load(self.store, tenant, timeline, newest).await {
+        let loaded = match manifest_log::load_current(self.store, tenant, timeline, newest).await {
             Ok(Some(loaded)) => loaded,
             Ok(None) => {
                 self.report.contents.other.unneeded += size_bytes(objects.values());
-                self.orphans(&objects, &BTreeSet::new());
+                self.orphans(&objects, &BTreeSet::new(), true);
                 return Ok(());
             }
             Err(AttachError::Damaged { key, what }) => {
@@ -239,7 +239,7 @@ impl Checker<'_> {
         if self.report.problems.len() > sound {
             self.forget_replaced(sound, tenant, timeline).await?;
         }
-        self.orphans(&objects, &named);
+        self.orphans(&objects, &named, manifest.tree.has_levels());
         self.wal(manifest, &objects).await
     }
 
@@ -266,7 +266,7 @@ impl Checker<'_> {
     async fn forget_replaced(&mut self, first: usize, tenant: TenantId, timeline: TimelineId) -> anyhow::Result<()> {
         let claims = self.store.list_all(&layout::claims(tenant)).await?;
         let newest = Generation(claims.iter().filter_map(|claim| claim_number(&claim.key)).max().unwrap_or(0));
-        let manifest = match manifest_log::load(self.store, tenant, timeline, newest).await {
+        let manifest = match manifest_log::load_current(self.store, tenant, timeline, newest).await {
             Ok(loaded) => loaded.map(|loaded| loaded.manifest),
             Err(AttachError::Damaged { .. }) => return Ok(()),
             Err(error) => return Err(error.into()),
@@ -344,8 +344,11 @@ impl Checker<'_> {
         }
     }
 
-    /// Old objects that nobody names.
-    fn orphans(&mut self, objects: &Objects, named: &BTreeSet<String>) {
+    /// Old objects that nobody names. With `defers_deletion`, old layers routinely outlive the edit that removes them,
+    /// so their age counts from the last edit.
+    fn orphans(&mut self, objects: &Objects, named: &BTreeSet<String>, defers_deletion: bool) {
+        let edits = objects.values().filter(|object| defers_deletion && Item::of(&object.key) == Some(Item::Manifest));
+        let released_s = edits.map(|edit| edit.modified_unix_s).fold(self.moved_s, i64::max);
         for (key, object) in objects {
             let is_looked_after = match Item::of(key) {
                 // By its writer.
@@ -363,8 +366,7 @@ impl Checker<'_> {
                 }
             };
             let age_s = self.now_s.saturating_sub(object.modified_unix_s);
-            let is_spared =
-                Item::of(key) == Some(Item::Layer) && self.now_s.saturating_sub(self.moved_s) <= ORPHAN_AGE_S;
+            let is_spared = Item::of(key) == Some(Item::Layer) && self.now_s.saturating_sub(released_s) <= ORPHAN_AGE_S;
             if !is_looked_after && !is_spared && age_s > ORPHAN_AGE_S {
                 let what =
                     format!("no manifest references this object; it is {} hours old and can be deleted", age_s / 3600);
@@ -395,5 +397,29 @@ impl Drop for Checker<'_> {
         if self.progress {
             let _ = write!(io::stderr(), "\r\x1b[K");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ogel_object_store::StoreMetrics;
+
+    use super::*;
+
+    #[test]
+    fn an_old_layer_of_a_large_timeline_is_an_orphan_only_a_day_after_the_last_edit() {
+        let (store, now_s) = (ObjectStore::memory(StoreMetrics::default()), 10 * ORPHAN_AGE_S);
+        let orphans = |edit_age_s: i64, has_levels| {
+            let objects = [("layers/old", 0), ("manifest/00000001-00000001.edit", now_s - edit_age_s)];
+            let objects = objects.map(|(name, modified_unix_s)| {
+                let key = format!("tenants/a/timelines/b/{name}");
+                (key.clone(), ObjectInfo { key, size_bytes: 1, modified_unix_s })
+            });
+            let report = Report::default();
+            let mut checker = Checker { store: &store, deep: false, now_s, progress: false, moved_s: 0, report };
+            checker.orphans(&objects.into(), &BTreeSet::new(), has_levels);
+            checker.report.problems.len()
+        };
+        assert_eq!([orphans(60, true), orphans(2 * ORPHAN_AGE_S, true), orphans(60, false)], [0, 1, 1]);
     }
 }

@@ -55,7 +55,7 @@ impl Survey {
         for timeline in store.folders(&layout::timelines(tenant)).await?.iter().filter_map(|name| name.parse().ok()) {
             let mut objects = store.list_all(&layout::timeline(tenant, timeline)).await?;
             survey.has_timelines |= objects.iter().any(|object| Item::of(&object.key) == Some(Item::Manifest));
-            let layers = match manifest_log::load(store, tenant, timeline, generation).await {
+            let layers = match manifest_log::load_current(store, tenant, timeline, generation).await {
                 Ok(Some(loaded)) => loaded.manifest.layers,
                 Ok(None) | Err(AttachError::Damaged { .. }) => BTreeMap::new(),
                 Err(error) => return Err(error),

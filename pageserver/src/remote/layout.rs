@@ -37,6 +37,11 @@ impl LogPlace {
         Some(LogPlace { sequence: self.sequence & self.sequence.checked_sub(1)?, ..self })
     }
 
+    /// The last base at or before this place.
+    pub const fn base(self) -> LogPlace {
+        LogPlace { sequence: self.sequence - self.sequence % EDITS_PER_BASE, ..self }
+    }
+
     /// The place behind it.
     pub const fn next(self) -> LogPlace {
         LogPlace { sequence: self.sequence + 1, ..self }

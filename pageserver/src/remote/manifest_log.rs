@@ -2,7 +2,8 @@
 //!
 //! A generation's log begins with a base at sequence number 0, which holds what the log of the generation before ended
 //! with. Edits follow without gaps; at every [`EDITS_PER_BASE`]th number stands a base instead. So the next object
-//! always has one possible name, and the log is read to its end by asking for names, not by trusting a listing.
+//! always has one possible name, and the log is read to its end by asking for names, not by trusting a listing. Only
+//! the last base of a deleted timeline may follow a gap.
 //!
 //! What newer bases make superfluous is removed, but a way to the newest stays, so that a listing may be late by
 //! tens of thousands of edits. Bases are numbered 0, 1, 2…; beside base n those stay whose number is n with any of its
@@ -51,7 +52,7 @@ pub struct Loaded {
 impl Loaded {
     /// The objects that a copy of the log needs, in order: the newest base with those it builds on, and later edits.
     pub fn places(&self) -> Vec<LogPlace> {
-        let newest = LogPlace { sequence: self.last.sequence - self.last.sequence % EDITS_PER_BASE, ..self.last };
+        let newest = self.last.base();
         let bases = std::iter::successors(Some(newest), |base| base.parent_base().filter(|_| *base > self.full_base));
         let edits = (newest.sequence + 1..=self.last.sequence).map(|sequence| LogPlace { sequence, ..newest });
         let mut places: Vec<LogPlace> = bases.chain(edits).collect();
@@ -85,6 +86,34 @@ pub async fn load(
 ) -> Result<Option<Loaded>, AttachError> {
     let listed = list(store, tenant, timeline).await?;
     load_listed(store, (tenant, timeline), &listed, up_to, GENERATIONS_ASKED).await
+}
+
+/// [`load`] for a reader that does not own the tenant. An owner deletes a log that it has replaced, and the log of a
+/// deleted timeline, which a concurrent reader would take for damage or for the end of the log. So this starts again,
+/// and may return a newer generation than `known`.
+pub async fn load_current(
+    store: &ObjectStore,
+    tenant: ogel_ids::TenantId,
+    timeline: TimelineId,
+    mut known: Generation,
+) -> Result<Option<Loaded>, AttachError> {
+    let mut listed = list(store, tenant, timeline).await?;
+    loop {
+        let loaded = load_listed(store, (tenant, timeline), &listed, known, GENERATIONS_ASKED).await;
+        match &loaded {
+            Ok(Some(Loaded { last, .. })) if listed.iter().all(|place| place <= last) => return loaded,
+            Err(AttachError::Store(error)) if !error.is_not_found() => return loaded,
+            _ => {}
+        }
+        let earlier = std::mem::replace(&mut listed, list(store, tenant, timeline).await?);
+        let next = Generation(known.0.saturating_add(1));
+        match store.head(&layout::claim(tenant, next)).await {
+            Ok(_) if next > known => known = next,
+            Err(error) if !error.is_not_found() => return Err(error.into()),
+            _ if earlier.iter().all(|place| listed.contains(place)) => return loaded,
+            _ => {}
+        }
+    }
 }
 
 /// The objects of a timeline's logs, as far as a listing shows them.
@@ -303,10 +332,14 @@ pub fn superfluous(listed: impl IntoIterator<Item = LogPlace>, base: LogPlace) -
 #[cfg(test)]
 mod tests {
     use std::{
-        sync::Arc,
+        sync::{
+            Arc,
+            atomic::{AtomicUsize, Ordering},
+        },
         time::{Duration, Instant},
     };
 
+    use futures::FutureExt;
     use ogel_ids::TenantId;
     use ogel_object_store::{
         StoreMetrics,
@@ -367,7 +400,7 @@ mod tests {
         for sequence in [1, 2, 5] {
             store.put_new(&key(sequence), edit(sequence)).await.unwrap();
         }
-        let error = load(&store, tenant, timeline, generation).await.unwrap_err();
+        let error = load_current(&store, tenant, timeline, generation).await.unwrap_err();
         let AttachError::Damaged { key: missing, what } = error else { panic!("{error}") };
         assert!(missing == key(3) && what.contains(&key(5)), "{missing}: {what}");
         for sequence in [3, 4] {
@@ -375,6 +408,71 @@ mod tests {
         }
         let loaded = load(&store, tenant, timeline, generation).await.unwrap().unwrap();
         assert_eq!((loaded.manifest.leases.len(), loaded.last.sequence), (base.leases.len() + 5, 5));
+    }
+
+    /// Reads a log of generation 1 with three edits. Before the reader's request number `at`, the objects `deleted` of
+    /// that log disappear, and with `is_replaced` generation 2 begins its own first. `None`: there are fewer requests.
+    async fn load_during_deletion(
+        known: u32,
+        at: usize,
+        is_replaced: bool,
+        deleted: &'static [u32],
+    ) -> Option<(Option<Manifest>, Manifest)> {
+        let mut manifest = crate::manifest::codec::tests::sample();
+        let (tenant, timeline) = (manifest.tenant, manifest.timeline);
+        let store = ObjectStore::memory(StoreMetrics::default());
+        let key = move |generation, sequence| {
+            layout::manifest(tenant, timeline, LogPlace { generation: Generation(generation), sequence })
+        };
+        store.put_new(&key(1, 0), manifest.encode()).await.unwrap();
+        for sequence in 1..=3 {
+            let lease = Lease { lsn: manifest.gc_cutoff, expires_s: 1 };
+            let edit = Edit::LeaseAdded { id: sequence.to_string(), lease };
+            manifest.apply(&edit).unwrap();
+            store.put_new(&key(1, sequence), edit.encode()).await.unwrap();
+        }
+        let requests = Arc::new(AtomicUsize::new(0));
+        let (writer, base, counted) = (store.clone(), manifest.encode(), requests.clone());
+        let reader = store.with_faults_for_tests(Faults::new(move |_, _| {
+            let change = async {
+                if is_replaced {
+                    writer.put_new(&layout::claim(tenant, Generation(2)), Bytes::new()).await.unwrap();
+                    writer.put_new(&key(2, 0), base.clone()).await.unwrap();
+                }
+                for sequence in deleted {
+                    writer.delete(&key(1, *sequence)).await.unwrap();
+                }
+            };
+            if counted.fetch_add(1, Ordering::Relaxed) == at {
+                tokio::task::unconstrained(change).now_or_never().unwrap();
+            }
+            None
+        }));
+        let loaded = load_current(&reader, tenant, timeline, Generation(known)).await;
+        let loaded = loaded.unwrap_or_else(|error| panic!("{deleted:?} deleted before request {at}: {error}"));
+        (requests.load(Ordering::Relaxed) > at).then_some((loaded.map(|loaded| loaded.manifest), manifest))
+    }
+
+    #[tokio::test]
+    async fn a_reader_gets_the_whole_manifest_while_a_new_owner_deletes_the_old_log() {
+        for deleted in [&[0, 1, 2, 3][..], &[0], &[2], &[3], &[1, 2, 3]] {
+            for known in [1, 2] {
+                for at in 0.. {
+                    let Some((loaded, expected)) = load_during_deletion(known, at, true, deleted).await else { break };
+                    assert!(loaded == Some(expected), "generation {known}, {deleted:?} deleted before request {at}");
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_timeline_that_is_deleted_during_a_read_is_whole_or_absent() {
+        for deleted in [&[0, 1, 2, 3][..], &[0, 2], &[0]] {
+            for at in 0.. {
+                let Some((loaded, expected)) = load_during_deletion(1, at, false, deleted).await else { break };
+                assert!(loaded.is_none_or(|loaded| loaded == expected), "{deleted:?} deleted before request {at}");
+            }
+        }
     }
 
     /// Whoever wakes a timeline does not wait for as many requests as it has edits.

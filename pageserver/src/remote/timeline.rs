@@ -30,7 +30,7 @@ use super::{
 use crate::{
     failpoints,
     layer::{desc::LayerName, stored::StoredLayer},
-    manifest::{Edit, Manifest},
+    manifest::{Edit, Manifest, TimelineState},
 };
 
 /// Layers of one timeline that are uploaded at once.
@@ -116,6 +116,8 @@ struct Shared {
     progress: watch::Sender<Progress>,
     queued_bytes: AtomicU64,
     remote_consistent: AtomicU64,
+    /// Held during the search for orphans, which gives up if an inherited layer is missing.
+    orphan_search: Arc<tokio::sync::Mutex<()>>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -203,8 +205,10 @@ impl TimelineStore {
             this.clear_log(place).await;
         }
         let (tenant, first_base) = (tenant.clone(), manifest.clone());
+        let searching = this.0.orphan_search.clone().lock_owned().await;
         // Whoever wakes the timeline does not wait for it.
         tokio::spawn(async move {
+            let _searching = searching;
             tenant.store.rush().give_way().await;
             if let Err(error) = orphans::clear(&tenant, &first_base).await {
                 tracing::warn!(%timeline, %error, "could not delete orphaned layers; retrying at the next start");
@@ -235,6 +239,11 @@ impl TimelineStore {
     /// A timeline of which this process knows the end of the log, and what it says: it has closed it.
     pub fn reopen(tenant: &Arc<TenantStore>, last: LogPlace, manifest: &Manifest) -> Self {
         Self::new(tenant, manifest.timeline, last, manifest.disk_consistent_lsn)
+    }
+
+    /// The end of the log, including what is not durable yet.
+    pub fn last_queued(&self) -> LogPlace {
+        self.0.queue.lock().last
     }
 
     /// The end of the log, if nothing waits to be stored.
@@ -279,6 +288,7 @@ impl TimelineStore {
             progress: watch::Sender::new(Progress::default()),
             queued_bytes: AtomicU64::new(0),
             remote_consistent: AtomicU64::new(remote_consistent.0),
+            orphan_search: Arc::default(),
             runtime: tokio::runtime::Handle::current(),
         }))
     }
@@ -345,13 +355,21 @@ impl TimelineStore {
         let (disk_consistent, before) = (after.disk_consistent_lsn, queue.items.len());
         let place = queue.last.next();
         queue.recent.add(place, edit);
-        let base = place.next().is_base().then(|| queue.recent.encode_base(place.next(), after)).transpose();
+        // Deletion removes the bases one by one, so the last one must not depend on the others (H111).
+        let ends_log = after.state == TimelineState::Deleting && after.tree.has_levels();
+        let before_base = LogPlace { sequence: place.base().sequence + layout::EDITS_PER_BASE - 1, ..place };
+        if ends_log {
+            queue.recent = RecentEdits::default();
+        }
+        let base =
+            (ends_log || place == before_base).then(|| queue.recent.encode_base(before_base.next(), after)).transpose();
         // The edit fails with its base, because a log that ends directly before a base cannot be continued.
         let bytes = base.as_ref().map(|_| Bytes::from(edit.encode())).map_err(Clone::clone);
         queue.push(|place| Item { place, bytes, layers, gone, disk_consistent });
         let number = queue.pushed;
         if let Ok(Some(base)) = base {
             let (bytes, layers, gone) = (Ok(base.into()), Vec::new(), Vec::new());
+            queue.last = before_base;
             queue.push(|place| Item { place, bytes, layers, gone, disk_consistent });
         }
         self.0
@@ -477,8 +495,9 @@ impl TimelineStore {
             self.0.runtime.spawn(delete_unread(self.0.tenant.clone(), self.0.timeline, group));
         }
         if !inherited.is_empty() {
-            let (tenant, timeline) = (self.0.tenant.clone(), self.0.timeline);
+            let (tenant, timeline, search) = (self.0.tenant.clone(), self.0.timeline, self.0.orphan_search.clone());
             self.0.runtime.spawn(async move {
+                drop(search.lock().await);
                 if tenant.outlast_predecessor().await {
                     delete_unread(tenant, timeline, inherited).await;
                 }

@@ -82,7 +82,8 @@ impl Timeline {
     /// Whether everything ingested is in the object store, the safekeepers know that, and there is nothing more.
     pub(crate) fn is_at_rest(&self) -> bool {
         let last = self.last_record_lsn();
-        self.ingest.lock().ends_at(last) && self.remote_consistent_lsn() >= last
+        // Compaction queues edits that change no LSN. A reopened timeline would write to the same places in the log.
+        self.ingest.lock().ends_at(last) && self.remote_consistent_lsn() >= last && self.store.status().queued == 0
     }
 
     /// Whether more waits for the object store than may.

@@ -4,8 +4,9 @@ use futures::FutureExt;
 
 use super::*;
 use crate::{
+    branch::delete::delete_bases,
     manifest::codec,
-    remote::{AttachError, UploadError, layout::LogPlace},
+    remote::{AttachError, GoneLayer, UploadError, layout::LogPlace},
 };
 
 fn lease() -> Edit {
@@ -69,6 +70,40 @@ fn manifest_edits_count_against_the_limit_of_the_upload_queue() {
 }
 
 #[test]
+fn a_timeline_with_a_queued_edit_is_not_at_rest() {
+    let world = World::new(None);
+    world.timelines[0].ingest.lock().unwritten = true;
+    assert!(world.timelines[0].is_at_rest());
+    world.tenant.pause();
+    world.timelines[0].publish(&lease(), &[], None).unwrap();
+    assert!(!world.timelines[0].is_at_rest());
+}
+
+#[test]
+fn orphans_are_deleted_although_compaction_replaces_an_inherited_layer_meanwhile() {
+    let (world, orphan) = World::with_unlisted_layer();
+    world.timelines[0].store().upload_early(&orphan, &|| false).keep();
+    let slow = world.remote.with_faults_for_tests(Faults::new(|operation, key| {
+        (operation == "list" && key.contains("/layers")).then_some(Fault::Delay(Duration::from_millis(200)))
+    }));
+    world.runtime.block_on(async {
+        let tenant = TenantStore::attach(&slow, TENANT, FIRST_OWNER, Insistence::IfOurs).await.unwrap();
+        let (store, manifest) = TimelineStore::open(&tenant, timeline_id(0)).await.unwrap().unwrap();
+        let name = *manifest.layers.keys().next().unwrap();
+        let gone = GoneLayer { name, readers: std::sync::Weak::new(), not_before: None };
+        store.publish(&lease(), &manifest, Vec::new(), vec![gone]).durable().await.unwrap();
+        let deleted = async {
+            for name in [name, orphan[0].desc.name] {
+                while world.remote.head(&store.layer_key(name)).await.is_ok() {
+                    tokio::task::yield_now().await;
+                }
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(20), deleted).await.unwrap();
+    });
+}
+
+#[test]
 fn an_invalid_manifest_never_replaces_the_stored_log() {
     let mut world = World::loaded(ROOMY);
     let timeline = world.timelines[0].clone();
@@ -80,6 +115,35 @@ fn an_invalid_manifest_never_replaces_the_stored_log() {
     drop(timeline);
     world.crash();
     world.check(0).unwrap();
+}
+
+#[test]
+fn a_deletion_can_be_resumed_after_any_base_of_a_differential_chain() {
+    let mut world = World::loaded(LevelLimits { stack_bytes: 400, ..LEVELS });
+    let (timeline, id, generation) = (world.timelines[0].clone(), timeline_id(0), world.tenant.generation);
+    let load = |world: &World| {
+        world.runtime.block_on(timeline.published().durable()).unwrap();
+        world.runtime.block_on(manifest_log::load(&world.remote, TENANT, id, generation)).unwrap()
+    };
+    let has_chain = (0..200).any(|_| {
+        world.churn(0, 1);
+        load(&world).unwrap().places().get(1).is_some_and(LogPlace::is_base)
+    });
+    assert!(has_chain);
+    timeline.publish(&Edit::State { state: TimelineState::Deleting }, &[], None).unwrap();
+    let last = load(&world).unwrap().last;
+    // Each attempt deletes one base at most.
+    for attempt in 1.. {
+        let deletions = AtomicU64::new(0);
+        let failing = world.remote.clone().with_faults_for_tests(Faults::new(move |operation, _| {
+            (operation == "delete" && deletions.fetch_add(1, Ordering::Relaxed) > 0).then_some(Fault::Denied)
+        }));
+        let is_done = world.runtime.block_on(delete_bases(&failing, TENANT, id, last)).is_ok();
+        match load(&world) {
+            Some(loaded) => assert_eq!(loaded.manifest.state, TimelineState::Deleting),
+            None => return assert!(is_done && attempt > 2),
+        }
+    }
 }
 
 #[tokio::test]
