@@ -200,7 +200,7 @@ impl Pageserver {
                 open_bytes: AtomicU64::new(0),
                 open_timelines: AtomicUsize::new(0),
                 flush_helper: FlushHelper::default(),
-                merge_demand: MergeDemand::default(),
+                merge_demand: MergeDemand::new(config.compaction_workers()),
                 spare_room: Default::default(),
                 seen_time: SeenTime::begin(),
                 inflow: Inflow::new(Instant::now()),

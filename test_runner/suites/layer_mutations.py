@@ -469,6 +469,22 @@ MUTATIONS = [
     ),
     Mutation(
         "S18",
+        "a job borrows no idle thread",
+        f"{JOBS}/parallel.rs",
+        ".take([[spare_parts]])",
+        "0",
+        "parts_overlap_and_keep",
+    ),
+    Mutation(
+        "S18",
+        "a failed part cancels no other",
+        f"{JOBS}/parallel.rs",
+        "failure.get().is_some()",
+        "false",
+        "a_failure_cancels_the_other_parts",
+    ),
+    Mutation(
+        "S18",
         "a failed job is not retried",
         f"{JOBS}/run.rs",
         "self.timeline.schedule.request_sweep()",

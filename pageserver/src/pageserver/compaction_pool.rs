@@ -27,9 +27,9 @@ struct Pool {
 }
 
 impl Pool {
-    fn new(workers: usize) -> Self {
+    fn new(workers: usize, threads: Arc<Semaphore>) -> Self {
         let (tenant_places, lane_counts, lanes) = Default::default();
-        Self { workers, threads: Arc::new(Semaphore::new(workers)), tenant_places, lane_counts, lanes }
+        Self { workers, threads, tenant_places, lane_counts, lanes }
     }
 
     fn forget_finished(&mut self) {
@@ -62,7 +62,7 @@ impl Pool {
 
 impl Pageserver {
     pub(super) async fn run_compaction_pool(&self) {
-        let mut pool = Pool::new(self.compaction_workers);
+        let mut pool = Pool::new(self.compaction_workers, self.environment.merge_demand.pool_threads.clone());
         let throttle = Throttle::new(self.metrics().pages_served.clone());
         loop {
             tokio::select! {
@@ -113,7 +113,7 @@ mod tests {
     #[tokio::test]
     async fn a_tenant_with_many_busy_timelines_does_not_starve_another() {
         let [busy, other] = [1, 2].map(|byte| TenantId::from_bytes([byte; 16]));
-        let (mut pool, order) = (Pool::new(1), Arc::new(Mutex::new(Vec::new())));
+        let (mut pool, order) = (Pool::new(1, Arc::new(Semaphore::new(1))), Arc::new(Mutex::new(Vec::new())));
         let occupied = pool.threads.clone().acquire_owned().await.unwrap();
         for (number, tenant) in (0..).zip([busy; 20].into_iter().chain([other])) {
             let order = order.clone();

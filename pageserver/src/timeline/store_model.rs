@@ -267,7 +267,7 @@ impl World {
             open_bytes: AtomicU64::new(0),
             open_timelines: AtomicUsize::new(0),
             flush_helper,
-            merge_demand: MergeDemand::default(),
+            merge_demand: MergeDemand::new(1),
             spare_room: Default::default(),
             seen_time: SeenTime::begin(),
             inflow: ogel_service::Inflow::new(std::time::Instant::now()),

@@ -1,9 +1,9 @@
 //! Ingest that pauses for merges. They must neither sleep nor rest meanwhile, or nobody would work.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, Semaphore, watch},
     time::{Instant, sleep},
 };
 
@@ -12,16 +12,22 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// One for all timelines, because they are merged one after another.
-#[derive(Default)]
 pub struct MergeDemand {
     /// A large timeline may have a job for the compaction pool.
     pub pool_work: Notify,
+    /// One permit for each idle thread of the pool.
+    pub pool_threads: Arc<Semaphore>,
     pause_begun: Notify,
     /// Each pause holds a receiver, so one that is cancelled stops counting too.
     pauses: watch::Sender<()>,
 }
 
 impl MergeDemand {
+    pub fn new(workers: usize) -> Self {
+        let (pool_work, pause_begun, pauses) = Default::default();
+        Self { pool_work, pool_threads: Arc::new(Semaphore::new(workers)), pause_begun, pauses }
+    }
+
     /// Waits for a `part` of the longest pause, which shrinks as merges end. So WAL is slowed down, but never refused.
     pub async fn pause(&self, part: impl Fn() -> f64) {
         if part() == 0.0 {
@@ -58,7 +64,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_pause_calls_for_merges_and_ends_with_them_or_in_time() {
-        let demand = MergeDemand::default();
+        let demand = MergeDemand::new(1);
         assert!(demand.pause(|| 0.0).now_or_never().is_some());
         assert!(demand.until_pause().now_or_never().is_none(), "merges that keep up are left alone");
 

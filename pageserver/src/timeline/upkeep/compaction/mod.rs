@@ -10,6 +10,7 @@
 //! | `rewrite.rs` | passes over the whole tree: full compaction, and the removal of discarded data |
 //! | `run.rs` | entry points: chooses and dispatches jobs |
 //! | `job.rs`, `push.rs`, `seal.rs`, `image.rs` | the jobs |
+//! | `parallel.rs` | runs the parts of a job on idle threads |
 //! | `reencrypt.rs` | replaces a layer by an encrypted copy |
 //! | `output.rs` | runs the merge and writes its files |
 //! | `backpressure.rs`, `demand.rs` | ingest and flushes that wait for compaction |
@@ -20,6 +21,7 @@ mod image;
 mod job;
 mod limits;
 mod output;
+mod parallel;
 mod plan;
 mod plan_levels;
 mod push;

@@ -2,8 +2,9 @@
 
 use super::{
     super::file_ranges::{combine_small, without},
-    job::Worker,
-    output::NewFiles,
+    job::{Stop, Worker},
+    output::{NewFiles, Recipe},
+    parallel,
     plan::Reason,
     stack::{Layer, Stack},
 };
@@ -29,10 +30,15 @@ impl Worker<'_> {
                 sizes.push((keys, merged.iter().map(|layer| layer.file.bytes_in(keys)).sum::<Result<u64, _>>()?));
             }
         }
-        let (mut recipe, mut files) = (self.recipe(stack, stack.layers), NewFiles::default());
-        for keys in combine_small(sizes, file_bytes) {
-            recipe.inputs = vec![(keys, &merged)];
-            files.layers.append(&mut recipe.run(self.timeline, self.stop)?.layers);
+        let (timeline, recipe, mut files) = (self.timeline, self.recipe(stack, stack.layers), NewFiles::default());
+        // While the root has a backlog, the lower levels have no work until this job ends.
+        let idle = &timeline.environment.merge_demand.pool_threads;
+        let borrow = || idle.try_acquire().ok().filter(|_| timeline.is_compaction_urgent());
+        let write = |keys: &KeyRange, stop: Stop<'_>| {
+            Recipe { inputs: vec![(*keys, &merged)], rule: recipe.rule.clone(), ..recipe }.run(timeline, stop)
+        };
+        for mut part in parallel::map(&combine_small(sizes, file_bytes), self.stop, borrow, write)? {
+            files.layers.append(&mut part.layers);
         }
         let names = |layers: &[Layer]| layers.iter().map(|layer| layer.desc.name).collect();
         let added = files.layers.iter().map(|layer| layer.desc.clone()).collect();
