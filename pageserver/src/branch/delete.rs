@@ -91,7 +91,8 @@ impl Pageserver {
         Ok(())
     }
 
-    /// Marks a timeline as being deleted, and deletes it. A resumed deletion repeats the mark in the new generation's log.
+    /// Marks a timeline as being deleted, and deletes it. A resumed deletion repeats the mark in the new generation's
+    /// log.
     async fn carry_out(&self, timeline: &InUse) -> anyhow::Result<()> {
         let (tenant, id) = (timeline.tenant, timeline.id);
         timeline.record(&Edit::State { state: TimelineState::Deleting }).await?;
