@@ -2,7 +2,8 @@
 //! killed.
 
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write},
     ops::Range,
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
@@ -11,7 +12,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ogel_service::durable_file;
+use ogel_service::{
+    durable_file,
+    large_file::{MAX_WAITING_FILES, Removal, WriteBehind},
+};
 
 /// Unfinished files that nobody has written to for so long have no writer any more.
 const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
@@ -54,8 +58,8 @@ impl Folder {
         let waiting_caller = Arc::downgrade(&caller);
         let create = move || {
             let Some(Ok(out)) = (!object.exists()).then(|| fs::File::create_new(&unfinished)) else { return Ok(false) };
-            let copied = copy_durably(&file, size_bytes, &out, || waiting_caller.strong_count() == 0);
-            drop(out); // some mounts take a file's content only now
+            let copied = copy_durably(&file, size_bytes, out, || waiting_caller.strong_count() == 0);
+            // Some mounts take a file's content only when it is closed.
             let copied = copied.and_then(|()| check_length(&unfinished, size_bytes));
             // Unlike a rename, a link is refused where another writer was quicker.
             let linked = copied.and_then(|()| fs::hard_link(&unfinished, &object));
@@ -66,6 +70,13 @@ impl Folder {
             }
         };
         tokio::task::spawn_blocking(create).await?
+    }
+
+    /// Call this before the objects are deleted, and drop the result afterwards.
+    pub(crate) async fn prepare_removals(&self, keys: impl Iterator<Item = &str>) -> Vec<Removal> {
+        let paths: Vec<PathBuf> = keys.map(|key| self.0.join(key)).collect();
+        let prepare = move || paths.iter().filter_map(|path| Removal::prepare(path)).take(MAX_WAITING_FILES).collect();
+        tokio::task::spawn_blocking(prepare).await.unwrap_or_default()
     }
 
     /// Makes the names that lead to an object durable. Its content is, before it gets its name. Blocks.
@@ -96,17 +107,17 @@ impl Folder {
 }
 
 /// Fails if it is canceled: the caller may already have deleted the object that it no longer wants.
-fn copy_durably(from: &fs::File, size_bytes: u64, to: &fs::File, is_canceled: impl Fn() -> bool) -> io::Result<()> {
+fn copy_durably(from: &fs::File, size_bytes: u64, to: fs::File, is_canceled: impl Fn() -> bool) -> io::Result<()> {
     let check = || if is_canceled() { Err(io::Error::other("the copy was canceled")) } else { Ok(()) };
-    let mut buffer = vec![0; COPY_BYTES.min(size_bytes) as usize];
+    let (mut to, mut buffer) = (WriteBehind::new(to), vec![0; COPY_BYTES.min(size_bytes) as usize]);
     for start in (0..size_bytes).step_by(COPY_BYTES as usize) {
         check()?;
         let piece = &mut buffer[..COPY_BYTES.min(size_bytes - start) as usize];
         from.read_exact_at(piece, start)?;
-        to.write_all_at(piece, start)?;
+        to.write_all(piece)?;
     }
     // Readers use the original, which a cached copy would displace from the kernel's page cache.
-    durable_file::sync_and_read_anew(to)?;
+    durable_file::sync_and_read_anew(&to.into_file())?;
     check()
 }
 

@@ -300,6 +300,10 @@ impl ObjectStore {
         let paths = keys.iter().map(|key| self.path(key)).collect::<Result<Vec<_>, _>>()?;
         for batch in paths.chunks(DELETE_BATCH) {
             let first = batch[0].to_string();
+            let _removals = match &self.inner.backend.folder {
+                Some(folder) => folder.prepare_removals(batch.iter().map(Path::as_ref)).await,
+                None => Vec::new(),
+            };
             self.attempts("delete", &first, 0, || async {
                 let locations = stream::iter(batch.to_vec()).map(Ok).boxed();
                 let mut results = self.inner.backend.store.delete_stream(locations).map_err(Failure::from);

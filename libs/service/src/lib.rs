@@ -18,6 +18,7 @@
 //! - [`KeyedLock`]: one asynchronous mutex per key.
 //! - [`shared_memory`]: what a killed Postgres leaves in the kernel.
 //! - [`durable_file`]: files that are whole and on disk, or not there.
+//! - [`large_file`]: writes and removals that do not delay commits.
 //! - [`freed_memory`]: what of it goes back to the system.
 //!
 //! Metrics are `prometheus-client`'s: the Prometheus project's own small crate, typed labels, no global state.
@@ -34,6 +35,7 @@ pub mod freed_memory;
 pub mod http;
 mod inflow;
 mod keyed_lock;
+pub mod large_file;
 pub mod listen;
 pub mod logging;
 pub mod names;

@@ -16,6 +16,7 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use ogel_object_store::{ObjectStore, StoreError, encryption::envelope::Cipher};
+use ogel_service::large_file;
 use parking_lot::RwLock;
 use rustix::io::ReadWriteFlags;
 use tokio::sync::Semaphore;
@@ -349,7 +350,7 @@ impl Source {
             return false;
         }
         remote.reset_reads();
-        if let Err(error) = std::fs::remove_file(&self.path) {
+        if let Err(error) = large_file::remove(&self.path) {
             tracing::warn!(file = %self.path.display(), %error, "could not remove a layer file from the local disk");
         }
         true
@@ -360,7 +361,7 @@ impl Source {
         let mut local = self.local.write();
         self.discarded.store(true, Ordering::Relaxed);
         *local = Local::Missing;
-        match std::fs::remove_file(&self.path) {
+        match large_file::remove(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }
