@@ -19,7 +19,7 @@ def test_history_branches_and_backups_of_a_timeline_with_levels(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     repository = f"file://{tmp_path / 'backup'}"
-    monkeypatch.setenv("OGEL_COMPACTION_SCALE", "1024")
+    monkeypatch.setenv("OGEL_COMPACTION_SCALE", "2048")
     monkeypatch.setenv("OGEL_SECOND_REMOTE", repository)
     cluster = make_cluster().up()
     monkeypatch.delenv("OGEL_SECOND_REMOTE")
@@ -37,9 +37,9 @@ def test_history_branches_and_backups_of_a_timeline_with_levels(
 
     def update_and_check() -> bool:
         cluster.sql(UPDATE)
-        return layers()["levels"] >= 2 and layers()["epochs"] >= 50
+        return layers()["levels"] >= 3 and layers()["epochs"] >= 50
 
-    wait_until(update_and_check, "partitions are sealed below two levels", timeout_s=120)
+    wait_until(update_and_check, "partitions are sealed below three levels", timeout_s=120)
     copied = threading.Event()
 
     def write_during_backup() -> None:

@@ -67,7 +67,8 @@ impl CompactionLimits {
                 from_bytes: (256 << 20) / divisor,
                 stack_bytes: (256 << 20) / divisor,
                 file_bytes: (4 << 20) / divisor,
-                max_children: 32,
+                // The databases of tests are too small for three levels of wide nodes.
+                max_children: if divisor > 1024 { 4 } else { 32 },
                 max_depth: 24,
                 max_chain: 256,
                 image_bytes_per_s: 100_000_000,
