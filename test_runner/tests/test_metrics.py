@@ -37,6 +37,11 @@ def targets(cluster: Cluster) -> list[dict]:
         return json.load(response)
 
 
+def test_a_healthy_pageserver_counts_no_request_errors(cluster: Cluster, shop: dict):
+    errors = metrics.of(ports(cluster)["pageserver"])["pageserver_request_errors_total"]
+    assert sum(errors.values.values()) == 0
+
+
 def test_the_page_names_every_metric_and_no_other(cluster: Cluster, shop: dict):
     at = ports(cluster)
     (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]

@@ -244,7 +244,10 @@ impl PageStream<'_> {
     }
 
     fn refuse(&mut self, asked: &Asked, lsn: Lsn, (code, text): &Refusal) {
-        self.source.pageserver.metrics().request_errors.inc();
+        // Computes routinely ask for the size of a fork to learn whether it exists.
+        if *code != ErrorCode::NoSuchRelation {
+            self.source.pageserver.metrics().request_errors.inc();
+        }
         self.put(|out| put_error(asked.header.id, lsn, *code, text, out));
     }
 
