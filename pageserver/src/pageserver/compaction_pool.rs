@@ -96,7 +96,7 @@ fn run_job(timeline: &Timeline, shutdown: &Shutdown, throttle: &Throttle) -> boo
         shutdown.has_begun() || timeline.closing.has_begun()
     };
     timeline.compact_once(&stop).unwrap_or_else(|error| {
-        if !timeline.closing.has_begun() {
+        if !timeline.is_ending() {
             let (tenant, timeline, error) = (timeline.tenant, timeline.id, format!("{error:#}"));
             tracing::warn!(%tenant, %timeline, error, "compaction failed and will be retried");
         }

@@ -90,7 +90,7 @@ impl Pageserver {
         };
         let result = self.background.run_blocking(work).await;
         if let Err(error) = result.map_err(anyhow::Error::from).and_then(|result| result)
-            && !timeline.closing.has_begun()
+            && !timeline.is_ending()
         {
             let (tenant, error) = (timeline.tenant, format!("{error:#}"));
             tracing::warn!(%tenant, timeline = %timeline.id, error, "compaction failed and will be retried");
@@ -104,7 +104,9 @@ impl Pageserver {
 }
 
 async fn trim_wal(timeline: InUse, margin: Duration) {
-    if let Err(error) = timeline.trim_wal_if_due(margin).await {
+    if let Err(error) = timeline.trim_wal_if_due(margin).await
+        && !timeline.is_ending()
+    {
         let (tenant, error) = (timeline.tenant, format!("{error:#}"));
         tracing::warn!(%tenant, timeline = %timeline.id, error, "could not delete obsolete archived WAL; will retry");
     }

@@ -419,6 +419,11 @@ impl Timeline {
         self.manifest.lock().state
     }
 
+    /// Whether the timeline is being closed or deleted, which makes its background jobs fail.
+    pub(crate) fn is_ending(&self) -> bool {
+        self.closing.has_begun() || self.lifecycle() == TimelineState::Deleting
+    }
+
     fn pin_tree(&self) -> Arc<Tree<Arc<StoredLayer>>> {
         self.layers.read().tree.clone()
     }
