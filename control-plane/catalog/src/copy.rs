@@ -164,6 +164,7 @@ impl Copies {
         let mut said = false;
         loop {
             mandate::until_sure().await;
+            let _attempt = UPLOAD.begin("");
             let result = self.try_put(name, object.clone()).await;
             UPLOAD.report("", &result);
             match result {

@@ -183,6 +183,9 @@ async fn update(
         let of = SettingsOf::Project(id.clone());
         parts.endpoints.check_settings(&defaults.pg_settings, of).await?;
     }
+    if let Some(seconds) = changes.history_retention_seconds {
+        parts.projects.storage.check_retains(seconds).await?;
+    }
     let addresses = allowed_addresses(&changes.settings)?;
     if changes.settings.enable_logical_replication == Some(true) {
         // The switch cannot be taken back, so a request that is refused must not have set it.

@@ -112,7 +112,10 @@ impl Pageserver {
         self.delete_remainder(tenant, id).await?;
         failpoints::reach(failpoints::DELETION_OBJECTS_GONE);
         self.forget(timeline);
-        if let Some(ancestor) = timeline.ancestor().filter(|found| found.timeline.branches().contains_key(&id)) {
+        // An interrupted absorption has also recorded the timeline with the second ancestor.
+        let listing: Vec<_> =
+            timeline.ancestors().take(2).filter(|found| found.timeline.branches().contains_key(&id)).collect();
+        for ancestor in listing {
             ancestor.timeline.record(&Edit::BranchRemoved { timeline: id }).await?;
         }
         tracing::info!(%tenant, timeline = %id, "timeline deleted");

@@ -96,6 +96,7 @@ fn run_job(timeline: &Timeline, shutdown: &Shutdown, throttle: &Throttle) -> boo
         pause_if_due();
         shutdown.has_begun() || timeline.closing.has_begun()
     };
+    let _attempt = timeline.begin_attempt(super::health::COMPACTION);
     let result = timeline.compact_once(&stop);
     timeline.report_compaction(&result);
     result.unwrap_or_else(|error| {

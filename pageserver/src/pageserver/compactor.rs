@@ -15,7 +15,10 @@ use std::{
 use futures::future::BoxFuture;
 use ogel_ids::{TenantId, TimelineId};
 
-use super::{Pageserver, health::WAL_TRIM};
+use super::{
+    Pageserver,
+    health::{COMPACTION, WAL_TRIM},
+};
 use crate::timeline::{InUse, Moment, Retention};
 
 /// How often timelines are looked at.
@@ -90,6 +93,7 @@ impl Pageserver {
             }
             worked_on.compact_small(&rest)
         };
+        let _attempt = timeline.begin_attempt(COMPACTION);
         let result = self.background.run_blocking(work).await;
         let result = result.map_err(anyhow::Error::from).and_then(|result| result);
         timeline.report_compaction(&result);
@@ -108,6 +112,7 @@ impl Pageserver {
 }
 
 async fn trim_wal(timeline: InUse, margin: Duration) {
+    let _attempt = timeline.begin_attempt(WAL_TRIM);
     let result = timeline.trim_wal_if_due(margin).await;
     timeline.report(WAL_TRIM, &result);
     if let Err(error) = result

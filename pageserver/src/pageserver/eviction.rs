@@ -151,6 +151,7 @@ impl Pageserver {
             if archive {
                 archived = Instant::now();
             }
+            let _attempt = super::health::EVICTION.begin("");
             let result = tokio::task::spawn_blocking(work).await;
             super::health::EVICTION.report("", &result);
             if let Err(error) = result {

@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt, sync::Arc, time::Duration};
 
 use ogel_ids::{TenantId, TimelineId};
-use ogel_service::health::Job;
+use ogel_service::health::{Attempt, Job};
 use tokio::time::timeout;
 
 use super::{Pageserver, TimelineSlot};
@@ -23,7 +23,7 @@ pub const EVICTION: Job = Job::critical("eviction", "could not evict layers from
 pub const ENCRYPTION: Job = Job::routine("encryption", "could not encrypt older objects");
 const OPEN: Job = Job::critical("open", "could not open the timeline");
 const INGEST: Job = Job::critical("ingest", "could not ingest WAL");
-const UPLOAD: Job = Job::critical("upload", "could not upload layers to the object store");
+pub const UPLOAD: Job = Job::critical("upload", "could not upload layers to the object store");
 const PAGE_READS: Job = Job::critical("page_reads", "pages are corrupt");
 
 /// A timeline as the subject of a job.
@@ -36,6 +36,11 @@ impl fmt::Display for Subject {
 }
 
 impl Timeline {
+    /// See [`Job::begin`].
+    pub(crate) fn begin_attempt(&self, job: Job) -> Attempt {
+        job.begin(Subject(self.tenant, self.id))
+    }
+
     /// Records the result of a job. Failures are expected while a timeline is closed or deleted.
     pub(crate) fn report<T>(&self, job: Job, result: &anyhow::Result<T>) {
         if !self.is_ending() {

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use ogel_ids::TenantId;
-use ogel_storage_api::ownership::{Node, OpenTenant};
+use ogel_storage_api::{
+    ownership::{Node, OpenTenant},
+    retention::{RetentionStatus, UnusedTimeline},
+};
 
 use super::Pageserver;
 use crate::{remote::TenantStore, timeline::Timeline};
@@ -26,6 +29,20 @@ impl Pageserver {
         }
     }
 
+    /// The retention period, and the open timelines that the control plane can delete.
+    pub fn retention_status(&self) -> RetentionStatus {
+        let unused = self.peek_timelines().into_iter().filter(|one| one.is_retired() && one.branches().is_empty());
+        RetentionStatus {
+            period_s: self.retention.window.as_secs(),
+            unused_timelines: unused.map(|one| UnusedTimeline { tenant: one.tenant, timeline: one.id }).collect(),
+        }
+    }
+
+    /// The open timelines. They are not marked as in use, because a polled timeline would then never be idle.
+    fn peek_timelines(&self) -> Vec<Arc<Timeline>> {
+        self.timelines.read().values().filter_map(|slot| slot.active().cloned()).collect()
+    }
+
     fn open_tenants(&self) -> Vec<OpenTenant> {
         let entry = |claim: &TenantStore| OpenTenant {
             tenant: claim.tenant,
@@ -35,10 +52,7 @@ impl Pageserver {
         };
         let paused = self.tenants.claims().into_iter().filter(|claim| claim.standing().is_paused());
         let mut tenants: BTreeMap<TenantId, OpenTenant> = paused.map(|claim| (claim.tenant, entry(&claim))).collect();
-        // These are no `InUse`: a timeline that is looked at each second would never be idle.
-        let open: Vec<Arc<Timeline>> =
-            self.timelines.read().values().filter_map(|slot| slot.active().cloned()).collect();
-        for timeline in open {
+        for timeline in self.peek_timelines() {
             let local = timeline.stored_layers().into_iter().filter(|layer| layer.file.is_local());
             let tenant = tenants.entry(timeline.tenant).or_insert_with(|| entry(timeline.store().tenant()));
             tenant.disk_bytes += local.map(|layer| layer.desc.size_bytes).sum::<u64>();

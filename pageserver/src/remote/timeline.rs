@@ -31,7 +31,7 @@ use crate::{
     failpoints,
     layer::{desc::LayerName, stored::StoredLayer},
     manifest::{Edit, Manifest, TimelineState},
-    pageserver::health::{LAYER_DELETION, Subject},
+    pageserver::health::{LAYER_DELETION, Subject, UPLOAD},
 };
 
 /// Layers of one timeline that are uploaded at once.
@@ -447,6 +447,7 @@ impl TimelineStore {
     }
 
     async fn upload(&self, batch: &[Arc<Item>], was_held_up: bool) -> Result<(), Failure> {
+        let _attempt = UPLOAD.begin(Subject(self.tenant.tenant, self.timeline));
         // A successor may have deleted the timeline. Layers would stay for ever, and a base would make it exist again.
         if was_held_up || self.0.tenant.is_movable() || batch.iter().any(|item| item.place.is_base()) {
             self.0.tenant.confirm().await?;

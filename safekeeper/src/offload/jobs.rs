@@ -268,6 +268,7 @@ impl<'a> Worker<'a> {
     }
 
     async fn upload(&mut self, number: u64) -> Result<(), ArchiveError> {
+        let _attempt = ARCHIVE.begin(self.timeline.key());
         let (archive, local) = (&self.offload.archive, self.timeline.local_wal());
         let began = std::time::Instant::now();
         archive.upload_segment(&local, number, &mut self.decoder, pace::is_behind(self.timeline, number)).await?;

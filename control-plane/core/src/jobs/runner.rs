@@ -40,6 +40,7 @@ impl JobRunner {
         self.shutdown.spawn_lasting(job, async move {
             let (mut triggers, mut said) = (pin!(triggers.take_until(shutdown.wait())), None);
             while let Some(trigger) = triggers.next().await {
+                let _attempt = job.begin("");
                 let failed = work.round(trigger).await.err().map(|problem| problem.message);
                 job.report("", &failed.as_ref().map_or(Ok(()), Err));
                 if let Some(reason) = &failed {

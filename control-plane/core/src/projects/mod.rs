@@ -98,6 +98,9 @@ impl Projects {
         let began_at = Timestamp::now();
         let pg_version = self.new_pg_version(wanted.pg_version).await?;
         let addresses = allowed_addresses(&wanted.settings)?.unwrap_or_default();
+        if let Some(seconds) = wanted.history_retention_seconds {
+            self.storage.check_retains(seconds).await?;
+        }
         let (id, branch_id) = (new_id(Kind::Project), new_id(Kind::Branch));
         let name = wanted.name.map_or_else(|| id.clone(), |name| name.trim().to_owned());
         let branch_name = wanted.branch.name.unwrap_or_else(|| "main".into());

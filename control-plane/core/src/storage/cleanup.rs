@@ -12,8 +12,13 @@ use ogel_ids::{TenantId, TimelineId};
 use super::{Storage, pending::PendingTimelines};
 use crate::{Core, computes::runs::ComputeRuns, direct_ports::DirectPorts, jobs::runner::BackgroundJob};
 
-/// A retired timeline is checked when another timeline of its tenant is removed here, and otherwise at this interval.
+/// A retired timeline is checked when its pageserver reports it as unused, when another timeline of its tenant is
+/// removed here, and otherwise at this interval. A check opens the timeline.
 const RECHECK: Duration = Duration::from_secs(6 * 3600);
+/// How often the pageservers are asked for unused timelines, while any timeline is retired.
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The interval otherwise. The response also has the retention period.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 pub struct TimelineCleanup {
     store: Store,
@@ -23,6 +28,7 @@ pub struct TimelineCleanup {
     direct_ports: Arc<DirectPorts>,
     /// Timelines that branches still read, and when each is checked next.
     retired: HashMap<(TenantId, TimelineId), Instant>,
+    polled: Option<Instant>,
 }
 
 impl BackgroundJob for TimelineCleanup {
@@ -32,6 +38,7 @@ impl BackgroundJob for TimelineCleanup {
 
     async fn round(&mut self, (): ()) -> Result<(), Problem> {
         let (began, mut is_repeated) = (Instant::now(), false);
+        self.schedule_unused().await;
         loop {
             let mut all = self.store.with(|tx| Unfinished::all(tx, "SELECT * FROM unfinished", [])).await?;
             self.retired.retain(|_, due| *due > Instant::now());
@@ -70,7 +77,20 @@ impl TimelineCleanup {
             runs: core.runs.clone(),
             direct_ports: core.direct_ports.clone(),
             retired: HashMap::new(),
+            polled: None,
         }
+    }
+
+    /// Until an absorbed timeline is deleted, it can keep a branch from absorbing the next ancestor.
+    async fn schedule_unused(&mut self) {
+        let interval = if self.retired.is_empty() { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
+        if self.polled.is_some_and(|polled| polled.elapsed() < interval) {
+            return;
+        }
+        for unused in self.storage.unused_timelines().await {
+            self.retired.remove(&(unused.tenant, unused.timeline));
+        }
+        self.polled = Some(Instant::now());
     }
 
     /// Returns whether the timeline could go: not while it is being made, or read by a branch.

@@ -4,12 +4,13 @@ pub(crate) mod cleanup;
 mod log_end;
 mod missing_timelines;
 pub mod pending;
+mod retention;
 pub(crate) mod safekeeper_repair;
 
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -54,6 +55,8 @@ pub struct Storage {
     pub safekeepers: Vec<String>,
     /// A timeline was made without a safekeeper since the job `safekeeper_repair` has looked.
     pub has_left_one_out: AtomicBool,
+    /// The shortest retention period of the pageservers; the maximum until one has responded.
+    retention_s: AtomicU32,
 }
 
 /// What a timeline is made from.
@@ -74,7 +77,7 @@ fn path(tenant: TenantId, timeline: TimelineId) -> String {
 impl Storage {
     pub fn new(http: Http, pageservers: &Arc<Pageservers>, safekeepers: &[String]) -> Self {
         let (pageservers, safekeepers) = (pageservers.clone(), safekeepers.to_vec());
-        Self { http, pageservers, safekeepers, has_left_one_out: AtomicBool::new(false) }
+        Self { http, pageservers, safekeepers, has_left_one_out: AtomicBool::new(false), retention_s: u32::MAX.into() }
     }
 
     /// Makes a timeline whose id is new. One safekeeper may be away.

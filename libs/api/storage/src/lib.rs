@@ -8,6 +8,7 @@ pub mod history;
 pub mod ownership;
 pub mod pageserver;
 pub mod restore;
+pub mod retention;
 pub mod safekeeper;
 pub mod store;
 pub mod upgrade;

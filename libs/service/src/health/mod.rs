@@ -25,6 +25,19 @@ pub struct Job {
     is_critical: bool,
 }
 
+/// A running attempt of a job. It ends when this is dropped.
+#[must_use]
+pub struct Attempt {
+    job: Job,
+    number: u64,
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        self.job.update(|tracker, _| tracker.end(self.number));
+    }
+}
+
 /// The state of a background job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JobState {
@@ -104,6 +117,12 @@ impl Job {
         })
     }
 
+    /// Records the start of an attempt whose work is bounded, so that a hang is reported as a failure.
+    pub fn begin(self, subject: impl Display) -> Attempt {
+        let subject = subject.to_string();
+        Attempt { job: self, number: self.update(|tracker, now| tracker.begin(subject, now)) }
+    }
+
     /// Records the result of an attempt.
     pub fn report<T, E: Display>(self, subject: impl Display, result: &Result<T, E>) {
         match result {
@@ -138,10 +157,10 @@ impl Job {
         self.update(|tracker, _| tracker.retain(exists));
     }
 
-    fn update(self, change: impl FnOnce(&mut Tracker, Instant)) {
+    fn update<T>(self, change: impl FnOnce(&mut Tracker, Instant) -> T) -> T {
         let mut jobs = JOBS.lock();
         let (_, tracker) = jobs.entry(self.name).or_insert_with(|| (self, Tracker::default()));
-        change(tracker, Instant::now());
+        change(tracker, Instant::now())
     }
 
     fn state(self, tracker: &Tracker, now: Instant) -> JobState {

@@ -14,6 +14,8 @@ const GRACE: Duration = Duration::from_secs(20);
 const MEMORY: Duration = Duration::from_secs(15 * 60);
 /// After this many failures with successes between them, the next gets no grace period.
 const INTERMITTENT_EPISODES: u32 = 3;
+/// An attempt that has not ended after this time counts as a persistent failure.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(3600);
 /// Bounds the memory and the response when a job fails for every timeline.
 const MAX_ERROR_CHARS: usize = 1000;
 
@@ -21,6 +23,8 @@ const MAX_ERROR_CHARS: usize = 1000;
 pub struct Tracker {
     last_success: Option<Instant>,
     failures: BTreeMap<String, Failure>,
+    /// The subject and the start of each running attempt, oldest first.
+    attempts: BTreeMap<u64, (String, Instant)>,
 }
 
 struct Failure {
@@ -49,6 +53,17 @@ impl Failure {
 }
 
 impl Tracker {
+    /// Returns the number to pass to [`Self::end`].
+    pub fn begin(&mut self, subject: String, now: Instant) -> u64 {
+        let number = self.attempts.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.attempts.insert(number, (subject, now));
+        number
+    }
+
+    pub fn end(&mut self, attempt: u64) {
+        self.attempts.remove(&attempt);
+    }
+
     pub fn succeed(&mut self, subject: impl Display, now: Instant) {
         self.last_success = Some(now);
         if self.failures.is_empty() {
@@ -89,8 +104,29 @@ impl Tracker {
         self.last_success.map(|time| now.duration_since(time).as_secs())
     }
 
-    /// The oldest failure of the most important kind.
+    /// The most important failure. A persistent error is preferred to a hung attempt, which it may explain.
     pub fn failure(&self, now: Instant) -> Option<JobFailure> {
+        self.hung_attempt(now).into_iter().chain(self.failed_attempt(now)).max_by_key(|failure| failure.kind)
+    }
+
+    fn hung_attempt(&self, now: Instant) -> Option<JobFailure> {
+        let mut hung = self.attempts.values().filter(|(_, began)| now.duration_since(*began) >= ATTEMPT_LIMIT);
+        let (subject, began) = hung.next()?;
+        let age_s = now.duration_since(*began).as_secs();
+        Some(JobFailure {
+            kind: JobFailureKind::Persistent,
+            subject: subject.clone(),
+            other_subjects: hung.count(),
+            error: format!(
+                "an attempt has been running for {} minutes; hint: check the service's disk and log",
+                age_s / 60
+            ),
+            age_s,
+        })
+    }
+
+    /// The oldest failure of the most important kind.
+    fn failed_attempt(&self, now: Instant) -> Option<JobFailure> {
         let current =
             self.failures.iter().filter_map(|(subject, failure)| Some((failure.kind(now)?, subject, failure)));
         let (kind, subject, failure) =
@@ -127,6 +163,22 @@ mod tests {
         tracker.succeed("a", later);
         tracker.retain(|subject| subject != "c");
         assert_eq!(kind(&tracker, later), None);
+    }
+
+    #[test]
+    fn an_attempt_that_never_ends_is_a_failure() {
+        let (mut tracker, start) = (Tracker::default(), Instant::now());
+        let [first, hung] = ["a", "b"].map(|subject| tracker.begin(subject.into(), start));
+        tracker.end(first);
+        assert_eq!(kind(&tracker, start + ATTEMPT_LIMIT / 2), None);
+        let later = start + ATTEMPT_LIMIT;
+        tracker.begin("c".into(), later);
+        tracker.succeed("b", later);
+        tracker.fail("a".into(), "error".into(), later);
+        let found = tracker.failure(later).unwrap();
+        assert_eq!((found.kind, &*found.subject, found.other_subjects), (Persistent, "b", 0));
+        tracker.end(hung);
+        assert_eq!(kind(&tracker, later), Some(Recent));
     }
 
     #[test]

@@ -9,7 +9,10 @@ use ogel_service::http::{
     described::{get, put},
     uninterrupted,
 };
-use ogel_storage_api::ownership::{Cache, CatchUp, ClaimAnswer, ClaimOrder, Node, Owner, Positions, Warmth};
+use ogel_storage_api::{
+    ownership::{Cache, CatchUp, ClaimAnswer, ClaimOrder, Node, Owner, Positions, Warmth},
+    retention::RetentionStatus,
+};
 use pageserver::{pageserver::OrderError, remote::AttachError};
 
 use super::{Routes, Server, tenant_id, unavailable};
@@ -17,6 +20,7 @@ use super::{Routes, Server, tenant_id, unavailable};
 pub(super) fn routes() -> Routes {
     Routes::default()
         .at("/v1/node", get("Get the pageserver's identity, disk usage and open tenants.", node))
+        .at("/v1/retention", get("Get the retention period, and the retired timelines without branches.", retention))
         .at(
             "/v1/tenant/{tenant}/owner",
             get("Get the newest ownership record from the object store.", owner)
@@ -62,6 +66,10 @@ async fn carry_out<T: Send + 'static>(
     order: impl Future<Output = Result<T, OrderError>> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
     uninterrupted(order).await?.map(Json).map_err(refused)
+}
+
+async fn retention(State(pageserver): Server) -> Json<RetentionStatus> {
+    Json(pageserver.retention_status())
 }
 
 async fn node(State(pageserver): Server) -> Json<Node> {
