@@ -103,7 +103,7 @@ impl Pageserver {
         failpoints::reach(failpoints::DELETION_MARKED);
         timeline.closing.begin();
         let _ingest_has_ended = timeline.ingest_running.lock().await;
-        let _no_floor_comes_after = timeline.wal_trim.lock().await;
+        let _no_floor_comes_after = timeline.gc.wal_trim.lock().await;
         let flushes = timeline.clone();
         tokio::task::spawn_blocking(move || flushes.end_flushes()).await?;
         timeline.store().drained().durable().await?;

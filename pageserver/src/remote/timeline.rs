@@ -447,7 +447,7 @@ impl TimelineStore {
     }
 
     async fn upload(&self, batch: &[Arc<Item>], was_held_up: bool) -> Result<(), Failure> {
-        let _attempt = UPLOAD.begin(Subject(self.tenant.tenant, self.timeline));
+        let _attempt = UPLOAD.begin(Subject(self.0.tenant.tenant, self.0.timeline));
         // A successor may have deleted the timeline. Layers would stay for ever, and a base would make it exist again.
         if was_held_up || self.0.tenant.is_movable() || batch.iter().any(|item| item.place.is_base()) {
             self.0.tenant.confirm().await?;

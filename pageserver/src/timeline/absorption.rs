@@ -55,7 +55,7 @@ impl Timeline {
     pub async fn release_absorbed(&self, absorbed: Option<&Timeline>) -> anyhow::Result<bool> {
         let Some(ancestor) = self.unreleased_ancestor() else { return Ok(true) };
         self.published().durable().await?;
-        if self.absorbed_link.lock().strong_count() > 0 {
+        if self.gc.absorbed_link.lock().strong_count() > 0 {
             return Ok(false);
         }
         match absorbed {

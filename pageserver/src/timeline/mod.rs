@@ -43,8 +43,8 @@ use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -65,7 +65,7 @@ pub use upkeep::{
     CheckpointError, CompactionLimits, CompactionReport, EXPORT_LEASE, FlushHelper, GcReport, LayerInfo, LayerSummary,
     LevelLimits, MergeDemand, Moment, REPLICA_LEASE, Retention, SeenTime, WalTrimReport,
 };
-use upkeep::{CheckpointRequest, Schedule, Window};
+use upkeep::{CheckpointRequest, GcState, Schedule};
 
 use crate::{
     keyspace::{Key, RunningState},
@@ -78,7 +78,7 @@ use crate::{
         tree::Tree,
     },
     manifest::{self, Edit, Lease, Manifest, TermStart, TimelineState},
-    remote::{TimelineStore, at_rest, wal_floor::Needs},
+    remote::{TimelineStore, at_rest},
 };
 
 /// Folder of the layer files within a timeline's folder.
@@ -154,8 +154,6 @@ pub struct Timeline {
     pub start_lsn: Lsn,
     /// See [`Manifest::origin`].
     pub origin: Option<manifest::Ancestor>,
-    /// The link to the ancestor that was absorbed last. It is alive while a reader has a snapshot from before that.
-    absorbed_link: Mutex<Weak<Ancestor>>,
     /// How many hold an [`InUse`] of it.
     users: AtomicUsize,
     folder: PathBuf,
@@ -168,21 +166,11 @@ pub struct Timeline {
     last_record_lsn: AtomicU64,
     waiters: Waiters,
     terms: watch::Sender<Arc<[TermStart]>>,
-    /// See [`Timeline::history_lock`].
-    history: Mutex<()>,
-    /// Where the history that is kept for its age ends.
-    window: Mutex<Window>,
-    gc_cutoff: AtomicU64,
-    /// See [`Manifest::ceiling`].
-    ceiling: AtomicU64,
-    /// Something has happened since layers were last merged.
-    compaction_due: AtomicBool,
+    pub(crate) gc: GcState,
+    /// The state of compaction.
     schedule: Schedule,
-    dropping_epochs: Mutex<()>,
     /// A frozen layer is on disk.
     layer_flushed: Notify,
-    /// A flush waits until a merge has made room for it.
-    room_wanted: AtomicBool,
     /// As readers see it; the object store follows.
     manifest: Mutex<Manifest>,
     /// Its place in the object store.
@@ -197,8 +185,6 @@ pub struct Timeline {
     pub closing: Shutdown,
     /// Held by its ingest.
     pub(crate) ingest_running: tokio::sync::Mutex<()>,
-    /// Held while archived WAL is deleted; what was needed when that was last done to its end.
-    pub(crate) wal_trim: tokio::sync::Mutex<Option<Needs>>,
 }
 
 impl Timeline {
@@ -225,7 +211,7 @@ impl Timeline {
                 ),
             },
         };
-        let window = Window::begin(state.newest_commit);
+        let gc = GcState::new(&manifest, state.newest_commit);
         let (terms, _) = watch::channel(manifest.term_history.clone().into());
         environment.open_timelines.fetch_add(1, Ordering::Relaxed);
         Ok(Arc::new(Timeline {
@@ -237,7 +223,6 @@ impl Timeline {
             wal_segment_size: manifest.wal_segment_size,
             start_lsn: manifest.start_lsn,
             origin: manifest.origin(),
-            absorbed_link: Mutex::default(),
             users: AtomicUsize::new(0),
             folder: folder.to_owned(),
             pages: environment.page_cache.timeline(manifest.tenant),
@@ -250,16 +235,9 @@ impl Timeline {
             terms,
             disk_consistent_lsn: AtomicU64::new(at.0),
             logical_size_bytes: AtomicU64::new(manifest.logical_size_bytes),
-            history: Mutex::new(()),
-            window: Mutex::new(window),
-            gc_cutoff: AtomicU64::new(manifest.gc_cutoff.0),
-            ceiling: AtomicU64::new(manifest.ceiling().0),
-            // A crash may have preceded the compaction of history that has expired.
-            compaction_due: AtomicBool::new(manifest.gc_cutoff > manifest.start_lsn),
-            schedule: Schedule::default(),
-            dropping_epochs: Mutex::new(()),
+            gc,
+            schedule: Schedule::new(&manifest),
             layer_flushed: Notify::new(),
-            room_wanted: AtomicBool::new(false),
             manifest: Mutex::new(manifest),
             store,
             flush: Mutex::new(()),
@@ -267,7 +245,6 @@ impl Timeline {
             damaged: Mutex::default(),
             closing: Shutdown::new(),
             ingest_running: tokio::sync::Mutex::default(),
-            wal_trim: tokio::sync::Mutex::default(),
         }))
     }
 
@@ -283,7 +260,7 @@ impl Timeline {
 
     /// History below it is not kept, but for branch points and leases.
     pub fn cutoff(&self) -> Lsn {
-        Lsn(self.gc_cutoff.load(Ordering::Acquire))
+        self.gc.cutoff()
     }
 
     /// How far it is in the object store; safekeepers may drop WAL below.

@@ -5,7 +5,7 @@
 //! cutoff: what the snapshot lacks, the cutoff tells.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -51,7 +51,7 @@ pub struct GcReport {
 impl Timeline {
     /// Held by whoever decides about history in several steps: creation of branches and leases, and moving the cutoff.
     pub fn history_lock(&self) -> MutexGuard<'_, ()> {
-        self.history.lock()
+        self.gc.history.lock()
     }
 
     /// Lets go of expired leases and moves the cutoff to where the retention window begins. Merges do the rest. While nothing is committed the
@@ -63,7 +63,7 @@ impl Timeline {
             self.publish(&Edit::LeaseRemoved { id: id.clone() }, &[], None)?;
         }
         let newest_commit = self.head().state.newest_commit;
-        let end = self.window.lock().advance(now, newest_commit, retention.pause());
+        let end = self.gc.window.lock().advance(now, newest_commit, retention.pause());
         let oldest_kept = Timestamp(end.0.saturating_sub(retention.window.as_micros() as i64));
         let by_bytes = Lsn(self.last_record_lsn().0.saturating_sub(retention.wal_bytes));
         let (floor, limit) = (self.cutoff(), by_bytes.min(self.disk_consistent_lsn()));
@@ -131,7 +131,7 @@ impl Timeline {
         if at > self.ceiling() {
             return Err(ReadError::Discarded { timeline: self.id, ceiling: self.ceiling() });
         }
-        let cutoff = Lsn(self.gc_cutoff.load(Ordering::Acquire));
+        let cutoff = self.cutoff();
         if at >= cutoff {
             return Ok(None);
         }

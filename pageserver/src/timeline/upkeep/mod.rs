@@ -6,7 +6,7 @@
 //! | `layer_files.rs` | the files |
 //! | `publish.rs` | the manifest names them, readers see them, the object store gets them |
 //! | `compaction/` | merges |
-//! | `gc.rs` | which history is kept; `seen_time.rs`: by what clock |
+//! | `gc.rs` | which history is kept; `seen_time.rs`: by what clock; `gc_state.rs`: its state |
 //! | `wal_trim.rs` | archived WAL that nobody needs goes |
 //! | `retirement.rs` | deleted timelines that branches still read |
 //! | `repair.rs` | restores a layer's object from the local file |
@@ -18,6 +18,7 @@ mod compaction;
 mod file_ranges;
 mod flush;
 mod gc;
+mod gc_state;
 mod layer_files;
 mod layer_list;
 mod publish;
@@ -35,10 +36,10 @@ pub use compaction::{CompactionLimits, CompactionReport, LevelLimits, MergeDeman
 pub use flush::FlushHelper;
 pub(in crate::timeline) use flush::MAX_FROZEN;
 pub use gc::{GcReport, Retention};
+pub(in crate::timeline) use gc_state::GcState;
 pub(in crate::timeline) use layer_files::open_layers;
 pub(crate) use layer_files::remove_leftovers;
 pub use layer_list::{LayerInfo, LayerSummary};
 pub use replicas::REPLICA_LEASE;
-pub(in crate::timeline) use seen_time::Window;
 pub use seen_time::{Moment, SeenTime};
 pub use wal_trim::{EXPORT_LEASE, WalTrimReport};

@@ -39,8 +39,7 @@ impl Timeline {
             *layers = Arc::new(next);
             edited
         };
-        self.ceiling.store(manifest.ceiling().0, Ordering::Release);
-        self.gc_cutoff.store(manifest.gc_cutoff.0, Ordering::Release);
+        self.gc.update_bounds(&manifest);
         self.disk_consistent_lsn.store(manifest.disk_consistent_lsn.0, Ordering::Release);
         self.checkpoint_request.flushed();
         let gone = edited.map_or_else(Vec::new, |edited| self.follow_up(&edited));
@@ -71,7 +70,7 @@ impl Timeline {
             _ => {}
         }
         if releases_history || matches!(edit, Edit::Flushed { .. } | Edit::Absorbed { .. }) {
-            self.compaction_due.store(true, Ordering::Relaxed);
+            self.schedule.request_small_compaction();
         }
     }
 

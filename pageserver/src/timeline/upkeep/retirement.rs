@@ -7,8 +7,6 @@
 //! cutoff moves to the end of the timeline. That releases the archived WAL too, which can only be deleted from its
 //! beginning.
 
-use std::sync::atomic::Ordering;
-
 use ogel_ids::Lsn;
 
 use super::Moment;
@@ -34,7 +32,7 @@ pub(super) fn without_discarded(
 impl Timeline {
     /// See [`crate::manifest::Manifest::ceiling`].
     pub(in crate::timeline) fn ceiling(&self) -> Lsn {
-        Lsn(self.ceiling.load(Ordering::Acquire))
+        self.gc.ceiling()
     }
 
     pub(crate) fn is_retired(&self) -> bool {

@@ -38,14 +38,14 @@ pub struct WalTrimReport {
 impl Timeline {
     /// Deletes the archived WAL that nobody needs, and that was archived more than `margin` before the newest. Waits during an outage of the store.
     pub async fn trim_wal(self: &Arc<Self>, margin: Duration) -> anyhow::Result<WalTrimReport> {
-        let mut trimmed_for = self.wal_trim.lock().await;
+        let mut trimmed_for = self.gc.wal_trim.lock().await;
         *trimmed_for = None;
         self.trim_wal_once(margin, &mut trimmed_for).await
     }
 
     /// The same in the background: it asks the store nothing while the needs are those of the last pass, or a pass is under way.
     pub async fn trim_wal_if_due(self: &Arc<Self>, margin: Duration) -> anyhow::Result<()> {
-        let Ok(mut trimmed_for) = self.wal_trim.try_lock() else { return Ok(()) };
+        let Ok(mut trimmed_for) = self.gc.wal_trim.try_lock() else { return Ok(()) };
         self.trim_wal_once(margin, &mut trimmed_for).await.map(drop)
     }
 

@@ -50,7 +50,7 @@ impl<'a> Worker<'a> {
         let layers = files.layers.iter().map(|layer| layer.desc.clone()).collect();
         let edit = Edit::Absorbed { ancestor: link(ancestor), next: next.as_deref().map(link), layers };
         let _no_other_jobs = self.reserve_tree()?;
-        *timeline.absorbed_link.lock() = Arc::downgrade(ancestor);
+        *timeline.gc.absorbed_link.lock() = Arc::downgrade(ancestor);
         timeline.publish(&edit, &files.layers, None)?;
         if let Some(early) = early {
             early.keep();

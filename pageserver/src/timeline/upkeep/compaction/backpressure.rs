@@ -37,9 +37,9 @@ impl Timeline {
                 .find(|(_, node)| node.stack.len() >= max_depth)
                 .map(|(keys, _)| keys);
             let Some(keys) = full.filter(|_| !self.has_levels()) else { return Ok(()) };
-            self.room_wanted.store(true, Ordering::Relaxed);
+            self.schedule.is_room_wanted.store(true, Ordering::Relaxed);
             let node = worker.wait_for_node(0, &keys.start);
-            self.room_wanted.store(false, Ordering::Relaxed);
+            self.schedule.is_room_wanted.store(false, Ordering::Relaxed);
             worker.examine(&node?, self.pace())?;
         }
     }
@@ -86,7 +86,7 @@ impl Timeline {
 
     /// Whether a flush waits for a partition. A low-priority merge then stops, and the flush merges by itself.
     pub fn is_room_wanted(&self) -> bool {
-        self.room_wanted.load(Ordering::Relaxed)
+        self.schedule.is_room_wanted.load(Ordering::Relaxed)
     }
 
     /// `Busy` while much WAL arrives for any timeline: merges would take an eighth of a bulk load's CPU time.

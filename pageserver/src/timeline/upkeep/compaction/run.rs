@@ -30,7 +30,7 @@ impl Timeline {
 
     /// Compacts a timeline without levels. While much WAL arrives, it does only what cannot wait.
     pub fn compact_small(&self, stop: Stop<'_>) -> anyhow::Result<CompactionReport> {
-        self.compaction_due.store(false, Ordering::Relaxed);
+        self.schedule.is_small_due.store(false, Ordering::Relaxed);
         Worker::run(self, stop, |worker| {
             let mut was_busy = false;
             while !self.has_levels() {
@@ -42,7 +42,7 @@ impl Timeline {
             }
             if was_busy {
                 self.schedule.request_sweep();
-                self.compaction_due.store(true, Ordering::Relaxed);
+                self.schedule.request_small_compaction();
             }
             Ok(())
         })
@@ -73,7 +73,7 @@ impl Timeline {
         }
         match self.has_levels() {
             true => self.schedule.has_work() || self.local_images_due() > 0,
-            false => self.compaction_due.load(Ordering::Relaxed),
+            false => self.schedule.is_small_due.load(Ordering::Relaxed),
         }
     }
 

@@ -3,13 +3,18 @@
 //! A job *reserves* a key range on one level. Only the holder may remove layers there or move node boundaries; flushes
 //! and pushes may still add layers on top. Jobs with different reservations run in parallel.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::{retry::Retry, rewrite::RewritePass};
 use crate::{
     keyspace::{Key, KeyRange},
+    manifest::Manifest,
     timeline::Timeline,
 };
 
@@ -27,6 +32,12 @@ pub struct Schedule {
     pub(super) retry: Mutex<Retry>,
     /// The progress of removing discarded data. Locked during each of its jobs, before any other lock.
     pub(super) discard_pass: Mutex<Option<RewritePass>>,
+    /// Whether a timeline without levels has changed since its last compaction.
+    pub(super) is_small_due: AtomicBool,
+    /// Whether a flush is waiting for compaction.
+    pub(super) is_room_wanted: AtomicBool,
+    /// Locked while expired epochs are dropped.
+    pub(super) dropping_epochs: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -62,6 +73,16 @@ impl Drop for Reservation<'_> {
 }
 
 impl Schedule {
+    pub fn new(manifest: &Manifest) -> Self {
+        // A crash may have preceded the compaction of history that has expired.
+        Self { is_small_due: AtomicBool::new(manifest.gc_cutoff > manifest.start_lsn), ..Self::default() }
+    }
+
+    /// A timeline without levels may now be worth a compaction.
+    pub fn request_small_compaction(&self) {
+        self.is_small_due.store(true, Ordering::Relaxed);
+    }
+
     /// Any node may now be worth a trim.
     pub fn request_sweep(&self) {
         let mut state = self.state.lock();

@@ -106,7 +106,7 @@ impl Worker<'_> {
 
     /// Drops the epochs that no readable LSN needs.
     pub fn drop_expired_epochs(&self) -> anyhow::Result<()> {
-        let _one_at_a_time = self.timeline.dropping_epochs.lock();
+        let _one_at_a_time = self.timeline.schedule.dropping_epochs.lock();
         let (readable, tree) = (self.timeline.manifest.lock().readable(), self.timeline.pin_tree());
         let expired = tree.epochs.iter().filter(|epoch| !readable.intersects(epoch.keys, epoch.since..epoch.until));
         let epochs: Vec<_> = expired.map(|epoch| epoch.id()).collect();
