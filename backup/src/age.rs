@@ -10,6 +10,8 @@ use pageserver::keyspace::Timestamp;
 
 /// A backup vouches for at least this much time, unless another follows sooner.
 const MIN_VOUCHED: Duration = Duration::from_secs(3600);
+/// Fewer long intervals than this may be jumps of the clock rather than a schedule.
+const MIN_LONG_INTERVALS: usize = 5;
 
 pub fn system_time(time: Timestamp) -> SystemTime {
     UNIX_EPOCH + between(Timestamp::from_unix(UNIX_EPOCH), time)
@@ -23,14 +25,22 @@ pub fn is_older(observed: &ObservedTime, created_at: SystemTime, age_s: i64) -> 
     observed.has_passed(created_at, created_at + Duration::from_secs(age_s.unsigned_abs()))
 }
 
+/// The usual time between backups, or between groups of backups. A jump of the clock does not affect a quantile.
+fn usual_interval(times: &[Timestamp]) -> Duration {
+    let mut intervals: Vec<Duration> = times.windows(2).map(|pair| between(pair[0], pair[1])).collect();
+    intervals.sort_unstable();
+    let long = &intervals[intervals.partition_point(|interval| *interval <= MIN_VOUCHED * CATCH_UP_FACTOR)..];
+    if long.len() >= MIN_LONG_INTERVALS {
+        return long[(long.len() - 1) * 2 / 3];
+    }
+    intervals.get(intervals.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+}
+
 /// What backups that began at these ascending times have observed up to `now`.
 pub fn observed(times: &[Timestamp], now: Timestamp) -> ObservedTime {
     let times = &times[..times.partition_point(|time| *time <= now)];
-    let mut intervals: Vec<Duration> = times.windows(2).map(|pair| between(pair[0], pair[1])).collect();
-    intervals.sort_unstable();
-    // With this much, rare backups still catch up with the clock. The median is not affected by a jump.
-    let median = intervals.get(intervals.len().saturating_sub(1) / 2).copied().unwrap_or_default();
-    let vouched = MIN_VOUCHED.max(median * 5 / (4 * CATCH_UP_FACTOR));
+    // With this much, rare backups still catch up with the clock.
+    let vouched = MIN_VOUCHED.max(usual_interval(times) * 5 / (4 * CATCH_UP_FACTOR));
     let (mut observed, mut previous) = (ObservedTime::default(), None);
     for time in times.iter().copied().chain([now]) {
         let running = previous.replace(time).map_or(Duration::ZERO, |previous| between(previous, time).min(vouched));
@@ -74,6 +84,13 @@ mod tests {
             let (found, by_clock) = (expired(times, 70 * DAY_S + 60), (35 * DAY_S / interval_s + 1) as usize);
             assert!((by_clock - 1..=by_clock).contains(&found), "{found} of {by_clock} at {interval_s} s");
         }
+    }
+
+    #[test]
+    fn rare_groups_of_backups_expire_on_time_despite_a_jump() {
+        let times = || (0..=10).flat_map(|week| [0, 60, 120].map(|second| week * 7 * DAY_S + second));
+        assert_eq!(expired(times(), 71 * DAY_S), 6 * 3);
+        assert_eq!(expired(times().chain([160 * DAY_S]), 160 * DAY_S + HOUR_S), 6 * 3);
     }
 
     #[test]
