@@ -15,7 +15,7 @@ from scenarios.__main__ import positive
 from years import __doc__ as description
 from years import resources
 from years.events import EVENTS
-from years.history import History
+from years.history import DAILY, History
 from years.site import Site
 
 
@@ -26,10 +26,9 @@ def run_day(history: History, without: list[str]) -> tuple[resources.Sample, lis
     began = time.monotonic()
     history.check_ledger("staging", history.staging)
     sample = {"main wake ms": 1000 * wake_s, "staging wake ms": 1000 * (time.monotonic() - began)}
-    history.reset_staging()
-    history.check_dropped_table()
-    history.back_up()
-    history.check_retention()
+    for step in DAILY:
+        if step.__name__ not in without:
+            step(history)
     sample["daily logs kB"] = (resources.log_bytes(site) - logged) / 1024
     sample |= resources.measure(site)
     # All events are drawn, so that leaving one out does not change when the others happen.
@@ -53,7 +52,7 @@ def run(site: Site, args: argparse.Namespace, samples: dict[int, resources.Sampl
             history.day += 1
     print(f"{len(samples)} days with clients;", ", ".join(f"{one.__name__} {counts[one.__name__]}" for one in EVENTS))
     if not history.is_drop_verified:
-        print("not verified, because the run is too short: that a dropped table is freed")
+        print("not verified in this run: that a dropped table is freed")
     if args.days < resources.LEAST_DAYS:
         print(f"not verified, because that takes {resources.LEAST_DAYS} days: that resource usage levels off")
     else:
@@ -63,7 +62,7 @@ def run(site: Site, args: argparse.Namespace, samples: dict[int, resources.Sampl
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="years", description=description)
-    add, events = parser.add_argument, [event.__name__ for event in EVENTS]
+    add, events = parser.add_argument, [event.__name__ for event in (*DAILY, *EVENTS)]
     add("--seed", type=int, default=random.randrange(1 << 31), help="[default: random]")
     add("--days", type=positive, default=730, help="simulated days [default: %(default)s]")
     add("--gap", type=int, choices=range(1, 9), default=8, help="most days between two days with clients [default: 8]")

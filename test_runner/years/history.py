@@ -31,7 +31,7 @@ class History:
 
     def __init__(self, site: Site, seed: int) -> None:
         self.site, self.rng, self.calendar = site, random.Random(seed), random.Random(f"calendar {seed}")
-        self.day = 0
+        self.day = self.job_bytes = 0
         # The time and the LSN of each day's commit on the branch main.
         self.commits: dict[int, tuple[float, str]] = {}
         self.staging: list[int] = []
@@ -80,10 +80,14 @@ class History:
             INSERT INTO prices SELECT i, {self.day}, repeat('x', 100) FROM generate_series(1, 2000) i
                 ON CONFLICT (id) DO UPDATE SET price = excluded.price;
             INSERT INTO ledger VALUES ({self.day})""")
-        ((position, size),) = self.site.sql("SELECT pg_current_wal_flush_lsn()::text, pg_total_relation_size('prices')")
+        ((position, self.job_bytes),) = self.site.sql(
+            "SELECT pg_current_wal_flush_lsn()::text, pg_total_relation_size('prices')"
+        )
         self.commits[self.day] = (self.site.clock.now(), position)
-        assert size < MAX_JOB_BYTES, f"the job's table is not vacuumed, and has grown to {size >> 10} kB"
         return wake_s
+
+    def check_vacuum(self) -> None:
+        assert self.job_bytes < MAX_JOB_BYTES, f"the job's table is not vacuumed, and has {self.job_bytes >> 10} kB"
 
     def reset_staging(self) -> None:
         """Undoes a mistake with a reset, which adds an ancestor to the branch."""
@@ -101,7 +105,7 @@ class History:
             self.dropped_at = site.clock.now()
         site.sql("UPDATE counters SET value = sha512(random()::text::bytea)", project="counters")
         # A real day has at least one flush. That takes real time, and matters only while the table is stored.
-        if self.dropped_at is not None and not self.is_drop_verified:
+        if self.dropped_at is not None and self.age_days(self.dropped_at) <= FREED_WITHIN_DAYS:
             ((position,),) = site.sql("SELECT pg_current_wal_flush_lsn()::text", project="counters")
             site.await_flush(self.counters_timeline, lsn(position))
 
@@ -134,3 +138,7 @@ class History:
             age = self.age_days(backup.timestamp())
             assert age >= BACKUP_DAYS - EARLY_DAYS or backup in stored, f"a backup was pruned after {age:.0f} days"
             assert age < 4 * BACKUP_DAYS or backup not in stored, f"a backup is not pruned after {age:.0f} days"
+
+
+# The steps that follow the job on every day with clients.
+DAILY = (History.check_vacuum, History.reset_staging, History.check_dropped_table, History.back_up, History.check_retention)
