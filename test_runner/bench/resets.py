@@ -35,9 +35,6 @@ def expire(cluster: Cluster) -> None:
         return cluster.http("pageserver", cluster.timeline_path())["ancestor"] is None
 
     wait_until(is_absorbed, "the ancestors are absorbed", timeout_s=3600)
-    # After a start, the control plane examines all retired timelines at once.
-    cluster.ogel("down")
-    cluster.up()
     wait_until(
         lambda: len(cluster.http("pageserver", "/v1/status")["timelines"]) == 1,
         "the ancestors are deleted",

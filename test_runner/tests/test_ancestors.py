@@ -61,10 +61,9 @@ def test_a_table_that_is_dropped_after_resets_leaves_the_store(
         return cluster.http("pageserver", cluster.timeline_path())["ancestor"] is None
 
     wait_until(has_no_ancestor, "the ancestors are absorbed")
-    # After a start, the control plane examines all retired timelines at once.
+    wait_until(lambda: len(cluster.http("pageserver", "/v1/status")["timelines"]) == 1, "the ancestors are deleted")
     cluster.ogel("down")
     cluster.up()
-    wait_until(lambda: len(cluster.http("pageserver", "/v1/status")["timelines"]) == 1, "the ancestors are deleted")
     wait_until(lambda: has_no_ancestor() and layer_megabytes(cluster) < 15, "the table is freed")
     assert cluster.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'of_the_first_state'") == [(0,)]
     add_row_and_reset(cluster, 4)

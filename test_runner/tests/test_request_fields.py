@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -162,3 +163,18 @@ def test_new_computes_get_the_idle_timeout_of_their_project(api: Api) -> None:
         api.ask("POST", f"{path}/branches", {"endpoints": [{"type": "read_write", **own}]})
     timeouts = [endpoint["suspend_timeout_seconds"] for endpoint in api.ask("GET", f"{path}/endpoints")["endpoints"]]
     assert sorted(timeouts) == [77, 77, 88]
+
+
+def test_a_project_is_not_promised_more_history_than_the_cluster_retains(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OGEL_RETENTION_S", "3600")
+    api = Api(make_cluster().up("--no-compute"))
+    path = f"/projects/{api.create('shop')['project']['id']}"
+    too_long = {"project": {"history_retention_seconds": 3601}}
+    assert status(api, "POST", "/projects", too_long) == NOT_ALLOWED
+    assert status(api, "PATCH", path, too_long) == NOT_ALLOWED
+    assert api.ask("GET", path)["project"]["history_retention_seconds"] == 3600
+    for seconds in (60, 3600):
+        changed = api.ask("PATCH", path, {"project": {"history_retention_seconds": seconds}})
+        assert changed["project"]["history_retention_seconds"] == seconds
