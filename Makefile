@@ -331,11 +331,12 @@ bench-replica: postgres-all ext build-rust ## A replica's start time, its lag co
 bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase by phase; BENCH_ARGS="--wal-mb 15" is the worst case
 bench-commit: postgres-all ext build-rust ## Commit latency, compared with stock synchronous replication
 bench-compute: postgres-all ext build-rust ## Bulk load, cached reads, index build and cold scan, compared with stock PostgreSQL (BENCH_ARGS="--scale 10")
+bench-project: postgres-all ext build-rust ## TPC-H, access paths and sysbench on a default project, compared with stock: on a new branch, warm, and after a wake (BENCH_ARGS=--help)
 bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-like workload on a large database, compared with stock; BENCH_ARGS=--help lists the options
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases encryption failover tenants wake replica coldstart commit compute scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases encryption failover tenants wake replica coldstart commit compute project scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

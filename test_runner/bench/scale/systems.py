@@ -37,6 +37,14 @@ def directory_mb(directory: Path) -> float:
     return int(subprocess.run(["du", "-sk", directory], capture_output=True).stdout.split()[0]) / 1024
 
 
+def start_relay(scratch: Path, listener: socket.socket, port: int, delay_ms: float) -> subprocess.Popen[bytes]:
+    """Forwards the listener's connections to a loopback port, and delays their requests."""
+    program = scratch / "delay_relay"
+    if not program.exists():
+        subprocess.run(["cc", "-O2", "-o", program, Path(__file__).with_name("delay_relay.c")], check=True)
+    return subprocess.Popen([program, str(port), str(round(delay_ms * 1000))], stdin=listener.fileno())
+
+
 class OgelBase:
     """A local cluster with a delayed object store and, optionally, a delayed pageserver."""
 
@@ -100,13 +108,10 @@ class OgelBase:
         return sum(found["pageserver_layers_compacted_bytes_total"].values.values())
 
     def delay_pageserver(self) -> None:
-        program = self.scratch / "delay_relay"
-        if not program.exists():
-            subprocess.run(["cc", "-O2", "-o", program, Path(__file__).with_name("delay_relay.c")], check=True)
-        port, delay_us = self.cluster.config()["pageserver"]["pg_port"], round(self.options.network_ms * 1000)
+        port = self.cluster.config()["pageserver"]["pg_port"]
         with socket.create_server(("127.0.0.1", 0)) as listener:
             address = f"127.0.0.1:{listener.getsockname()[1]}"
-            self.relay = subprocess.Popen([program, str(port), str(delay_us)], stdin=listener.fileno())
+            self.relay = start_relay(self.scratch, listener, port, self.options.network_ms)
         with self.cluster.connect() as connection:
             # The supervisor may rewrite postgresql.conf at any time.
             data = Path(row(connection, "SHOW data_directory")[0])

@@ -1,0 +1,1 @@
+"""A project with default settings, compared with stock PostgreSQL (`make bench-project`)."""
