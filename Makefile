@@ -21,6 +21,7 @@ EACH_MAJOR = set -e; for major in $(sort $(PG_MAJOR) $(PG_MAJORS)); do export OG
 export OGEL_PG_MAJOR := $(PG_MAJOR)
 PYTHON = $(shell test_runner/venv path)
 MODULE = PYTHONPATH=test_runner $(PYTHON) -m
+TWIN = $(MODULE) twin $(if $(FILE_CACHE),--file-cache $(FILE_CACHE))
 PYTEST_ARGS ?=
 SEED ?=
 N ?= 2000
@@ -221,20 +222,20 @@ tap: postgres ext build-rust ## PostgreSQL 17's TAP tests on a compute, and agai
 	OGEL_PG_MAJOR=17 $(MODULE) suites.tap $(SUITES)
 	OGEL_PG_MAJOR=17 $(MODULE) suites.tap --kill --caches tiny $(or $(SUITES),contrib modules recovery subscription)
 
-twin: postgres-all ext build-rust ## Random workloads with crashes, compared with stock PostgreSQL: N=200 seeds from FIRST=1, or one SEED= (STATEMENTS=)
-	$(MODULE) twin $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
+twin: postgres-all ext build-rust ## Random workloads with crashes, compared with stock PostgreSQL: N=200 seeds from FIRST=1, or one SEED= (STATEMENTS=, FILE_CACHE=8MB)
+	$(TWIN) $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 twin-proxy: postgres ext build-rust ## Random driver sessions, directly and through a proxy that keeps changing their server (N=500, FIRST=, SEED=, STATEMENTS=)
-	$(MODULE) twin --proxy $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),500,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
+	$(TWIN) --proxy $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),500,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 twin-upgrade: postgres-all ext build-rust ## Random workloads across an upgrade from 17 to 18, compared with stock pg_upgrade (N=30, FIRST=, SEED=, STATEMENTS=)
-	$(MODULE) twin --upgrade $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),30,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
+	$(TWIN) --upgrade $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),30,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 twin-replica: postgres-all ext build-rust ## Random workloads on a replica, compared with a stock standby (BUFFERS="16MB 1GB", N=50, FIRST=, SEED=, STATEMENTS=)
-	for buffers in $(or $(BUFFERS),16MB 1GB); do $(MODULE) twin --replica $$buffers $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),50,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS)) || exit 1; done
+	for buffers in $(or $(BUFFERS),16MB 1GB); do $(TWIN) --replica $$buffers $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),50,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS)) || exit 1; done
 
 restless: postgres-all ext build-rust ## Random workloads with page evictions, cancellations and branching (N=200, FIRST=, SEED=, STATEMENTS=)
-	$(MODULE) twin --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
+	$(TWIN) --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs
 	$(CARGO) build --profile $(OGEL_PROFILE) -p walcheck

@@ -17,6 +17,7 @@
 
 #include "disposable.h"
 #include "extension_workers.h"
+#include "file_cache.h"
 #include "fork.h"
 #include "guc.h"
 #include "page_address.h"
@@ -221,9 +222,9 @@ define_limits(void)
 							PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.file_cache_size",
 							"Size of the local file cache.",
-							"Rounded up to sixteenths of \"ogel.file_cache_max_size\".  0 turns it off.",
+							"Rounded up to a step of at most a sixteenth of \"ogel.file_cache_max_size\".  0 turns it off.",
 							&ogel_file_cache_size, 512, 0, LARGEST_FILE_CACHE_MB,
-							PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
+							PGC_SIGHUP, GUC_UNIT_MB, NULL, file_cache_resize, NULL);
 	DefineCustomIntVariable("ogel.hot_pages",
 							"Number of recently used pages to prewarm after a restart.",
 							"0 disables prewarming.",

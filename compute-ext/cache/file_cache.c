@@ -28,10 +28,10 @@
  * 4. A replica that skips a record drops its pages, as a writer would replace
  *	  them: after it has raised their last-written LSN (replay.c).
  *
- * The memory is fixed at start: set-associative, way w of set s lies at block
- * w * nsets + s of the file.  Fewer ways are used when ogel.file_cache_size
- * shrinks, and the end of the file is cut off, so that resizing needs no
- * restart.  Each set evicts by a clock of its own; an entry starts without a
+ * file_cache_table.h describes the layout.  Fewer ways are used when
+ * ogel.file_cache_size shrinks, and the end of the file is cut off.
+ *
+ * Each set evicts by a clock of its own; an entry starts without a
  * use, so that one large scan does not displace what is read again and again.
  * A sequential scan of a relation larger than the cache takes free places only:
  * it would push out its own pages before it comes again, and write all the
@@ -72,25 +72,46 @@ typedef struct Held
 	LWLock	   *lock;			/* of its set */
 	off_t		offset;			/* in the file */
 	pg_crc32c	checksum;
-	int			position;		/* of its page among the caller's buffers */
+	int			index;			/* of its page among the caller's buffers */
 } Held;
 
 StaticAssertDecl(FILE_CACHE_MAX_BLOCKS <= PG_IOV_MAX, "a run is read in one call");
 
 /* Where this process found a free place last */
-static const CacheSet *last_set = NULL;
+static uint64 last_position = 0;
 static uint32 last_way = 0;
 
-static void
-hold(Held *held, const CacheSet *set, CacheEntry *entry, LWLock *lock, int position)
+static uint32
+set_number(const CacheEntry *entry)
 {
-	off_t		way = entry - set->entries;
+	return ((const char *) entry - (const char *) cache_table->sets) / sizeof(CacheSet);
+}
 
+/* The block of the file that belongs to an entry */
+static uint64
+block_of(const CacheEntry *entry)
+{
+	uint32		number = set_number(entry);
+	uint32		segment = segment_of(number);
+	uint32		way = segment * WAYS + (entry - cache_table->sets[number].entries);
+
+	return blocks_before(way) + number - sets_before(segment);
+}
+
+static CacheSet *
+set_of(uint64 position, uint32 segment)
+{
+	return &cache_table->sets[number_of(position, segment)];
+}
+
+static void
+hold(Held *held, CacheEntry *entry, LWLock *lock, int index)
+{
 	held->entry = entry;
 	held->lock = lock;
-	held->offset = (way * cache_table->nsets + (set - cache_table->sets)) * (off_t) BLCKSZ;
+	held->offset = (off_t) block_of(entry) * BLCKSZ;
 	held->checksum = entry->checksum;
-	held->position = position;
+	held->index = index;
 }
 
 /* How many of them, from the first on, lie one behind the other in the file? */
@@ -109,7 +130,7 @@ fill_iovec(struct iovec *pages, const Held *held, int nheld, void *const *buffer
 {
 	for (int i = 0; i < nheld; i++)
 	{
-		pages[i].iov_base = buffers[held[i].position];
+		pages[i].iov_base = buffers[held[i].index];
 		pages[i].iov_len = BLCKSZ;
 	}
 }
@@ -127,34 +148,49 @@ is_free(CacheEntry *entry)
  * system can take minutes to delete that many.
  */
 static uint32
-find_free_way(CacheSet *set, uint32 nways)
+find_free_way(uint64 position, uint32 nways)
 {
-	uint32		way = 0;
+	CacheSet   *set = NULL;
 
-	if (last_set != NULL && set == last_set + 1 && last_way < nways && is_free(&set->entries[last_way]))
+	if (position == last_position + 1 && last_way < nways &&
+		is_free(&set_of(position, last_way / WAYS)->entries[last_way % WAYS]))
 		return last_way;
-	while (way < nways && !is_free(&set->entries[way]))
-		way++;
-	return way;
+	for (uint32 way = 0; way < nways; way++)
+	{
+		if (way % WAYS == 0)
+			set = set_of(position, way / WAYS);
+		if (is_free(&set->entries[way % WAYS]))
+			return way;
+	}
+	return nways;
 }
 
 /*
- * An entry to be overwritten, or NULL when all are busy, or taken and there is
- * to be no victim.  Caller holds the set's lock exclusively.
+ * Records a miss in a full set, and returns whether the same page was among its
+ * latest misses.  Caller holds the set's lock exclusively.
  */
-static CacheEntry *
-find_place(CacheSet *set, bool passing)
+static bool
+record_miss(CacheSet *set, uint64 position, uint32 history)
 {
-	uint32		nways = pg_atomic_read_u32(&cache_table->nways);
-	uint32		way = find_free_way(set, nways);
+	uint16		hash = murmurhash32((uint32) position) | 1;
+	uint32		length = Min(history, MAX_REJECTED);
 
-	if (way < nways)
-	{
-		last_set = set;
-		last_way = way;
-		return &set->entries[way];
-	}
-	for (uint32 step = 0; !passing && step < nways * (LARGEST_USAGE + 1); step++)
+	for (uint32 i = 0; i < length; i++)
+		if (set->rejected[i] == hash)
+		{
+			set->rejected[i] = 0;
+			return true;
+		}
+	set->next_rejected = (set->next_rejected + 1) % length;
+	set->rejected[set->next_rejected] = hash;
+	return false;
+}
+
+/* Frees one of the set's first nways entries; NULL when all are busy. */
+static CacheEntry *
+evict(CacheSet *set, uint32 nways)
+{
+	for (uint32 step = 0; step < nways * (LARGEST_USAGE + 1); step++)
 	{
 		CacheEntry *entry = &set->entries[set->hand % nways];
 
@@ -170,6 +206,43 @@ find_place(CacheSet *set, bool passing)
 		entry->usage--;
 	}
 	return NULL;
+}
+
+/*
+ * An entry to be overwritten, or NULL when the page is not admitted.  Caller
+ * holds the position's lock exclusively.
+ */
+static CacheEntry *
+find_place(uint64 position, Admission admission)
+{
+	uint32		nways = pg_atomic_read_u32(&cache_table->nways);
+	uint32		way = find_free_way(position, nways);
+	uint64		capacity = blocks_before(nways);
+	uint32		segment;
+	CacheSet   *set;
+
+	if (way < nways)
+	{
+		last_position = position;
+		last_way = way;
+		return &set_of(position, way / WAYS)->entries[way % WAYS];
+	}
+	if (nways == 0 || admission == ADMIT_IF_FREE)
+		return NULL;
+
+	/* Segments take evictions in proportion to their ways' sizes. */
+	segment = segment_of(murmurhash64(position / SETS_PER_LOCK) % capacity / WAYS);
+	set = set_of(position, segment);
+	nways = Min(nways - segment * WAYS, WAYS);
+
+	/*
+	 * The history covers as many misses as shared buffers and this cache hold
+	 * together, since a page cannot miss again while it is in shared buffers.
+	 */
+	if (admission == ADMIT_AT_SECOND_MISS &&
+		!record_miss(set, position, nways + (uint64) NBuffers * nways / capacity + 1))
+		return NULL;
+	return evict(set, nways);
 }
 
 /* Is there a cache to be used by this process now? */
@@ -191,12 +264,11 @@ usable(void)
 bool
 file_cache_contains(const RelFork *key, BlockNumber blocknum)
 {
-	LWLock	   *lock;
 	CacheEntry *entry;
 
 	if (!usable())
 		return false;
-	entry = find(set_of(key, blocknum, &lock), key, blocknum);
+	entry = find(position_of(key, blocknum), key, blocknum);
 	return entry != NULL && entry->state == ENTRY_VALID;
 }
 
@@ -215,27 +287,26 @@ drop_damaged(CacheEntry *entry, LWLock *lock, const RelFork *key, BlockNumber bl
 static int
 pin(Held *held, const RelFork *key, BlockNumber first, uint64 wanted)
 {
-	uint32		number = number_of(key, first);
+	uint64		position = position_of(key, first);
 	LWLock	   *locked = NULL;
 	int			nheld = 0;
 
-	for (int i = 0; i < FILE_CACHE_MAX_BLOCKS && wanted >> i != 0; i++, number = next_number(number))
+	for (int i = 0; i < FILE_CACHE_MAX_BLOCKS && wanted >> i != 0; i++, position++)
 	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
+		LWLock	   *lock = lock_of(position);
 		CacheEntry *entry;
 
 		if ((wanted >> i & 1) == 0)
 			continue;
 		change_lock(&locked, lock, LW_SHARED);
-		entry = find(set, key, first + i);
+		entry = find(position, key, first + i);
 		if (entry == NULL || entry->state != ENTRY_VALID)
 			continue;
 		pg_atomic_fetch_add_u32(&entry->pins, 1);
 		/* a lost increment among readers does no harm */
 		if (entry->usage < LARGEST_USAGE)
 			entry->usage++;
-		hold(&held[nheld++], set, entry, lock, i);
+		hold(&held[nheld++], entry, lock, i);
 	}
 	change_lock(&locked, NULL, LW_SHARED);
 	return nheld;
@@ -253,13 +324,13 @@ read_run(const RelFork *key, BlockNumber first, void *const *buffers, const Held
 	nread = file_cache_io_read(held->offset, pages, nheld);
 	for (int i = 0; i < nheld; i++)
 	{
-		BlockNumber blocknum = first + held[i].position;
+		BlockNumber blocknum = first + held[i].index;
 		bool		good = i < nread &&
 			EQ_CRC32C(held[i].checksum, file_cache_io_checksum(key, blocknum, pages[i].iov_base));
 
 		pg_atomic_fetch_sub_u32(&held[i].entry->pins, 1);
 		if (good)
-			found |= UINT64CONST(1) << held[i].position;
+			found |= UINT64CONST(1) << held[i].index;
 		else
 		{
 			pg_atomic_fetch_add_u64(i < nread ? &cache_table->bad_checksums : &cache_table->io_errors, 1);
@@ -305,9 +376,9 @@ file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers, ui
  * the set's lock exclusively.
  */
 static CacheEntry *
-reserve(CacheSet *set, const RelFork *key, BlockNumber blocknum, bool passing)
+reserve(uint64 position, const RelFork *key, BlockNumber blocknum, Admission admission)
 {
-	CacheEntry *entry = find(set, key, blocknum);
+	CacheEntry *entry = find(position, key, blocknum);
 
 	if (entry != NULL)
 	{
@@ -316,17 +387,17 @@ reserve(CacheSet *set, const RelFork *key, BlockNumber blocknum, bool passing)
 		discard(entry);
 		/* somebody is at work at its place, which therefore has to be left */
 		if (entry->state != ENTRY_FREE || pg_atomic_read_u32(&entry->pins) != 0 ||
-			entry - set->entries >= pg_atomic_read_u32(&cache_table->nways))
+			block_of(entry) >= file_cache_capacity())
 			return NULL;
 		entry->usage = usage;
 	}
 	else
 	{
-		if (pg_atomic_read_u32(&cache_table->nways) == 0 || (entry = find_place(set, passing)) == NULL)
+		if ((entry = find_place(position, admission)) == NULL)
 			return NULL;
 		entry->usage = 0;
 	}
-	*group_populated(set - cache_table->sets) = true;
+	*group_populated(set_number(entry)) = true;
 	entry->key = *key;
 	entry->blocknum = blocknum;
 	entry->state = ENTRY_WRITING;
@@ -379,45 +450,26 @@ void
 file_cache_write(const RelFork *key, BlockNumber blocknum, const void *page)
 {
 	LWLock	   *lock;
-	CacheSet   *set;
+	uint64		position;
 	CacheEntry *entry;
 	Held		held;
 	void	   *buffer = unconstify(void *, page);
 
 	if (!usable())
+	{
+		/* A cache of size 0 may not have been emptied yet (hazard F1). */
+		file_cache_drop(key, blocknum, blocknum + 1);
 		return;
-	set = set_of(key, blocknum, &lock);
+	}
+	position = position_of(key, blocknum);
+	lock = lock_of(position);
 	LWLockAcquire(lock, LW_EXCLUSIVE);
-	entry = reserve(set, key, blocknum, false);
+	entry = reserve(position, key, blocknum, ADMIT_ALWAYS);
 	LWLockRelease(lock);
 	if (entry == NULL)
 		return;
-	hold(&held, set, entry, lock, 0);
+	hold(&held, entry, lock, 0);
 	write_run(&buffer, &held, 1);
-}
-
-/*
- * Records a miss in a full set, and returns whether the same page missed
- * recently.  The history covers as many misses as shared buffers and this cache
- * hold together, since a page cannot miss again while it is in shared buffers.
- * Caller holds the set's lock exclusively.
- */
-static bool
-record_miss(CacheSet *set, const RelFork *key, BlockNumber blocknum)
-{
-	uint16		hash = murmurhash32(murmurhash32(key->relNumber) + blocknum) | 1;
-	uint32		length = pg_atomic_read_u32(&cache_table->nways) + NBuffers / cache_table->nsets + 1;
-
-	length = Min(length, MAX_REJECTED);
-	for (uint32 i = 0; i < length; i++)
-		if (set->rejected[i] == hash)
-		{
-			set->rejected[i] = 0;
-			return true;
-		}
-	set->next_rejected = (set->next_rejected + 1) % length;
-	set->rejected[set->next_rejected] = hash;
-	return false;
 }
 
 /*
@@ -427,18 +479,17 @@ record_miss(CacheSet *set, const RelFork *key, BlockNumber blocknum)
  */
 static int
 reserve_for_answers(Held *held, const RelFork *key, BlockNumber first, uint64 answered,
-					const XLogRecPtr *not_modified_since, bool passing)
+					const XLogRecPtr *not_modified_since, Admission admission)
 {
-	uint32		number = number_of(key, first);
+	uint64		position = position_of(key, first);
 	BlockNumber last = first + pg_leftmost_one_pos64(answered);
 	LWLock	   *locked = NULL;
 	XLogRecPtr	last_written = InvalidXLogRecPtr;
 	int			nheld = 0;
 
-	for (int i = 0; i < FILE_CACHE_MAX_BLOCKS && answered >> i != 0; i++, number = next_number(number))
+	for (int i = 0; i < FILE_CACHE_MAX_BLOCKS && answered >> i != 0; i++, position++)
 	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
+		LWLock	   *lock = lock_of(position);
 		CacheEntry *entry;
 
 		if ((answered >> i & 1) == 0)
@@ -449,15 +500,13 @@ reserve_for_answers(Held *held, const RelFork *key, BlockNumber first, uint64 an
 			last_written = lwlsn_of_pages(key, first + i, last);
 		}
 		/* a version kept by a writer is at least as new */
-		if (find(set, key, first + i) != NULL ||
+		if (find(position, key, first + i) != NULL ||
 			(last_written > not_modified_since[i] &&
 			 lwlsn_of_page(key, first + i) > not_modified_since[i]))
 			continue;
-		entry = reserve(set, key, first + i, true);
-		if (entry == NULL && !passing && record_miss(set, key, first + i))
-			entry = reserve(set, key, first + i, false);
+		entry = reserve(position, key, first + i, admission);
 		if (entry != NULL)
-			hold(&held[nheld++], set, entry, lock, i);
+			hold(&held[nheld++], entry, lock, i);
 	}
 	change_lock(&locked, NULL, LW_EXCLUSIVE);
 	return nheld;
@@ -465,16 +514,16 @@ reserve_for_answers(Held *held, const RelFork *key, BlockNumber first, uint64 an
 
 void
 file_cache_write_answers(const RelFork *key, BlockNumber first, void *const *buffers,
-						 uint64 answered, const XLogRecPtr *not_modified_since, bool passing)
+						 uint64 answered, const XLogRecPtr *not_modified_since, Admission admission)
 {
 	Held		held[FILE_CACHE_MAX_BLOCKS];
 	int			nheld;
 	int			length;
 
 	if (answered == 0 || !usable() ||
-		(passing && pg_atomic_read_u64(&cache_table->used) >= file_cache_capacity()))
+		(admission == ADMIT_IF_FREE && pg_atomic_read_u64(&cache_table->used) >= file_cache_capacity()))
 		return;
-	nheld = reserve_for_answers(held, key, first, answered, not_modified_since, passing);
+	nheld = reserve_for_answers(held, key, first, answered, not_modified_since, admission);
 	for (int i = 0; i < nheld; i += length)
 	{
 		length = run_length(held + i, nheld - i);

@@ -13,7 +13,15 @@
 
 extern void file_cache_shmem_request(void);
 extern void file_cache_shmem_init(void);
-extern void file_cache_resize(void);
+extern void file_cache_resize(int size_mb, void *extra);
+
+/* When a page may evict another */
+typedef enum Admission
+{
+	ADMIT_ALWAYS,
+	ADMIT_AT_SECOND_MISS,
+	ADMIT_IF_FREE,
+} Admission;
 
 /* Blocks of one call: each has a bit */
 #define FILE_CACHE_MAX_BLOCKS	32
@@ -28,11 +36,10 @@ extern void file_cache_write(const RelFork *key, BlockNumber blocknum, const voi
 /*
  * What the page server answered when it was asked for not_modified_since, one
  * for each block, as buffers are; those whose bits are set in answered.
- * Passing: they take nobody's place.
  */
 extern void file_cache_write_answers(const RelFork *key, BlockNumber first, void *const *buffers,
 									 uint64 answered, const XLogRecPtr *not_modified_since,
-									 bool passing);
+									 Admission admission);
 
 /* Blocks that fit */
 extern uint64 file_cache_capacity(void);

@@ -20,12 +20,11 @@ drop_matching(EntryFilter is_wanted, const void *context)
 {
 	LWLock	   *locked = NULL;
 
-	for (uint32 number = 0; number < cache_table->nsets; number++)
+	for (uint32 number = 0; number < sets_reached(); number++)
 	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
+		CacheSet   *set = &cache_table->sets[number];
 
-		change_lock(&locked, lock, LW_EXCLUSIVE);
+		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
 		for (int way = 0; way < WAYS && *group_populated(number); way++)
 		{
 			CacheEntry *entry = &set->entries[way];
@@ -63,26 +62,25 @@ void
 file_cache_drop(const RelFork *key, BlockNumber begin, BlockNumber end)
 {
 	LWLock	   *locked = NULL;
-	uint32		number;
+	uint64		position;
 
-	if (cache_table == NULL || pg_atomic_read_u64(&cache_table->used) == 0 || begin >= end)
+	/* An empty cache needs the locks too: a page may be about to enter it. */
+	if (cache_table == NULL || begin >= end)
 		return;
-	if (end - begin > cache_table->nsets)
+	if (end - begin > sets_reached())
 	{
 		ForkEnd		fork_end = {key, begin};
 
 		drop_matching(is_of_fork_end, &fork_end);
 		return;
 	}
-	number = number_of(key, begin);
-	for (BlockNumber blocknum = begin; blocknum < end; blocknum++, number = next_number(number))
+	position = position_of(key, begin);
+	for (BlockNumber blocknum = begin; blocknum < end; blocknum++, position++)
 	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
 		CacheEntry *entry;
 
-		change_lock(&locked, lock, LW_EXCLUSIVE);
-		entry = find(set, key, blocknum);
+		change_lock(&locked, lock_of(position), LW_EXCLUSIVE);
+		entry = find(position, key, blocknum);
 		if (entry != NULL)
 			discard(entry);
 	}

@@ -89,7 +89,7 @@ file_cache_io_write(off_t offset, struct iovec *pages, int npages)
 bool
 file_cache_io_cut(off_t size)
 {
-	return is_open() && ftruncate(file, size) == 0;
+	return is_open() && (lseek(file, 0, SEEK_END) <= size || ftruncate(file, size) == 0);
 }
 
 pg_crc32c

@@ -11,18 +11,28 @@
 #include "file_cache_io.h"
 #include "file_cache_table.h"
 #include "guc.h"
+#include "miscadmin.h"
 #include "storage/shmem.h"
 #include "utils/guc.h"
 
 #define TRANCHE_NAME	"OgelFileCache"
 #define BLOCKS_PER_MB	(1024 * 1024 / BLCKSZ)
+#define MAX_FIRST_SEGMENT_MB	1024
 
 CacheTable *cache_table = NULL;
 
+/* Segments after the first */
+static uint32
+doublings(void)
+{
+	return pg_ceil_log2_32((ogel_file_cache_max_size + MAX_FIRST_SEGMENT_MB - 1) / MAX_FIRST_SEGMENT_MB);
+}
+
+/* At the maximum size; rounded up, so that each segment has whole sets */
 static uint32
 set_count(void)
 {
-	return Max((uint32) ogel_file_cache_max_size * BLOCKS_PER_MB / WAYS, 1);
+	return TYPEALIGN(1 << doublings(), (uint32) ogel_file_cache_max_size * (BLOCKS_PER_MB / WAYS));
 }
 
 static Size
@@ -53,9 +63,22 @@ file_cache_shmem_request(void)
 static uint32
 ways_for(int size_mb)
 {
-	if (size_mb >= ogel_file_cache_max_size)
-		return WAYS;
-	return (uint32) (((uint64) size_mb * WAYS + ogel_file_cache_max_size - 1) / ogel_file_cache_max_size);
+	uint32		nways = 0;
+
+	while (blocks_before(nways) < (uint64) Min(size_mb, ogel_file_cache_max_size) * BLOCKS_PER_MB)
+		nways++;
+	return nways;
+}
+
+/* Returns the previous number of ways. */
+static uint32
+use_ways(uint32 nways)
+{
+	uint32		nsegments = (nways + WAYS - 1) / WAYS;
+
+	if (nsegments > pg_atomic_read_u32(&cache_table->nsegments))
+		pg_atomic_write_u32(&cache_table->nsegments, nsegments);
+	return pg_atomic_exchange_u32(&cache_table->nways, nways);
 }
 
 /* Runs in the postmaster, in the data folder. */
@@ -78,52 +101,52 @@ file_cache_shmem_init(void)
 	 * cache.
 	 */
 	cache_table->locks = GetNamedLWLockTranche(TRANCHE_NAME);
-	cache_table->nsets = set_count();
-	cache_table->populated = (bool *) &cache_table->sets[cache_table->nsets];
-	pg_atomic_init_u32(&cache_table->nways, ways_for(ogel_file_cache_size));
+	cache_table->base_sets = set_count() >> doublings();
+	cache_table->populated = (bool *) &cache_table->sets[set_count()];
+	(void) use_ways(ways_for(ogel_file_cache_size));
 }
 
 /* Takes the ways from nways on out of use. */
 static void
 empty_ways(uint32 nways)
 {
-	for (uint32 number = 0; number < cache_table->nsets; number++)
-	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
+	LWLock	   *locked = NULL;
 
-		LWLockAcquire(lock, LW_EXCLUSIVE);
-		for (uint32 way = nways; way < WAYS && *group_populated(number); way++)
-			discard(&set->entries[way]);
-		LWLockRelease(lock);
+	for (uint32 number = sets_before(nways / WAYS); number < sets_reached(); number++)
+	{
+		uint32		first = segment_of(number) == nways / WAYS ? nways % WAYS : 0;
+
+		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
+		for (uint32 way = first; way < WAYS && *group_populated(number); way++)
+			discard(&cache_table->sets[number].entries[way]);
 	}
+	change_lock(&locked, NULL, LW_EXCLUSIVE);
 }
 
 /*
- * Acts on a changed setting.  The state keeper alone does: other processes may
- * have read an older value, and parallel workers begin with the default.
+ * The assign hook of ogel.file_cache_size.  Only one process acts on it,
+ * because others may have read an older value, and parallel workers begin with
+ * the default.  That is the background writer, which replicas have too.
  */
 void
-file_cache_resize(void)
+file_cache_resize(int size_mb, void *extra)
 {
 	uint32		nways;
-	uint32		before;
 
-	if (cache_table == NULL)
+	if (cache_table == NULL || !AmBackgroundWriterProcess())
 		return;
-	nways = ways_for(ogel_file_cache_size);
-	before = pg_atomic_exchange_u32(&cache_table->nways, nways);
-	if (nways >= before)
+	nways = ways_for(size_mb);
+	if (use_ways(nways) <= nways)
 		return;
 	empty_ways(nways);
-	if (!file_cache_io_cut((off_t) nways * cache_table->nsets * BLCKSZ))
+	if (!file_cache_io_cut((off_t) blocks_before(nways) * BLCKSZ))
 		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
 }
 
 uint64
 file_cache_capacity(void)
 {
-	return cache_table == NULL ? 0 : (uint64) pg_atomic_read_u32(&cache_table->nways) * cache_table->nsets;
+	return cache_table == NULL ? 0 : blocks_before(pg_atomic_read_u32(&cache_table->nways));
 }
 
 void
@@ -131,10 +154,9 @@ file_cache_visit(FileCacheVisitor visit, void *context)
 {
 	if (cache_table == NULL || pg_atomic_read_u64(&cache_table->used) == 0)
 		return;
-	for (uint32 number = 0; number < cache_table->nsets; number++)
+	for (uint32 number = 0; number < sets_reached(); number++)
 	{
-		LWLock	   *lock;
-		CacheSet   *set = set_at(number, &lock);
+		CacheSet   *set = &cache_table->sets[number];
 
 		for (int way = 0; way < WAYS && *group_populated(number); way++)
 		{
@@ -153,7 +175,7 @@ file_cache_stats(void)
 
 	if (cache_table == NULL)
 		return stats;
-	stats.size_bytes = (uint64) pg_atomic_read_u32(&cache_table->nways) * cache_table->nsets * BLCKSZ;
+	stats.size_bytes = file_cache_capacity() * BLCKSZ;
 	stats.used_bytes = pg_atomic_read_u64(&cache_table->used) * BLCKSZ;
 	stats.hits = pg_atomic_read_u64(&cache_table->hits);
 	stats.misses = pg_atomic_read_u64(&cache_table->misses);

@@ -5,6 +5,15 @@
  *
  * Of the file cache's own files only.  Others use file_cache.h.
  *
+ * The cache consists of set-associative segments.  The first has at most 1 GB,
+ * and each further one is as large as all before it.  A page maps to one set
+ * in each segment, and has an entry in at most one of them.  These sets share
+ * a lock, because their numbers are equal modulo the first segment's size.
+ *
+ * Ways are numbered across segments, in the order in which they lie in the
+ * file, and the first nways are in use.  So resizing moves no page, and neither
+ * the size of a step nor the memory in use grows with the maximum size.
+ *
  *-------------------------------------------------------------------------
  */
 #ifndef OGEL_FILE_CACHE_TABLE_H
@@ -12,6 +21,7 @@
 
 #include "common/hashfn.h"
 #include "port/atomics.h"
+#include "port/pg_bitutils.h"
 #include "port/pg_crc32c.h"
 #include "relfork.h"
 #include "storage/lwlock.h"
@@ -66,7 +76,8 @@ typedef struct DroppedRelations
 typedef struct CacheTable
 {
 	LWLockPadded *locks;		/* NLOCKS */
-	uint32		nsets;
+	uint32		base_sets;		/* in the first segment */
+	pg_atomic_uint32 nsegments; /* ever in use; raised before nways */
 	bool	   *populated;		/* see group_populated() */
 	pg_atomic_uint32 nways;		/* in use; read under a set's lock */
 	pg_atomic_uint64 used;		/* entries that are not free */
@@ -88,42 +99,68 @@ extern CacheTable *cache_table;
  * same number of them.  Scattered by a hash, a tenth of a table that fits just
  * so would find its set full, and in such sets a scan finds nothing again.
  */
+static inline uint64
+position_of(const RelFork *key, BlockNumber blocknum)
+{
+	return (uint64) hash_bytes((const unsigned char *) key, sizeof(RelFork)) + blocknum;
+}
+
+/* The number of the segment's first set */
 static inline uint32
-number_of(const RelFork *key, BlockNumber blocknum)
+sets_before(uint32 segment)
 {
-	uint32		start = hash_bytes((const unsigned char *) key, sizeof(RelFork));
-
-	return ((uint64) start + blocknum) % cache_table->nsets;
+	return segment == 0 ? 0 : cache_table->base_sets << (segment - 1);
 }
 
-static inline CacheSet *
-set_at(uint32 number, LWLock **lock)
+static inline uint32
+sets_in(uint32 segment)
 {
-	*lock = &cache_table->locks[number / SETS_PER_LOCK % NPARTITIONS].lock;
-	return &cache_table->sets[number];
+	return Max(sets_before(segment), cache_table->base_sets);
 }
 
-static inline CacheSet *
-set_of(const RelFork *key, BlockNumber blocknum, LWLock **lock)
+static inline uint32
+segment_of(uint32 number)
 {
-	return set_at(number_of(key, blocknum), lock);
+	return number < cache_table->base_sets ? 0 : pg_leftmost_one_pos32(number / cache_table->base_sets) + 1;
+}
+
+/* No later set has ever held a page. */
+static inline uint32
+sets_reached(void)
+{
+	return sets_before(pg_atomic_read_u32(&cache_table->nsegments));
+}
+
+/* The block of the file at which a way begins */
+static inline uint64
+blocks_before(uint32 way)
+{
+	return (uint64) sets_before(way / WAYS) * WAYS + (uint64) (way % WAYS) * sets_in(way / WAYS);
+}
+
+/* The number of the set to which a position maps in a segment */
+static inline uint32
+number_of(uint64 position, uint32 segment)
+{
+	return sets_before(segment) + position % sets_in(segment);
+}
+
+/* Takes a position or the number of a set. */
+static inline LWLock *
+lock_of(uint64 position)
+{
+	return &cache_table->locks[position % cache_table->base_sets / SETS_PER_LOCK % NPARTITIONS].lock;
 }
 
 /*
  * Has the group of SETS_PER_LOCK sets around this one ever held a page?  Set
- * under the group's lock.  Scans of the table skip the other groups, because
- * even a read of shared memory makes the kernel allocate it.
+ * under the lock of the page.  Searches skip the other groups, because even a
+ * read of shared memory makes the kernel allocate it.
  */
 static inline bool *
 group_populated(uint32 number)
 {
 	return &cache_table->populated[number / SETS_PER_LOCK];
-}
-
-static inline uint32
-next_number(uint32 number)
-{
-	return number + 1 == cache_table->nsets ? 0 : number + 1;
 }
 
 static inline void
@@ -143,17 +180,27 @@ discard(CacheEntry *entry)
 		entry->state = ENTRY_DOOMED;
 }
 
-/* Caller holds the set's lock. */
+/*
+ * Also searches ways that are no longer in use, because they may not have been
+ * emptied yet (hazard F1).  Caller holds the position's lock.
+ */
 static inline CacheEntry *
-find(CacheSet *set, const RelFork *key, BlockNumber blocknum)
+find(uint64 position, const RelFork *key, BlockNumber blocknum)
 {
-	for (int way = 0; way < WAYS; way++)
+	for (uint32 segment = pg_atomic_read_u32(&cache_table->nsegments); segment-- > 0;)
 	{
-		CacheEntry *entry = &set->entries[way];
+		uint32		number = number_of(position, segment);
 
-		if (entry->blocknum == blocknum && entry->state != ENTRY_FREE &&
-			memcmp(&entry->key, key, sizeof(RelFork)) == 0)
-			return entry;
+		if (!*group_populated(number))
+			continue;
+		for (int way = 0; way < WAYS; way++)
+		{
+			CacheEntry *entry = &cache_table->sets[number].entries[way];
+
+			if (entry->blocknum == blocknum && entry->state != ENTRY_FREE &&
+				memcmp(&entry->key, key, sizeof(RelFork)) == 0)
+				return entry;
+		}
 	}
 	return NULL;
 }

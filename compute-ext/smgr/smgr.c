@@ -376,7 +376,7 @@ read_logged(const RelFork *key, BlockNumber first, void **buffers, uint64 wanted
 	for (int i = 0; i < READ_BLOCKS; i++)
 		if ((remote >> i & 1) && PageIsNew((Page) buffers[i]))
 			remote &= ~(UINT64CONST(1) << i);
-	file_cache_write_answers(key, first, buffers, remote, versions, passing);
+	file_cache_write_answers(key, first, buffers, remote, versions, passing ? ADMIT_IF_FREE : ADMIT_AT_SECOND_MISS);
 }
 
 /* What is read of the block without the page server?  False when nothing. */

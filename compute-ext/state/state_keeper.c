@@ -189,7 +189,6 @@ state_keeper_main(Datum arg)
 	first_database_prepare();
 	slot_state_keep_lost();
 	publish_let_slots_move();
-	file_cache_resize();
 	saved_up_to = GetLastImportantRecPtr();
 	saved_at = GetCurrentTimestamp();
 
@@ -207,7 +206,6 @@ state_keeper_main(Datum arg)
 		{
 			ConfigReloadPending = false;
 			ProcessConfigFile(PGC_SIGHUP);
-			file_cache_resize();
 		}
 		if (!ShutdownRequestPending && GetCurrentTimestamp() >= due)
 		{

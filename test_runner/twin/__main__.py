@@ -17,7 +17,7 @@ from twin.followed import BUFFERS, FollowedLife, followers
 from twin.pair import Difference
 from twin.restless import RestlessLife
 from twin.schedule import Counts, Life
-from twin.servers import Ours, Stock, both
+from twin.servers import OURS, Ours, Stock, both
 from twin.upgraded import OLD, UpgradedLife
 
 STATEMENTS = 250
@@ -77,6 +77,8 @@ def live(life: Life, target: str, sqlstates: Counter[str]) -> str | None:
         counts = life.live()
     except Difference as difference:
         again = f"make {target} SEED={seed} STATEMENTS={life.length}"
+        if (size := OURS["ogel.file_cache_size"]) != "0":
+            again += f" FILE_CACHE={size}"
         failure = f"seed {seed}: {difference}\nstatements: {transcript_of(seed)}\nagain: {again}"
         print(failure, flush=True)
         return failure
@@ -122,7 +124,9 @@ def main() -> int:
     parser.add_argument(
         "--upgrade", action="store_true", help="both begin on the oldest PostgreSQL, and are upgraded on the way"
     )
+    parser.add_argument("--file-cache", default="0", metavar="SIZE", help="our primary's file cache [default: none]")
     args = parser.parse_args()
+    OURS.update(dict.fromkeys(("ogel.file_cache_size", "ogel.file_cache_max_size"), args.file_cache))
     seeds = [args.seed] if args.seed is not None else list(range(args.first, args.first + args.seeds))
     if args.proxy:
         failures = run_changes(seeds, args.statements or TURNS)
