@@ -21,6 +21,7 @@
 #include "disposable.h"
 #include "explain.h"
 #include "extension_workers.h"
+#include "extent_fill.h"
 #include "file_cache.h"
 #include "first_pages.h"
 #include "fmgr.h"
@@ -165,6 +166,7 @@ shmem_request(void)
 	RequestAddinShmemSpace(page_address_shmem_size());
 	RequestAddinShmemSpace(backpressure_shmem_size());
 	RequestAddinShmemSpace(counters_shmem_size());
+	RequestAddinShmemSpace(extent_fill_shmem_size());
 	RequestAddinShmemSpace(hot_pages_shmem_size());
 	RequestAddinShmemSpace(first_pages_shmem_size());
 	RequestAddinShmemSpace(replay_wait_shmem_size());
@@ -195,6 +197,7 @@ shmem_startup(void)
 	backpressure_shmem_init();
 	file_cache_shmem_init();
 	counters_shmem_init();
+	extent_fill_shmem_init();
 	hot_pages_shmem_init();
 	first_pages_shmem_init();
 	replay_wait_shmem_init();

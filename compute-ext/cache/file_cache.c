@@ -19,7 +19,7 @@
  *	  lock of the entry's set.  A writer first raises the last-written LSN and
  *	  then comes here: either the check sees it, or the writer finds the entry
  *	  of the answer and removes it.  This covers reads that bypass the
- *	  buffers (pg_prewarm) and readahead.
+ *	  buffers (pg_prewarm), readahead and extent fills.
  * 3. Blocks that are truncated, newly added, unlinked or go with their
  *	  database are dropped when that happens (hazard H13).  Those of an unlinked
  *	  relation whose size is not known are searched for later, together with
@@ -186,6 +186,20 @@ record_miss(CacheSet *set, uint64 position, uint32 history)
 	return false;
 }
 
+static bool
+is_evictable(CacheEntry *entry)
+{
+	return entry->state == ENTRY_VALID && pg_atomic_read_u32(&entry->pins) == 0;
+}
+
+static CacheEntry *
+evict_entry(CacheEntry *entry)
+{
+	pg_atomic_fetch_add_u64(&cache_table->evictions, 1);
+	set_free(entry);
+	return entry;
+}
+
 /* Frees one of the set's first nways entries; NULL when all are busy. */
 static CacheEntry *
 evict(CacheSet *set, uint32 nways)
@@ -195,14 +209,10 @@ evict(CacheSet *set, uint32 nways)
 		CacheEntry *entry = &set->entries[set->hand % nways];
 
 		set->hand = (set->hand + 1) % nways;
-		if (entry->state != ENTRY_VALID || pg_atomic_read_u32(&entry->pins) != 0)
+		if (!is_evictable(entry))
 			continue;
 		if (entry->usage == 0)
-		{
-			pg_atomic_fetch_add_u64(&cache_table->evictions, 1);
-			set_free(entry);
-			return entry;
-		}
+			return evict_entry(entry);
 		entry->usage--;
 	}
 	return NULL;
@@ -227,13 +237,16 @@ find_place(uint64 position, Admission admission)
 		last_way = way;
 		return &set_of(position, way / WAYS)->entries[way % WAYS];
 	}
-	if (nways == 0 || admission == ADMIT_IF_FREE)
+	if (nways == 0 || admission == ADMIT_IF_FREE || admission == ADMIT_UNREQUESTED)
 		return NULL;
 
 	/* Segments take evictions in proportion to their ways' sizes. */
 	segment = segment_of(murmurhash64(position / SETS_PER_LOCK) % capacity / WAYS);
 	set = set_of(position, segment);
 	nways = Min(nways - segment * WAYS, WAYS);
+	for (CacheEntry *entry = set->entries; entry < set->entries + nways; entry++)
+		if (entry->unrequested && is_evictable(entry))
+			return evict_entry(entry);
 
 	/*
 	 * The history covers as many misses as shared buffers and this cache hold
@@ -272,6 +285,15 @@ file_cache_contains(const RelFork *key, BlockNumber blocknum)
 	return entry != NULL && entry->state == ENTRY_VALID;
 }
 
+/* Would the page find a free entry?  Also given without a lock. */
+bool
+file_cache_has_room(const RelFork *key, BlockNumber blocknum)
+{
+	uint32		nways = usable() ? pg_atomic_read_u32(&cache_table->nways) : 0;
+
+	return find_free_way(position_of(key, blocknum), nways) < nways;
+}
+
 /* The bytes at the entry's place did not match: nobody shall try them again. */
 static void
 drop_damaged(CacheEntry *entry, LWLock *lock, const RelFork *key, BlockNumber blocknum)
@@ -285,7 +307,7 @@ drop_damaged(CacheEntry *entry, LWLock *lock, const RelFork *key, BlockNumber bl
 
 /* Finds the blocks whose bits are set in wanted and pins their places; returns how many. */
 static int
-pin(Held *held, const RelFork *key, BlockNumber first, uint64 wanted)
+pin(Held *held, const RelFork *key, BlockNumber first, uint64 wanted, int *unrequested)
 {
 	uint64		position = position_of(key, first);
 	LWLock	   *locked = NULL;
@@ -304,7 +326,12 @@ pin(Held *held, const RelFork *key, BlockNumber first, uint64 wanted)
 			continue;
 		pg_atomic_fetch_add_u32(&entry->pins, 1);
 		/* a lost increment among readers does no harm */
-		if (entry->usage < LARGEST_USAGE)
+		if (entry->unrequested)
+		{
+			entry->unrequested = false;
+			(*unrequested)++;
+		}
+		else if (entry->usage < LARGEST_USAGE)
 			entry->usage++;
 		hold(&held[nheld++], entry, lock, i);
 	}
@@ -342,10 +369,11 @@ read_run(const RelFork *key, BlockNumber first, void *const *buffers, const Held
 
 /*
  * Reads what is here of the blocks from the first on whose bits are set in
- * wanted, and says which were.
+ * wanted, and says which were.  Adds the first reads of pages from extent
+ * fills to *unrequested.
  */
 uint64
-file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers, uint64 wanted)
+file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers, uint64 wanted, int *unrequested)
 {
 	Held		held[FILE_CACHE_MAX_BLOCKS];
 	int			nheld;
@@ -354,7 +382,7 @@ file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers, ui
 
 	if (wanted == 0 || !usable())
 		return 0;
-	nheld = pin(held, key, first, wanted);
+	nheld = pin(held, key, first, wanted, unrequested);
 	for (int i = 0; i < nheld; i += length)
 	{
 		length = run_length(held + i, nheld - i);
@@ -400,6 +428,7 @@ reserve(uint64 position, const RelFork *key, BlockNumber blocknum, Admission adm
 	*group_populated(set_number(entry)) = true;
 	entry->key = *key;
 	entry->blocknum = blocknum;
+	entry->unrequested = admission == ADMIT_UNREQUESTED;
 	entry->state = ENTRY_WRITING;
 	pg_atomic_fetch_add_u64(&cache_table->used, 1);
 	return entry;

@@ -21,14 +21,16 @@ typedef enum Admission
 	ADMIT_ALWAYS,
 	ADMIT_AT_SECOND_MISS,
 	ADMIT_IF_FREE,
+	ADMIT_UNREQUESTED,			/* if free, and evicted first until it is read */
 } Admission;
 
 /* Blocks of one call: each has a bit */
 #define FILE_CACHE_MAX_BLOCKS	32
 
 extern uint64 file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers,
-							   uint64 wanted);
+							   uint64 wanted, int *unrequested);
 extern bool file_cache_contains(const RelFork *key, BlockNumber blocknum);
+extern bool file_cache_has_room(const RelFork *key, BlockNumber blocknum);
 
 /* a version that leaves the buffer pool: the newest there is */
 extern void file_cache_write(const RelFork *key, BlockNumber blocknum, const void *page);
@@ -52,7 +54,7 @@ extern void file_cache_drop_database(Oid dbOid);
 extern void file_cache_drop_relation(RelFileLocator rlocator);
 extern void file_cache_drop_relations_now(void);
 
-/* All pages that are here, with their use counts; some may be gone already */
+/* All requested pages that are here, with their use counts; some may be gone already */
 typedef void (*FileCacheVisitor) (const RelFork *key, BlockNumber blocknum, int usage,
 								  void *context);
 extern void file_cache_visit(FileCacheVisitor visit, void *context);

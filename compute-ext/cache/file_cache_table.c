@@ -162,7 +162,7 @@ file_cache_visit(FileCacheVisitor visit, void *context)
 		{
 			CacheEntry	entry = set->entries[way];
 
-			if (entry.state == ENTRY_VALID)
+			if (entry.state == ENTRY_VALID && !entry.unrequested)
 				visit(&entry.key, entry.blocknum, entry.usage, context);
 		}
 	}

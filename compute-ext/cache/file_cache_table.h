@@ -51,6 +51,7 @@ typedef struct CacheEntry
 								 * lock */
 	uint8		state;			/* EntryState */
 	uint8		usage;
+	bool		unrequested;	/* from an extent fill, and not read since */
 } CacheEntry;
 
 typedef struct CacheSet

@@ -118,6 +118,11 @@ counters_sent(RequestKind kind, int npages)
 {
 	RequestCounts *counts = &own_place()->counts.requests[kind];
 
+	if (kind == REQUEST_FILL)
+	{
+		own_place()->counts.requests[REQUEST_PAGES].pages++;
+		npages--;
+	}
 	counts->requests++;
 	counts->pages += npages;
 	tell_leader(offsetof(Effort, requests), 1);
@@ -134,8 +139,8 @@ counters_answered(RequestKind kind, int npages, uint64 us)
 	counts->total_us += us;
 	counts->latency[bucket]++;
 	place->longest.request_us[kind] = Max(place->longest.request_us[kind], us);
-	if (kind == REQUEST_PAGES)
-		tell_leader(offsetof(Effort, pages), npages);
+	if (kind == REQUEST_PAGES || kind == REQUEST_FILL)
+		tell_leader(offsetof(Effort, pages), kind == REQUEST_FILL ? 1 : npages);
 }
 
 void

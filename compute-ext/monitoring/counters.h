@@ -15,9 +15,11 @@ typedef enum RequestKind
 	REQUEST_SIZE,
 	REQUEST_DATABASE_SIZE,
 	REQUEST_SLRU_SEGMENT,
+	REQUEST_FILL,				/* its one awaited page counts as
+								 * REQUEST_PAGES */
 } RequestKind;
 
-#define NREQUEST_KINDS	(REQUEST_SLRU_SEGMENT + 1)
+#define NREQUEST_KINDS	(REQUEST_FILL + 1)
 
 /* Bucket i counts answers that took less than 2^i microseconds, the last all others */
 #define LATENCY_BUCKETS	25

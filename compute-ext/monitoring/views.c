@@ -53,6 +53,7 @@ static const char *const request_names[NREQUEST_KINDS] = {
 	[REQUEST_SIZE] = "relation size",
 	[REQUEST_DATABASE_SIZE] = "database size",
 	[REQUEST_SLRU_SEGMENT] = "SLRU segment",
+	[REQUEST_FILL] = "extent fill",
 };
 
 static void

@@ -309,7 +309,8 @@ handle_error(const PageRequest *request, const PageAnswer *answer, char *message
 			note_trouble(outage, text);
 			return false;
 		default:
-			if (has_moved(outage))
+			/* An optional page may have caused the error (hazard F2). */
+			if (has_moved(outage) || request->required != NULL)
 				return false;
 			page_message_free(message);
 			report_refusal(request, answer, text);
@@ -323,7 +324,8 @@ handle_error(const PageRequest *request, const PageAnswer *answer, char *message
 static char *
 ask(PageRequest *request, PageAnswer *answer)
 {
-	RequestKind kind = request->tag == PAGE_TAG_GET_PAGES ? REQUEST_PAGES :
+	RequestKind kind = request->required != NULL ? REQUEST_FILL :
+		request->tag == PAGE_TAG_GET_PAGES ? REQUEST_PAGES :
 		request->tag == PAGE_TAG_SLRU_SEGMENT ? REQUEST_SLRU_SEGMENT :
 		request->tag == PAGE_TAG_NBLOCKS ? REQUEST_SIZE : REQUEST_DATABASE_SIZE;
 	Outage		outage = {.pause_ms = FIRST_PAUSE_MS};
@@ -350,12 +352,33 @@ ask(PageRequest *request, PageAnswer *answer)
 				report_no_access();
 			note_trouble(&outage, page_connection_failure());
 		}
+		if (request->required != NULL)
+		{
+			request->blocks = request->required;
+			request->nblocks = 1;
+			request->required = NULL;
+		}
 		counters_retry(kind);
 		pause_before_retry(&outage);
 	}
 	counters_answered(kind, request->nblocks, microseconds_since(begin));
 	note_recovery(&outage);
 	return message;
+}
+
+/* Decompresses a page of the message, or frees the message and raises an error. */
+static void
+unpack(const RelFork *key, BlockNumber blocknum, const char *packed, void *buffer, char *message)
+{
+	if (packed_page_read(packed, buffer))
+		return;
+	page_message_free(message);
+	ereport(ERROR,
+			(errcode(ERRCODE_DATA_CORRUPTED),
+			 errmsg("received corrupt block %u of relation %u/%u/%u from page server \"%s\"",
+					blocknum, key->spcOid, key->dbOid, key->relNumber, page_address()),
+			 errdetail("The page could not be decompressed."),
+			 errhint("Check the page server's log and its layer files.")));
 }
 
 /* Reads up to MAX_PAGES_PER_REQUEST blocks of one fork. */
@@ -372,18 +395,29 @@ page_client_get_pages(const RelFork *key, const BlockNumber *blocks, void **buff
 	request.nblocks = nblocks;
 	message = ask(&request, &answer);
 	for (int i = 0; i < nblocks; i++)
-	{
-		if (packed_page_read(answer.pages[i], buffers[i]))
-			continue;
-		page_message_free(message);
-		ereport(ERROR,
-				(errcode(ERRCODE_DATA_CORRUPTED),
-				 errmsg("received corrupt block %u of relation %u/%u/%u from page server \"%s\"",
-						blocks[i], key->spcOid, key->dbOid, key->relNumber, page_address()),
-				 errdetail("The page could not be decompressed."),
-				 errhint("Check the page server's log and its layer files.")));
-	}
+		unpack(key, blocks[i], answer.pages[i], buffers[i], message);
 	page_message_free(message);
+}
+
+/*
+ * Reads blocks[required], and in the same request the other blocks.  After any
+ * failure it reads only the required one, and returns false.
+ */
+bool
+page_client_get_extent(const RelFork *key, const BlockNumber *blocks, void **buffers, int nblocks,
+					   int required, XLogRecPtr not_modified_since)
+{
+	PageRequest request = {.tag = PAGE_TAG_GET_PAGES,.fork = *key,.not_modified_since = not_modified_since,
+	.blocks = blocks,.nblocks = nblocks,.required = &blocks[required]};
+	PageAnswer	answer;
+	char	   *message = ask(&request, &answer);
+	bool		complete = request.nblocks == nblocks;
+
+	unpack(key, blocks[required], answer.pages[complete ? required : 0], buffers[required], message);
+	for (int i = 0; complete && i < nblocks; i++)
+		complete = i == required || packed_page_read(answer.pages[i], buffers[i]);
+	page_message_free(message);
+	return complete;
 }
 
 /* False when the fork does not exist. */

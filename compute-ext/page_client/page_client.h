@@ -15,6 +15,9 @@
 extern void page_client_get_pages(const RelFork *key, const BlockNumber *blocks,
 								  void **buffers, int nblocks,
 								  XLogRecPtr not_modified_since);
+extern bool page_client_get_extent(const RelFork *key, const BlockNumber *blocks,
+								   void **buffers, int nblocks, int required,
+								   XLogRecPtr not_modified_since);
 extern bool page_client_nblocks(const RelFork *key, XLogRecPtr not_modified_since,
 								BlockNumber *nblocks);
 

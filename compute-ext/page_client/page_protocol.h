@@ -49,6 +49,7 @@ typedef struct PageRequest
 	RelFork		fork;			/* database size: spcOid and dbOid only */
 	int			nblocks;		/* get pages */
 	const BlockNumber *blocks;
+	const BlockNumber *required;	/* if set, the other blocks are optional */
 	uint8		slru_kind;
 	uint32		slru_segment;
 } PageRequest;

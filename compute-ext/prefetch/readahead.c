@@ -329,12 +329,18 @@ is_in_batch(const RelFork *key, BlockNumber blocknum)
 	return false;
 }
 
+/* Is this process already prefetching the block? */
+bool
+readahead_is_wanted(const RelFork *key, BlockNumber blocknum)
+{
+	return find_slot(key, blocknum) != NULL || is_in_batch(key, blocknum);
+}
+
 /* The block will be needed soon. */
 void
 readahead_want(const RelFork *key, BlockNumber blocknum)
 {
-	if (ogel_readahead == 0 || find_slot(key, blocknum) != NULL ||
-		file_cache_contains(key, blocknum) || is_in_batch(key, blocknum))
+	if (ogel_readahead == 0 || readahead_is_wanted(key, blocknum) || file_cache_contains(key, blocknum))
 		return;
 	if (nbatch > 0 && memcmp(&batch_key, key, sizeof(RelFork)) != 0)
 		send_batch();
@@ -617,8 +623,7 @@ follow_advice(Stream *stream, BlockNumber begin, BlockNumber end)
 			begin++;
 		return begin == end || readahead_source->missed(readahead_source->arg, begin);
 	}
-	if (stream->suspended > 0 && find_slot(key, begin) == NULL && !is_in_batch(key, begin) &&
-		!file_cache_contains(key, begin))
+	if (stream->suspended > 0 && !readahead_is_wanted(key, begin) && !file_cache_contains(key, begin))
 		stream->suspended = Max(stream->suspended - (int) (end - begin), 0);
 	return stream->suspended > 0;
 }

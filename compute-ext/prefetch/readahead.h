@@ -29,6 +29,7 @@ extern uint64 readahead_misses;
 
 extern void readahead_process_init(void);
 extern bool readahead_is_remote(const RelFork *key, BlockNumber blocknum);
+extern bool readahead_is_wanted(const RelFork *key, BlockNumber blocknum);
 extern void readahead_advise(const RelFork *key, BlockNumber first, int nblocks);
 extern void readahead_want(const RelFork *key, BlockNumber blocknum);
 

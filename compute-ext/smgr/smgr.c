@@ -31,6 +31,7 @@
 #include "catalog/pg_database.h"
 #include "catalog/pg_tablespace_d.h"
 #include "catalog/storage_xlog.h"
+#include "extent_fill.h"
 #include "file_cache.h"
 #include "first_pages.h"
 #include "free_numbers.h"
@@ -366,13 +367,20 @@ static void
 read_logged(const RelFork *key, BlockNumber first, void **buffers, uint64 wanted, bool passing)
 {
 	XLogRecPtr	versions[READ_BLOCKS];
-	uint64		remote = wanted & ~file_cache_readv(key, first, buffers, wanted);
+	int			unrequested = 0;
+	uint64		remote = wanted & ~file_cache_readv(key, first, buffers, wanted, &unrequested);
+	uint64		missing;
 
+	if (unrequested > 0)
+		extent_fill_used(key, unrequested);
 	if (remote == 0)
 		return;
 	first_pages_read(key, first, remote);
-	fetch(key, first, buffers,
-		  remote & ~readahead_takev(key, first, buffers, remote, versions), versions);
+	missing = remote & ~readahead_takev(key, first, buffers, remote, versions);
+	if (wanted == 1 && missing == 1 && extent_fill_applies(key))
+		versions[0] = extent_fill_read(key, first, buffers[0]);
+	else
+		fetch(key, first, buffers, missing, versions);
 	for (int i = 0; i < READ_BLOCKS; i++)
 		if ((remote >> i & 1) && PageIsNew((Page) buffers[i]))
 			remote &= ~(UINT64CONST(1) << i);

@@ -19,6 +19,10 @@ def resize(http_port: int, connection: psycopg.Connection, size_mb: int) -> None
     url, body = f"http://127.0.0.1:{http_port}/v1/file_cache", json.dumps({"size_mb": size_mb}).encode()
     request = urllib.request.Request(url, body, {"content-type": "application/json"}, method="PUT")
     urllib.request.urlopen(request, timeout=30).close()
+    wait_for_size(connection, size_mb)
+
+
+def wait_for_size(connection: psycopg.Connection, size_mb: int) -> None:
     query = "SELECT size_bytes >> 20, used_bytes <= size_bytes FROM ogel.file_cache_counts()"
     wait_until(lambda: row(connection, query) == (size_mb, True), f"the cache has {size_mb} MB", 30)
 
