@@ -62,6 +62,10 @@ pub struct Args {
     /// the local address of the route to the control plane]
     #[arg(long, env = "OGEL_ADVERTISE", value_name = "HOST:PORT")]
     pub advertise: Option<String>,
+    /// Upper limit for the total size of the file caches that follow a tier [default: only the limits by free disk
+    /// space and memory apply]
+    #[arg(long, env = "OGEL_FILE_CACHE_BUDGET_MB", value_name = "MB")]
+    pub file_cache_budget_mb: Option<u64>,
     /// Resource limits of each compute.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -116,6 +120,7 @@ pub struct Config {
     pub registration: Option<Registration>,
     pub verifier: Verifier,
     pub limits: Limits,
+    pub file_cache_budget_mb: Option<u64>,
 }
 
 impl TryFrom<Args> for Config {
@@ -146,6 +151,7 @@ impl TryFrom<Args> for Config {
             registration,
             verifier: args.access.verifier()?,
             limits: args.limits.into(),
+            file_cache_budget_mb: args.file_cache_budget_mb,
         })
     }
 }

@@ -21,6 +21,7 @@
 //! files, and their ports ask for a password.
 
 mod bounds;
+mod cache_budget;
 mod clients;
 mod comparison;
 mod computes;
@@ -109,6 +110,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
     shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));
+    shutdown.spawn_lasting(cache_budget::JOB, cache_budget::run(host.clone()));
     server_log::PRUNE.spawn(server_log::prune(host.clone()));
     let mut registry = Registry::default();
     registry.register_collector(Box::new(metrics::HostMetrics(host.clone())));

@@ -19,7 +19,9 @@ fn bounded(group: &Path, is_unified: bool) -> Option<Bounded> {
     let (limit, used) = (number(&group.join(limit))?, number(&group.join(used))?);
     // Read files stay in memory until it is wanted for something else.
     let parts = fs::read_to_string(group.join("memory.stat")).unwrap_or_default();
-    let cached = field(&parts, "total_inactive_file").or_else(|| field(&parts, "inactive_file")).unwrap_or(0);
+    // That includes the active ones, since a file cache is read repeatedly (hazard F4).
+    let part = |name: &str| field(&parts, &format!("total_{name}")).or_else(|| field(&parts, name)).unwrap_or(0);
+    let cached = part("inactive_file") + part("active_file");
     Some(Bounded { limit, left: limit.saturating_sub(used.saturating_sub(cached)) })
 }
 
@@ -77,5 +79,7 @@ mod tests {
         write("memory.stat", "anon 1800\nfile 1200\ninactive_file 700\n");
         let found = bounded(group.path(), true).expect("a limit");
         assert_eq!((found.limit, found.left), (4000, 1700));
+        write("memory.stat", "anon 1800\nfile 1200\ninactive_file 700\nactive_file 400\n");
+        assert_eq!(bounded(group.path(), true).expect("a limit").left, 2100);
     }
 }

@@ -15,7 +15,10 @@ use compute::{
         stop::{Stop, StopMode},
         switch::Switch,
     },
-    postgres::conf_file::ConfFile,
+    postgres::{
+        cache_claim::{CLAIM_PATH, CacheClaim, CacheGrant},
+        conf_file::ConfFile,
+    },
     propose::Progress,
 };
 use ogel_api::{
@@ -144,6 +147,11 @@ pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Rout
         .at("/v1/stop", post("Stops the compute.", stop))
         .at("/v1/file_cache", put("Resizes the local file cache; 0 turns it off.", resize_file_cache))
         .at(
+            CLAIM_PATH,
+            get("Returns the file cache's claim on the host's budget, or null if it follows no tier.", cache_claim)
+                .put("Sets the file cache's share of the host's budget, and returns the size in effect.", grant_cache),
+        )
+        .at(
             "/v1/pageserver",
             post("Rereads the pageserver address file, and switches to that pageserver.", switch_pageserver),
         )
@@ -215,6 +223,18 @@ async fn resize_file_cache(
     let size_mb = resized.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))?;
     tracing::info!(size_mb, "file cache resized");
     Ok(Json(FileCacheSize { size_mb }))
+}
+
+/// Only a running compute has a claim, because the SIGHUP of a grant would terminate a postmaster that is starting.
+async fn cache_claim(Shared(surface): Shared<Surface>) -> Json<Option<CacheClaim>> {
+    Json(surface.conf_file.cache_claim().filter(|_| surface.board.shown().state == State::Running))
+}
+
+async fn grant_cache(Shared(surface): Shared<Surface>, body: Sent<CacheGrant>) -> Result<Json<CacheGrant>, ApiError> {
+    let CacheGrant { size_mb } = body.read(r#"send {"size_mb":256}"#)?;
+    let granted = surface.conf_file.grant_cache(size_mb, surface.board.shown().pid);
+    granted.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))?;
+    Ok(Json(CacheGrant { size_mb: surface.conf_file.file_cache_bytes() >> 20 }))
 }
 
 /// The request has no address, so one that comes late cannot undo a newer one.

@@ -12,11 +12,13 @@ pub const INITIAL_TIER_CACHE_MB: u64 = 512;
 /// The file cache of the highest tier, before scaling.
 pub const MAX_TIER_CACHE_MB: u64 = 2048;
 
+/// The cache of a small branch can grow to this size without a restart. Its index reserves 80 MB of address space.
+const GROWTH_RESERVE_MB: u64 = 16 << 10;
 /// Disk space that does not count towards a large file cache.
 const DISK_RESERVE_MB: u64 = 8 << 10;
 /// The index of a full file cache takes 0.9% of its size in shared memory, so at most 3.6% of the memory.
 const FILE_CACHE_PER_MEMORY: u64 = 4;
-/// The extension resizes the cache in steps of this fraction of its initial size.
+/// The default cache is resized in steps of this fraction of its initial size.
 const RESIZE_STEPS: u64 = 8;
 /// Half of `LARGEST_FILE_CACHE_MB` in `compute-ext/guc.h`: the extension reserves twice the initial size.
 const MAX_FILE_CACHE_MB: u64 = 8 << 20;
@@ -58,6 +60,12 @@ impl FileCache {
     /// The factor for the tiers' cache sizes with which the highest tier holds the database, as far as this cache does.
     pub fn tier_scale(self, database_bytes: u64) -> u64 {
         (database_bytes >> 20).div_ceil(MAX_TIER_CACHE_MB).min(self.size_mb / MAX_TIER_CACHE_MB).max(1)
+    }
+
+    /// The value for `ogel.file_cache_max_size` of a cache that follows a tier. It leaves room for the branch to grow.
+    pub fn max_tier_cache_mb(self, database_bytes: u64) -> u64 {
+        let wanted_mb = (4 * (database_bytes >> 20)).max(GROWTH_RESERVE_MB);
+        wanted_mb.min(self.size_mb).max(MAX_TIER_CACHE_MB).next_power_of_two()
     }
 
     /// The cache for the current disk space. It shrinks only for a whole step, because shrinking discards pages.

@@ -1,6 +1,6 @@
 //! `postgresql.conf` of the current life, and the settings that change while Postgres runs.
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
+use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use nix::{
@@ -16,6 +16,7 @@ use crate::{
     pageserver::{MAX_ADDRESS_BYTES, Pageserver, check_address},
     postgres::{
         buffer_budget::Reservation,
+        cache_claim::CacheClaim,
         cache_size::{FileCache, INITIAL_TIER_CACHE_MB, MAX_TIER_CACHE_MB, wanted_shared_buffers_mb},
         disk_space::{DiskSpace, Limits},
         processes,
@@ -31,6 +32,8 @@ const SMALL_SHARED_MEMORY_BYTES: u64 = 256 << 20;
 
 const FILE_CACHE_SIZE: &str = "ogel.file_cache_size";
 const FILE_CACHE_MAX_SIZE: &str = "ogel.file_cache_max_size";
+/// See `compute-ext/cache/file_cache_io.c`.
+const CACHE_FILE: &str = "ogel_file_cache";
 /// The extension writes the address there that it has put into shared memory
 /// (`compute-ext/page_client/page_address.c`).
 const PAGESERVER_RECEIPT: &str = "ogel_page_server";
@@ -52,7 +55,7 @@ impl Inner {
     fn settings(&self) -> BTreeMap<String, String> {
         let mut settings = self.user.clone();
         if let (Some(tier_mb), Some(life)) = (self.tier_cache_mb, &self.life) {
-            let size_mb = tier_mb * life.machine.file_cache.tier_scale(life.database_bytes);
+            let size_mb = life.granted_cache_mb.unwrap_or(life.scaled_mb(tier_mb)).min(life.cache_limit_mb(tier_mb));
             for (name, mb) in [(FILE_CACHE_SIZE, size_mb), (FILE_CACHE_MAX_SIZE, life.max_tier_cache_mb)] {
                 settings.entry(name.to_owned()).or_insert_with(|| format!("{mb}MB"));
             }
@@ -68,7 +71,23 @@ struct LifeConf {
     machine: Machine,
     database_bytes: u64,
     max_tier_cache_mb: u64,
+    /// The share of the host's budget, which replaces the tier's size.
+    granted_cache_mb: Option<u64>,
     _shared_buffers: Arc<Reservation>,
+}
+
+impl LifeConf {
+    fn scaled_mb(&self, tier_mb: u64) -> u64 {
+        tier_mb * self.machine.file_cache.tier_scale(self.database_bytes)
+    }
+
+    /// Beyond its tier's size, a cache grows only as far as the compute's disk and memory limits allow.
+    fn cache_limit_mb(&self, tier_mb: u64) -> u64 {
+        if tier_mb == 0 {
+            return 0;
+        }
+        self.machine.file_cache.size_mb().min(self.max_tier_cache_mb).max(self.scaled_mb(tier_mb))
+    }
 }
 
 /// Shared by the lives, which write the file, and HTTP, which changes it. A change outlives the life in which it was
@@ -140,9 +159,15 @@ impl ConfFile {
             file_cache: FileCache::new(free_disk_bytes, memory_bytes),
             shared_buffers_mb: buffers.size_mb(),
         };
-        let max_tier_cache_mb = MAX_TIER_CACHE_MB * machine.file_cache.tier_scale(database_bytes);
-        inner.life =
-            Some(LifeConf { pgdata, machine, database_bytes, max_tier_cache_mb, _shared_buffers: Arc::new(buffers) });
+        let max_tier_cache_mb = machine.file_cache.max_tier_cache_mb(database_bytes);
+        inner.life = Some(LifeConf {
+            pgdata,
+            machine,
+            database_bytes,
+            max_tier_cache_mb,
+            granted_cache_mb: None,
+            _shared_buffers: Arc::new(buffers),
+        });
         inner.accepts_clients = inner.accepts_clients.map(|_before| false);
         self.write(&inner)
     }
@@ -160,16 +185,50 @@ impl ConfFile {
         })
     }
 
-    /// Sets the file cache to a tier's size, scaled for the database and the host. Returns the scaled size.
+    /// Sets the tier's file cache size. Returns that size, scaled for the database and the host.
     pub fn resize_tier_cache(&self, tier_mb: u32, postmaster: Option<i32>) -> anyhow::Result<u32> {
         if self.inner.lock().tier_cache_mb.is_none() {
             return self.resize_file_cache(tier_mb, postmaster).map(|()| tier_mb);
         }
+        let (tier_mb, mut scaled_mb) = (u64::from(tier_mb).min(MAX_TIER_CACHE_MB), 0);
         self.change(postmaster, |inner| {
             inner.user.remove(FILE_CACHE_SIZE);
-            inner.tier_cache_mb = Some(u64::from(tier_mb).min(MAX_TIER_CACHE_MB));
+            let previous_mb = inner.tier_cache_mb.replace(tier_mb).unwrap_or(0);
+            if let Some(life) = &mut inner.life {
+                scaled_mb = life.scaled_mb(tier_mb);
+                // Unless the budget is exhausted, a higher tier need not wait for the host's next round.
+                let sufficient = life.scaled_mb(previous_mb)..scaled_mb;
+                life.granted_cache_mb.take_if(|mb| sufficient.contains(mb));
+            }
         })?;
-        Ok(u32::try_from(self.file_cache_bytes() >> 20)?)
+        Ok(u32::try_from(scaled_mb)?)
+    }
+
+    /// `None` unless PostgreSQL runs with a file cache that follows a tier.
+    pub fn cache_claim(&self) -> Option<CacheClaim> {
+        let inner = self.inner.lock();
+        let tier_mb = inner.tier_cache_mb.filter(|_| !inner.user.contains_key(FILE_CACHE_SIZE))?;
+        let life = inner.life.as_ref()?;
+        // The first write creates the file.
+        let file = std::fs::symlink_metadata(life.pgdata.join(CACHE_FILE));
+        let (used_mb, length_mb) = file.map_or((0, 0), |file| (file.blocks() >> 11, file.len().div_ceil(1 << 20)));
+        let (tier_mb, max_mb) = (life.scaled_mb(tier_mb), life.cache_limit_mb(tier_mb));
+        Some(CacheClaim { tier_mb, max_mb, used_mb, length_mb, granted_mb: life.granted_cache_mb })
+    }
+
+    /// Applies a share of the host's budget until PostgreSQL stops. An explicit size takes precedence.
+    pub fn grant_cache(&self, size_mb: u64, postmaster: Option<i32>) -> anyhow::Result<()> {
+        let grant = |inner: &mut Inner| {
+            if let Some(life) = &mut inner.life {
+                life.granted_cache_mb = Some(size_mb);
+            }
+        };
+        // Most first grants confirm the tier's size, and need no reload.
+        if size_mb == self.file_cache_bytes() >> 20 {
+            grant(&mut self.inner.lock());
+            return Ok(());
+        }
+        self.change(postmaster, grant)
     }
 
     /// Adapts a file cache of default size to `disk_bytes`: the free space plus the compute's own files.
@@ -309,10 +368,10 @@ mod tests {
                 value.and_then(settings::parse_size).expect("a size") >> 30
             })
         };
-        assert_eq!(sizes(2, 88, None), [1, 2]);
-        assert_eq!(sizes(5, 88, None), [3, 6]);
-        assert_eq!(sizes(1000, 88, None), [10, 20], "limited by the host");
-        assert_eq!(sizes(1000, 48, None), [5, 20], "the disk has filled");
-        assert_eq!(sizes(1000, 88, Some(2048)), [2, 20], "an explicit size is not scaled");
+        assert_eq!(sizes(2, 88, None), [1, 16]);
+        assert_eq!(sizes(5, 88, None), [3, 32]);
+        assert_eq!(sizes(1000, 88, None), [10, 32], "limited by the host");
+        assert_eq!(sizes(1000, 48, None), [5, 32], "the disk has filled");
+        assert_eq!(sizes(1000, 88, Some(2048)), [2, 32], "an explicit size is not scaled");
     }
 }

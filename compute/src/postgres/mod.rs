@@ -7,6 +7,7 @@ pub const SUPERUSER: &str = "postgres";
 pub const SUPERVISOR: &str = "ogel supervisor";
 
 mod buffer_budget;
+pub mod cache_claim;
 pub mod cache_size;
 pub mod conf_file;
 pub mod disk_space;
