@@ -8,6 +8,7 @@
 //!   endpoints.json       cache of the direct ports in the catalog (`ogel_api::endpoint_cache`)
 //!   endpoints.generation detects an older copy of that cache
 //!   doors.json           which of their computes are running or stopped
+//!   tickets.key          the key for their session tickets
 //!   daemon.lock          held by the daemon while it lives
 //!   ogel.sock            where the daemon listens
 //!   safekeeper-1..3/     a store each

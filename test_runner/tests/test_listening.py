@@ -260,10 +260,9 @@ def test_only_proxies_get_a_feed(shop: Shop) -> None:
     for port, named in [(shop.compute_port(), {}), (shop.port, {"options": f"endpoint={shop.endpoint}"})]:
         with pytest.raises(Refused, match="password authentication failed"):
             log_in(port, shop.login["password"], owner | named | feed)
-    # A door has no secret, and the proxy's clients show passwords there.
     shop.cluster.ogel("role", "password", "postgres", "--new")
     url = urlsplit(shop.cluster.ogel("url", "--pooled")["connection_string"])
-    with pytest.raises(Refused, match="is for proxies only"):
+    with pytest.raises(Refused, match="password authentication failed"):
         log_in(url.port or 0, url.password or "", {"user": url.username or "", "database": "postgres"} | feed)
 
 

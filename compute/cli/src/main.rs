@@ -227,9 +227,10 @@ async fn serve(
     let conf_file = new_conf_file(&config, run_user);
     let switch = Switch { pageserver: config.pageserver.clone(), conf_file: conf_file.clone(), board: board.clone() };
     switch.spawn();
+    let gate = Gate::new(conf_file.clone(), board.clone(), sql_listen.port);
     let clients = socket.map(|socket| {
         conf_file.have_clients_wait();
-        (socket, Gate::new(conf_file.clone(), board.clone(), sql_listen.port))
+        (socket, gate.clone())
     });
     let position = config.follows.then(Position::default);
     let http_server = match &config.http_listen {
@@ -249,7 +250,7 @@ async fn serve(
                 stop: stop.clone(),
                 conf_file: conf_file.clone(),
                 switch,
-                gate: clients.as_ref().map(|(_, gate)| gate.clone()),
+                gate,
                 connection_string: sql_listen.connection_string(),
             };
             let access = Access {

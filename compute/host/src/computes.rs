@@ -1,22 +1,21 @@
-//! The computes of a host.
+//! The registry of a host's computes, with or without a direct port.
 
 use std::{
     cell::LazyCell,
     collections::{BTreeMap, HashMap, HashSet},
-    ffi::OsString,
     fs,
     net::IpAddr,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context, anyhow, bail};
-use compute::{config::TICKET_SECRET, exit_code, life::preflight::IN_USE};
+use anyhow::{Context, anyhow, bail, ensure};
+use compute::{exit_code, life::preflight::IN_USE};
 use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
-    host::{Compute, ComputeSpec, ComputeState, Lag, Used},
+    host::{Compute, ComputeSpec, ComputeState, Lag, Stopped, Suspend, Used},
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
@@ -36,15 +35,17 @@ use ogel_service::{
     privacy::{self, Others},
 };
 use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::OwnedMutexGuard;
 
 use super::{
     bounds::Bounds,
     clients::Clients,
     config::Config,
-    control_group,
     counter::Counter,
     cpu_share::CpuShare,
-    doors::{Doors, Inside},
+    direct_port::{DirectPort, Ports},
+    entry::Entry,
     folders::EndedFolders,
     imports::Imports,
     installations::{Installation, Installations},
@@ -71,10 +72,8 @@ const REPLICA_PATIENCE: Duration = Duration::from_secs(2);
 const PORT_TRIES: usize = 3;
 /// The host's token lives as long as the host.
 const TOKEN_S: u64 = 10 * 365 * 24 * 3600;
-/// Without these settings, a compute's file cache follows its tier.
-const FILE_CACHE_SETTINGS: [&str; 2] = ["ogel.file_cache_size", "ogel.file_cache_max_size"];
-/// Counts statements, for those who look for the slow ones.
-const PRELOADED: (&str, &str) = ("shared_preload_libraries", "pg_stat_statements");
+/// For a supervisor to confirm that its compute is idle.
+const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What is new with each life of a compute.
 #[derive(Debug)]
@@ -83,23 +82,6 @@ pub struct Life {
     pub number: Option<u64>,
     /// By which it knows proxies.
     pub ticket_secret: Option<TicketSecret>,
-}
-
-/// One compute.
-pub struct Entry {
-    /// As it was wanted, with the port that it has got, and without the pageserver, which may change.
-    pub spec: ComputeSpec,
-    /// Where it shall read pages.
-    pub pageserver: PageserverOrder,
-    /// Its process.
-    node: Node,
-    sql_port: u16,
-    uid: u32,
-    /// What it uses.
-    pub counter: Counter,
-    /// What it gets of busy processors.
-    pub cpu_share: CpuShare,
-    readiness: Readiness,
 }
 
 /// All of them.
@@ -119,18 +101,14 @@ pub struct Host {
     pub upgrades: Upgrades,
     pub imports: Imports,
     users: Mutex<Users>,
-    ended: EndedFolders,
-    /// Branches of the machine's own.
-    doors: Option<Arc<Doors>>,
+    pub ended: EndedFolders,
+    pub ports: Ports,
 }
 
 impl Host {
-    /// The way into a compute's PostgreSQL, which may be that of one of the machine's own branches.
+    /// The way into a compute's PostgreSQL.
     pub fn socket(&self, id: &str) -> Result<Socket, ApiError> {
-        let socket = match self.find_own(id) {
-            Some(own) => own.socket(),
-            None => Socket::of(&self.folder(id), self.running(id)?.sql_port()),
-        };
+        let socket = Socket::of(&self.folder(id), self.running(id)?.sql_port);
         socket.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again when the compute is running"))
     }
 
@@ -138,11 +116,11 @@ impl Host {
     pub fn running(&self, id: &str) -> Result<Arc<Entry>, ApiError> {
         let unknown =
             || ApiError::not_found(format!("compute {id} is not running on this host"), "start it with a PUT request");
-        self.find(id).ok_or_else(unknown)
+        self.find(id).filter(|entry| !entry.is_dormant()).ok_or_else(unknown)
     }
 
     /// With none yet.
-    pub fn new(config: Config, doors: Option<Arc<Doors>>) -> anyhow::Result<Self> {
+    pub fn new(config: Config) -> anyhow::Result<Self> {
         // Each tenant's PostgreSQL is a user of its own, who must reach its folder and nobody else's files.
         for (folder, others) in [("computes", Others::MayPass), ("tokens", Others::StayOut), ("logs", Others::StayOut)]
         {
@@ -167,6 +145,7 @@ impl Host {
             upgrades,
             imports,
             users: Mutex::default(),
+            ports: Ports::new(&config.data_dir),
             config,
             http,
             installations,
@@ -176,16 +155,12 @@ impl Host {
             shares_cpu,
             bounds,
             ended,
-            doors,
         })
     }
 
-    /// The major version of a compute that runs, which may be that of one of the machine's own branches.
+    /// The major version of a compute that runs.
     pub fn pg_version(&self, id: &str) -> Result<PgMajor, ApiError> {
-        match self.find_own(id) {
-            Some(own) => Ok(own.pg_version()),
-            None => Ok(self.running(id)?.spec.pg_version),
-        }
+        Ok(self.running(id)?.spec.pg_version)
     }
 
     /// The PostgreSQL that such a compute runs.
@@ -195,8 +170,8 @@ impl Host {
 
     /// Data folder of a compute.
     pub fn folder(&self, id: &str) -> PathBuf {
-        let direct = self.doors.as_ref().and_then(|doors| doors.directory(id));
-        direct.unwrap_or_else(|| self.config.data_dir.join("computes").join(id))
+        self.find(id)
+            .map_or_else(|| self.config.data_dir.join("computes").join(id), |entry| entry.node.spec.data.clone())
     }
 
     /// One compute.
@@ -204,20 +179,19 @@ impl Host {
         self.computes.lock().get(id).cloned()
     }
 
-    /// The compute of one of the machine's own branches, if it runs.
-    pub fn find_own(&self, id: &str) -> Option<Inside> {
-        self.doors.as_ref()?.inside(id)
+    /// All computes, including suspended ones that have a direct port.
+    pub fn all(&self) -> Vec<Arc<Entry>> {
+        self.computes.lock().values().cloned().collect()
     }
 
     /// All that have a process, with its number.
     pub fn counters(&self) -> Vec<(i32, Arc<Entry>)> {
-        let all: Vec<Arc<Entry>> = self.computes.lock().values().cloned().collect();
-        all.into_iter().filter_map(|entry| Some((entry.node.state().pid?, entry))).collect()
+        self.all().into_iter().filter_map(|entry| Some((entry.pid()?, entry))).collect()
     }
 
     /// What the process of each does.
     pub fn phases(&self) -> Vec<Phase> {
-        self.computes.lock().values().map(|entry| entry.node.state().phase).collect()
+        self.all().iter().filter(|entry| !entry.is_dormant()).map(|entry| entry.phase()).collect()
     }
 
     /// Whether processors are shared out by the priority of processes: there are no control groups, and what is taken
@@ -244,21 +218,26 @@ impl Host {
     }
 
     /// What all of them do. How many clients they have may be some seconds old.
-    pub async fn list(&self) -> Vec<Compute> {
-        let all: Vec<_> = self.computes.lock().iter().map(|(id, entry)| (id.clone(), entry.clone())).collect();
+    pub async fn list(&self, with_direct_ports: bool) -> Vec<Compute> {
+        let mut all = self.all();
+        all.retain(|entry| !entry.is_dormant());
         if all.is_empty() {
             return Vec::new();
         }
         let clients = self.clients.lately().await;
         let clients = |entry: &Entry| clients.get(&entry.sql_port).copied().unwrap_or_default();
+        for port in all.iter().filter(|entry| clients(entry) > 0).filter_map(|entry| entry.direct.as_ref()) {
+            port.note_client(Duration::ZERO);
+        }
+        all.retain(|entry| with_direct_ports || entry.direct.is_none());
         let max_age = readiness::max_age(all.len());
-        join_all(all.iter().map(|(id, entry)| self.describe(id, entry, clients(entry), max_age))).await
+        join_all(all.iter().map(|entry| self.describe(entry, clients(entry), max_age))).await
     }
 
     /// What one of them does, and how many clients it has.
-    pub async fn describe_one(&self, id: &str, entry: &Entry) -> Compute {
+    pub async fn describe_one(&self, entry: &Entry) -> Compute {
         let clients = self.clients.now().await.get(&entry.sql_port).copied().unwrap_or_default();
-        self.describe(id, entry, clients, Duration::ZERO).await
+        self.describe(entry, clients, Duration::ZERO).await
     }
 
     async fn ask_ready(&self, entry: &Entry, max_age: Duration) -> bool {
@@ -271,7 +250,7 @@ impl Host {
         is_ready
     }
 
-    async fn describe(&self, id: &str, entry: &Entry, clients: u32, max_age: Duration) -> Compute {
+    async fn describe(&self, entry: &Entry, clients: u32, max_age: Duration) -> Compute {
         let process = entry.node.state();
         let is_ready = async { process.phase == Phase::Running && self.ask_ready(entry, max_age).await };
         let (is_ready, used) = tokio::join!(is_ready, switch::used(&self.http, entry));
@@ -281,11 +260,12 @@ impl Host {
             Phase::Failed | Phase::Fenced | Phase::Stopped => ComputeState::Failed,
         };
         Compute {
-            id: id.to_owned(),
+            id: entry.id.clone(),
             tenant: entry.spec.tenant,
             timeline: entry.spec.timeline,
             state,
-            sql_address: self.sql_address(entry.sql_port),
+            sql_address: self.sql_address(entry),
+            idle_ms: entry.direct.as_ref().map(DirectPort::idle_ms),
             clients,
             restarts: process.restarts,
             used: entry.counter.read(),
@@ -309,12 +289,8 @@ impl Host {
 
     /// The way into the PostgreSQL that writes this branch, if it runs here.
     fn writer_of(&self, timeline: TimelineId) -> Option<Socket> {
-        if let Some((own, _)) = self.doors.as_ref().and_then(|doors| doors.of_timeline(timeline)) {
-            return self.find_own(&own)?.socket().ok();
-        }
-        let computes = self.computes.lock();
-        let (id, writer) = computes.iter().find(|(_, entry)| entry.writes(timeline))?;
-        Socket::of(&self.folder(id), writer.sql_port).ok()
+        let writer = self.all().into_iter().find(|entry| entry.writes(timeline))?;
+        self.socket(&writer.id).ok()
     }
 
     /// Shortens the start of a replica whose writer runs here. It starts without that, too.
@@ -345,12 +321,9 @@ impl Host {
     }
 
     /// The TCP address of a compute's PostgreSQL.
-    pub fn address_of(&self, id: &str, socket: &Socket) -> String {
-        if self.find_own(id).is_some() { format!("127.0.0.1:{}", socket.port) } else { self.sql_address(socket.port) }
-    }
-
-    fn sql_address(&self, port: u16) -> String {
-        let host = self.config.sql_host.as_deref().unwrap_or("127.0.0.1");
+    pub fn sql_address(&self, entry: &Entry) -> String {
+        let host = self.config.sql_host.as_deref().filter(|_| entry.direct.is_none()).unwrap_or("127.0.0.1");
+        let port = entry.sql_port;
         match host.parse() {
             Ok(IpAddr::V6(address)) => format!("[{address}]:{port}"),
             _ => format!("{host}:{port}"),
@@ -361,17 +334,25 @@ impl Host {
         self.turns.lock().entry(id.to_owned()).or_default().clone()
     }
 
+    /// Serializes the starts and stops of one compute.
+    pub async fn lock(&self, id: &str) -> OwnedMutexGuard<()> {
+        self.turn(id).lock_owned().await
+    }
+
     /// Has a compute run as it is wanted, and answers when clients can connect. One that runs so already is left alone;
     /// `life` is for one that begins.
     pub async fn want(&self, id: &str, spec: ComputeSpec, life: &Life) -> anyhow::Result<Compute> {
+        ensure!(
+            self.find(id).is_none_or(|entry| entry.direct.is_none()),
+            "{id} has a direct port; hint: use /v1/doors"
+        );
         // Before its turn: an earlier request may be waiting for a start at a pageserver that is lost.
         if let (Some(address), Some(present)) = (&spec.pageserver, self.find(id))
             && present.spec.tenant == spec.tenant
         {
             switch::switch(&self.http, &present, address).await;
         }
-        let turn = self.turn(id);
-        let _one_at_a_time = turn.lock().await;
+        let _lock = self.lock(id).await;
         if !spec.pg_version.is_default() {
             return self.have_on_a_port(id, spec, life).await;
         }
@@ -412,22 +393,30 @@ impl Host {
             Some(entry) if is_as_wanted(&entry) => entry,
             Some(_) => {
                 self.end(id).await?;
-                self.add(id, spec, life)?
+                self.add(id, spec, life, None)?
             }
-            None => self.add(id, spec, life)?,
+            None => self.add(id, spec, life, None)?,
         };
         let runs = matches!(entry.node.state().phase, Phase::Running | Phase::Restarting);
         if !runs {
             self.make_start_point(&entry.spec, false).await;
-            entry.node.start().await?;
         }
+        let started = async {
+            if !runs {
+                self.launch(&entry).await?;
+            }
+            self.wait_until_ready(&entry).await.map_err(|error| {
+                let reason = error.last_words.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&error.last_words);
+                anyhow!("the compute does not start: {reason}")
+            })
+        };
         let helped = async {
             tokio::time::sleep(REPLICA_PATIENCE).await;
             self.make_start_point(&entry.spec, true).await;
             std::future::pending().await
         };
         let ready = tokio::select! {
-            ready = self.wait_until_ready(&entry) => ready,
+            ready = started => ready,
             never = helped => never,
         };
         if let Err(error) = ready {
@@ -435,13 +424,9 @@ impl Host {
             self.end(id).await?;
             return Err(error);
         }
-        self.installations.get(entry.spec.pg_version)?.note_run();
-        if let Some(pid) = entry.node.state().pid {
-            entry.counter.begin(pid, Instant::now());
-        }
         // Nobody is connected to one that has just started. To count takes long where others have thousands of
         // connections, and somebody waits.
-        Ok(if runs { self.describe_one(id, &entry).await } else { self.describe(id, &entry, 0, Duration::ZERO).await })
+        Ok(if runs { self.describe_one(&entry).await } else { self.describe(&entry, 0, Duration::ZERO).await })
     }
 
     /// Stops a compute and forgets it. Tells what it has used, if there was one.
@@ -455,23 +440,62 @@ impl Host {
         self.end(id).await
     }
 
-    async fn end(&self, id: &str) -> anyhow::Result<Option<Used>> {
-        let Some(entry) = self.find(id) else { return Ok(None) };
-        let last = entry.used_now().await;
-        entry.node.stop(false).await?;
-        entry.node.kill(false).await?;
-        if let Some((pid, used)) = last {
-            entry.counter.add(pid, used, Instant::now());
+    /// Stops a compute unless it has a client. PostgreSQL accepts no connection during the check, so a client either
+    /// prevents the suspension or has no session to lose (H34).
+    pub async fn suspend(&self, id: &str, request: &Suspend) -> anyhow::Result<Stopped> {
+        let _lock = self.lock(id).await;
+        let Some(entry) = self.find(id).filter(|entry| !entry.is_dormant()) else {
+            return Ok(Stopped { stopped: true, used: None });
+        };
+        entry.measure().await;
+        // The proxy reports the clients of other computes to the control plane.
+        let check = json!({ "unused_for_s": if entry.direct.is_some() { request.idle_s } else { 0 } });
+        let answer = self.http.within(IDLE_CHECK_TIMEOUT).post::<Value>(&entry.address(), "/v1/stop", &check).await;
+        let is_idle = match &answer {
+            Ok(answer) => answer["state"] == "stopping",
+            // A compute that hangs or has a full disk must still release its resources.
+            Err(_) => entry.direct.is_none() && !self.clients.now().await.contains_key(&entry.sql_port),
+        };
+        match (&entry.direct, is_idle) {
+            (None, true) => drop(self.end(id).await?),
+            (None, false) => {}
+            (Some(port), true) => {
+                self.note_suspended(port, request);
+                entry.node.stop(false).await?;
+            }
+            // Polls miss short sessions.
+            (Some(port), false) => {
+                port.note_client(Duration::from_secs(answer.unwrap_or_default()["unused_for_s"].as_u64().unwrap_or(0)));
+            }
         }
-        self.bounds.ended(id);
-        if !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
-            super::server_log::retain(self, id);
+        Ok(Stopped { stopped: is_idle, used: Some(entry.counter.read()) })
+    }
+
+    /// A compute with a direct port is removed only together with its port.
+    async fn end(&self, id: &str) -> anyhow::Result<Option<Used>> {
+        let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) else { return Ok(None) };
+        self.discard(&entry).await?;
+        self.forget(id);
+        Ok(Some(entry.counter.read()))
+    }
+
+    /// Stops a compute and deletes its files. The caller holds its lock.
+    pub async fn discard(&self, entry: &Entry) -> anyhow::Result<()> {
+        entry.shut_down().await?;
+        self.bounds.ended(&entry.id);
+        // The name of a compute with a direct port can pass to another branch.
+        if entry.direct.is_none() && !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
+            super::server_log::retain(self, &entry.id);
         }
         self.ended.take(&entry.node.spec.data).context("could not move the compute's directory for deletion")?;
-        let _is_not_there = fs::remove_file(self.token_file(id));
+        let _is_not_there = fs::remove_file(self.token_file(entry));
         let _the_next_of_its_name_tries_again = entry.pageserver.forget();
+        Ok(())
+    }
+
+    /// Removes a discarded compute from the registry.
+    pub fn forget(&self, id: &str) {
         self.computes.lock().remove(id);
-        Ok(Some(entry.counter.read()))
     }
 
     /// Stops all at once, and deletes what they leave as far as that is done soon. The next host deletes the rest.
@@ -487,18 +511,26 @@ impl Host {
 
     /// Ends all without the shutdown that needs a quorum, and returns how many there were.
     pub async fn kill_all(&self) -> usize {
-        let entries: Vec<Arc<Entry>> = self.computes.lock().values().cloned().collect();
+        let entries: Vec<_> = self.all().into_iter().filter(|entry| entry.direct.is_none()).collect();
         let _a_stop_follows = join_all(entries.iter().map(|entry| entry.node.kill(false))).await;
         self.stop_all().await;
         entries.len()
     }
 
-    fn token_file(&self, id: &str) -> PathBuf {
-        self.config.data_dir.join("tokens").join(id)
+    pub fn token_file(&self, entry: &Entry) -> PathBuf {
+        match entry.direct {
+            Some(_) => self.ports.directory.join(format!("auth/compute-{}.token", entry.spec.timeline)),
+            None => self.config.data_dir.join("tokens").join(&entry.id),
+        }
+    }
+
+    pub fn free_port(&self) -> anyhow::Result<u16> {
+        FreePorts::besides(assigned_ports(&self.computes.lock())).take()
     }
 
     fn user_of(&self, tenant: TenantId, computes: &BTreeMap<String, Arc<Entry>>) -> anyhow::Result<u32> {
-        let busy = computes.values().map(|entry| entry.uid).chain(self.upgrades.users()).chain(self.imports.users());
+        let busy =
+            computes.values().filter_map(|entry| entry.uid).chain(self.upgrades.users()).chain(self.imports.users());
         let busy = busy.collect();
         self.users
             .lock()
@@ -512,69 +544,55 @@ impl Host {
         take(self.user_of(tenant, &computes)?)
     }
 
-    /// Prepares a compute; its process is started by [`Node::start`].
-    fn add(&self, id: &str, spec: ComputeSpec, life: &Life) -> anyhow::Result<Arc<Entry>> {
+    /// Registers a compute, which [`Host::launch`] starts.
+    pub fn add(
+        &self,
+        id: &str,
+        spec: ComputeSpec,
+        life: &Life,
+        direct: Option<DirectPort>,
+    ) -> anyhow::Result<Arc<Entry>> {
         let mut computes = self.computes.lock();
-        // A second one would fence the first, and be fenced in turn when that is started again.
-        if let Some((own, port)) = self.doors.as_ref().and_then(|doors| doors.of_timeline(spec.timeline))
-            && !spec.follows
-        {
-            bail!("{own} already serves this branch on a direct port; hint: connect to port {port} of 127.0.0.1");
-        }
-        if let Some((other, _)) = computes.iter().find(|(_, entry)| !spec.follows && entry.writes(spec.timeline)) {
-            bail!("compute {other} already serves this branch on this host; hint: stop it first");
-        }
-        let uid = self.user_of(spec.tenant, &computes)?;
-        // Those that have just been chosen are not listened on yet.
-        let chosen: HashSet<u16> =
-            computes.values().flat_map(|entry| [entry.sql_port, entry.node.spec.http_port]).collect();
-        let mut free = FreePorts::besides(chosen.iter().copied());
-        let sql_port = match spec.sql_port {
-            // After a restart of the host, others have started first. Clients find a new address, and not none.
-            Some(port) if chosen.contains(&port) => {
-                let other = free.take()?;
-                tracing::warn!(
-                    compute = id,
-                    port,
-                    other,
-                    "the compute's previous port is used by another compute; assigning a new port"
-                );
-                other
+        let (root, data, uid, (sql_port, http_port)) = match direct.as_ref().map(DirectPort::wanted) {
+            Some(port) => (&self.ports.directory, id.into(), None, (port.sql_port, port.http_port)),
+            None => {
+                // A second primary would fence the first, and be fenced in turn when that is restarted.
+                match computes.values().find(|entry| !spec.follows && entry.writes(spec.timeline)).map(Arc::as_ref) {
+                    Some(Entry { id, sql_port, direct: Some(_), .. }) => bail!(
+                        "{id} already serves this branch on a direct port; hint: connect to port {sql_port} of \
+                         127.0.0.1"
+                    ),
+                    Some(Entry { id, .. }) => {
+                        bail!("compute {id} already serves this branch on this host; hint: stop it first")
+                    }
+                    None => {}
+                }
+                let ports = choose_ports(id, &spec, &assigned_ports(&computes))?;
+                (&self.config.data_dir, format!("computes/{id}"), Some(self.user_of(spec.tenant, &computes)?), ports)
             }
-            Some(port) if ports::is_served(port) => {
-                bail!("port {port} of this compute is in use by another process; hint: stop that process")
-            }
-            Some(port) => port,
-            None => free.take()?,
         };
-        let http_port = free.take()?;
-        let (data, log) = (self.folder(id), self.config.data_dir.join("logs").join(format!("{id}.log")));
-        let mut args = self.arguments(id, &spec, (sql_port, http_port), uid)?;
-        args.splice(0..0, [OsString::from("run"), "--data-dir".into(), data.clone().into()]);
+        let (name, data, log) = (id.to_owned(), root.join(data), root.join(format!("logs/{id}.log")));
+        let (program, args, environment) = (own_program()?, Vec::new(), Vec::new());
         let file = self.config.data_dir.join("pageservers").join(id);
-        let pageserver = PageserverOrder::new(file, &self.config.pageserver, spec.pageserver.as_deref())?;
-        args.extend(["--pageserver-file".into(), pageserver.file.clone().into()]);
-        let program = own_program()?;
-        let mut environment = self.installations.get(spec.pg_version)?.environment();
-        environment.extend([
-            ("OGEL_PG_SETTING", None),
-            ("OGEL_FOLLOW", None),
-            ("OGEL_PASSWORD", None),
-            ("OGEL_AUTH_TOKEN", None),
-            ("OGEL_API_KEY", None),
-            (control_group::ENTERS, self.bounds.group(id)),
-            (TICKET_SECRET, life.ticket_secret.as_ref().map(|secret| secret.0.clone())),
-        ]);
-        let name = id.to_owned();
-        let node =
-            Node::spawn(Spec { name, program, args, environment, data, log, stop_timeout: STOP_TIMEOUT, http_port });
-        let spec = ComputeSpec { sql_port: Some(sql_port), pageserver: None, ..spec };
         let entry = Arc::new(Entry {
-            spec,
-            pageserver,
-            node,
+            id: id.to_owned(),
+            pageserver: PageserverOrder::new(file, &self.config.pageserver, spec.pageserver.as_deref())?,
+            spec: ComputeSpec { sql_port: Some(sql_port), pageserver: None, ..spec },
+            direct,
+            node: Node::spawn(Spec {
+                name,
+                program,
+                args,
+                environment,
+                data,
+                log,
+                stop_timeout: STOP_TIMEOUT,
+                http_port,
+            }),
             sql_port,
+            http_port: http_port.into(),
             uid,
+            ticket_secret: life.ticket_secret.clone(),
             counter: Counter::new(life.number),
             cpu_share: CpuShare::default(),
             readiness: Readiness::default(),
@@ -582,87 +600,37 @@ impl Host {
         computes.insert(id.to_owned(), entry.clone());
         Ok(entry)
     }
+}
 
-    fn arguments(
-        &self,
-        id: &str,
-        spec: &ComputeSpec,
-        (sql_port, http_port): (u16, u16),
-        uid: u32,
-    ) -> anyhow::Result<Vec<OsString>> {
-        let config = &self.config;
-        let mut args: Vec<OsString> = Vec::new();
-        let mut add = |flag: &str, value: OsString| args.extend([flag.into(), value]);
-        add("--tenant", spec.tenant.to_string().into());
-        add("--timeline", spec.timeline.to_string().into());
-        add("--safekeepers", config.safekeepers.clone().into());
-        add("--pageserver", config.pageserver.clone().into());
-        add("--sql-listen", self.sql_address(sql_port).into());
-        add("--http-listen", format!("127.0.0.1:{http_port}").into());
-        add("--run-user", uid.to_string().into());
-        add("--auth", "scram-sha-256".into());
-        add("--auth-keys", config.data_dir.join("host.pub").into());
-        if let Some(token) = &spec.token {
-            let file = self.token_file(id);
-            durable_file::replace_secret(&file, token.as_bytes()).context("could not write the compute's token")?;
-            add("--auth-token-file", file.into());
-        }
-        if !spec.settings.contains_key(PRELOADED.0) {
-            add("--pg-setting", format!("{}={}", PRELOADED.0, PRELOADED.1).into());
-        }
-        for (name, value) in &spec.settings {
-            add("--stored-setting", settings::argument(&format!("{name}={value}")));
-        }
-        args.extend(self.installations.get(spec.pg_version)?.arguments());
-        args.extend(spec.follows.then(|| "--follow".into()));
-        if !FILE_CACHE_SETTINGS.iter().any(|name| spec.settings.contains_key(*name)) {
-            args.push("--tier-cache".into());
-        }
-        args.extend(self.bounds.arguments());
-        Ok(args)
-    }
+/// Includes the ports on which nothing listens yet.
+fn assigned_ports(computes: &BTreeMap<String, Arc<Entry>>) -> HashSet<u16> {
+    computes.values().flat_map(|entry| [entry.sql_port, entry.http_port()]).collect()
+}
 
-    async fn wait_until_ready(&self, entry: &Entry) -> anyhow::Result<()> {
-        let address = entry.address();
-        let Err(error) = entry.node.wait_until_ready(|| self.http.ready_soon(&address)).await else { return Ok(()) };
-        let reason = error.last_words.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&error.last_words);
-        Err(anyhow!("the compute does not start: {reason}"))
-    }
+/// Returns an SQL port and an HTTP port.
+fn choose_ports(id: &str, spec: &ComputeSpec, chosen: &HashSet<u16>) -> anyhow::Result<(u16, u16)> {
+    let mut free = FreePorts::besides(chosen.iter().copied());
+    let sql_port = match spec.sql_port {
+        // After a restart of the host, others have started first. Clients find a new address, and not none.
+        Some(port) if chosen.contains(&port) => {
+            let other = free.take()?;
+            tracing::warn!(
+                compute = id,
+                port,
+                other,
+                "the compute's previous port is used by another compute; assigning a new port"
+            );
+            other
+        }
+        Some(port) if ports::is_served(port) => {
+            bail!("port {port} of this compute is in use by another process; hint: stop that process")
+        }
+        Some(port) => port,
+        None => free.take()?,
+    };
+    Ok((sql_port, free.take()?))
 }
 
 fn is_port_taken(error: &str) -> bool {
     PORT_IS_TAKEN.iter().any(|text| error.contains(text))
-}
-
-impl Entry {
-    fn writes(&self, timeline: TimelineId) -> bool {
-        self.spec.timeline == timeline && !self.spec.follows
-    }
-
-    /// What its process uses now, and that process's id.
-    async fn used_now(&self) -> Option<(i32, ogel_process::used::Used)> {
-        let pid = self.pid()?;
-        let used = tokio::task::spawn_blocking(move || ogel_process::used::by(&[pid]).remove(&pid)).await.ok()??;
-        Some((pid, used))
-    }
-
-    /// Where its supervisor serves HTTP.
-    pub fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.node.spec.http_port)
-    }
-
-    /// Its process, while there is one.
-    pub fn pid(&self) -> Option<i32> {
-        self.node.state().pid
-    }
-
-    /// What it has printed.
-    pub fn log(&self) -> &Path {
-        &self.node.spec.log
-    }
-
-    /// The port that is in the name of its socket.
-    pub fn sql_port(&self) -> u16 {
-        self.sql_port
-    }
 }

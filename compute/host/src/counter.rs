@@ -41,7 +41,9 @@ impl Counter {
 
     /// Clients can connect from now on, and it counts. One that has run before goes on.
     pub fn begin(&self, pid: i32, now: Instant) {
-        self.0.lock().seen.get_or_insert((pid, now));
+        if self.0.lock().seen.is_none_or(|(before, _)| before != pid) {
+            self.add(pid, used::Used::default(), now);
+        }
     }
 
     /// What this process has used until now. Answers how many processors it has kept busy since the last look.

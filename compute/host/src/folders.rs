@@ -43,7 +43,8 @@ impl EndedFolders {
         match fs::rename(compute, &place) {
             Ok(()) => self.delete(place),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
+            // It is a mount point, or on another file system.
+            Err(_) => ogel_process::folder::delete(compute)?,
         }
         Ok(())
     }

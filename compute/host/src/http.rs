@@ -15,7 +15,7 @@ use ogel_api::{
     catalog::{Authority, Catalog, CatalogQuery, Changes},
     host::{
         Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheQuery, FileCacheSize, OLDER_PAGESERVER, Settings,
-        TICKET_SECRET, Used,
+        Stopped, Suspend, TICKET_SECRET, Used,
     },
     proxy::TicketSecret,
 };
@@ -68,6 +68,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
             "/v1/computes/{id}/start_point",
             post("Runs a checkpoint if that would shorten the startup of a replica.", make_start_point),
         )
+        .at("/v1/computes/{id}/suspend", post("Stops a compute unless it has a client.", suspend))
         .at("/v1/computes/{id}/file_cache", put("Resizes the file cache of a compute.", resize_cache))
         .at("/v1/computes/{id}/cpu_share", put("Sets the CPU share that a compute gets under contention.", share_cpu))
         .at("/v1/computes/{id}/schema", get("Returns the schema of a database, as written by pg_dump.", dump_schema))
@@ -101,21 +102,29 @@ struct Status {
 }
 
 async fn status(State(host): Server) -> Json<Status> {
-    Json(Status { version: env!("CARGO_PKG_VERSION"), computes: host.list().await.len() })
+    Json(Status { version: env!("CARGO_PKG_VERSION"), computes: host.list(false).await.len() })
 }
 
-async fn list(State(host): Server) -> Json<Computes> {
-    Json(Computes {
-        computes: host.list().await,
+#[derive(Deserialize, ToSchema)]
+struct Listed {
+    /// Include the running computes that have a direct port.
+    #[serde(default)]
+    direct_ports: bool,
+}
+
+async fn list(State(host): Server, query: Result<Query<Listed>, QueryRejection>) -> Result<Json<Computes>, ApiError> {
+    let Listed { direct_ports } = asked(query, "use ?direct_ports=true, or omit the parameter")?;
+    Ok(Json(Computes {
+        computes: host.list(direct_ports).await,
         available_bytes: memory::available_bytes(),
         postgres: host.installations.iter().next().map(|oldest| oldest.release.clone()),
         pg_versions: host.installations.iter().map(|one| (one.major, one.release.clone())).collect(),
-    })
+    }))
 }
 
 async fn show(State(host): Server, Path(id): Path<String>) -> Result<Json<Compute>, ApiError> {
     let entry = host.running(&id)?;
-    Ok(Json(host.describe_one(&id, &entry).await))
+    Ok(Json(host.describe_one(&entry).await))
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -165,13 +174,10 @@ async fn check_settings(State(host): Server, body: Sent<Settings>) -> Result<Jso
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct Stopped {
-    /// Whether the compute existed.
-    stopped: bool,
-    /// Total resource usage of the compute until it stopped.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    used: Option<Used>,
+async fn suspend(State(host): Server, Path(id): Path<String>, body: Sent<Suspend>) -> Result<Json<Stopped>, ApiError> {
+    let request = body.read(r#"send {"idle_s": 300, "because": "it was idle"}"#)?;
+    let done = uninterrupted(async move { host.suspend(&id, &request).await }).await?;
+    done.map(Json).map_err(|error| ApiError::internal(format!("{error:#}"), "see the host's log, then try again"))
 }
 
 async fn stop(State(host): Server, Path(id): Path<String>) -> Result<Json<Stopped>, ApiError> {
@@ -187,12 +193,12 @@ async fn read_catalog(
     query: Result<Query<CatalogQuery>, QueryRejection>,
 ) -> Result<Json<Catalog>, ApiError> {
     let query = asked(query, "use ?role=NAME, or omit the parameter")?;
-    // The supervisor of one of those knows no keys, and so tells nobody.
-    if host.find_own(&id).is_some() {
+    let entry = host.running(&id)?;
+    // An unconfined supervisor has no key with which to verify the host's token.
+    if entry.uid.is_none() {
         let socket = host.socket(&id)?;
         return catalog::read(Some(&socket.path()), First::Always, query.role.as_deref()).await.map(Json);
     }
-    let entry = host.running(&id)?;
     host.http.get(&entry.address(), &format!("{CATALOG}{query}")).await.map(Json)
 }
 
@@ -204,12 +210,13 @@ async fn change_catalog(
 ) -> Result<Json<Catalog>, ApiError> {
     let authority = authority::requested(options)?;
     let changes: Changes = body.read(r#"send {"changes": […]}"#)?;
-    if host.find_own(&id).is_some() {
+    let entry = host.running(&id)?;
+    // An unconfined supervisor has no key with which to verify the host's token.
+    if entry.uid.is_none() {
         let socket = host.socket(&id)?;
         let authority = authority.unwrap_or(Authority::Superuser);
         return catalog::change(Some(&socket.path()), &changes.changes, First::Always, authority).await.map(Json);
     }
-    let entry = host.running(&id)?;
     let path = format!("{CATALOG}{}", authority.unwrap_or(Authority::Owner).query());
     host.http.post(&entry.address(), &path, &changes).await.map(Json)
 }
@@ -291,10 +298,9 @@ async fn dump_size(
 }
 
 async fn used(State(host): Server, Path(id): Path<String>) -> Result<Json<Used>, ApiError> {
-    match host.find_own(&id) {
-        Some(own) => Ok(Json(own.used().await)),
-        None => Ok(Json(host.running(&id)?.counter.read())),
-    }
+    let entry = host.running(&id)?;
+    entry.measure().await;
+    Ok(Json(entry.counter.read()))
 }
 
 async fn log(State(host): Server, Path(id): Path<String>) -> Result<Raw, ApiError> {

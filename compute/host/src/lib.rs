@@ -29,13 +29,15 @@ pub mod config;
 pub mod control_group;
 mod counter;
 mod cpu_share;
-mod doors;
+mod direct_port;
 mod dump;
+mod entry;
 mod folders;
 mod http;
 mod imports;
 pub mod installations;
 mod isolation;
+mod launch;
 pub mod memory;
 mod metrics;
 mod own_address;
@@ -78,7 +80,6 @@ use ogel_service::{
 
 use computes::Host;
 use config::Config;
-use doors::Doors;
 
 /// Computes of a host that was killed end by themselves within this time, or are killed.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -90,10 +91,6 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::on_signals()?;
     let folder = DataFolder::take_passable(&config.data_dir)?;
     let listener = listen::bind(&config.listen).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
-    let doors = match config.own {
-        Some(tenant) => Some(Doors::open(&config, tenant, shutdown.clone()).await?),
-        None => None,
-    };
     end_leftovers(&folder.path().join("computes"), |_| true).await;
     let (verifier, mut registration) = (config.verifier.clone(), config.registration.clone());
     if let Some(registration) = &mut registration
@@ -106,7 +103,10 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     }
     let safekeepers = config.safekeeper_addresses.clone();
     let targets = Targets { volume: None, peers: [safekeepers.clone(), vec![config.pageserver.clone()]].concat() };
-    let host = Arc::new(Host::new(config, doors.clone())?);
+    let host = Arc::new(Host::new(config)?);
+    if host.config.own.is_some() {
+        host.open_ports().await?;
+    }
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
     shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));
@@ -115,8 +115,8 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(metrics::HostMetrics(host.clone())));
     let routes = base_routes(readiness.clone(), Arc::new(registry)).merge(http::routes(host.clone()));
-    let routes = match &doors {
-        Some(doors) => routes.merge(doors::routes(doors.clone())),
+    let routes = match host.config.own {
+        Some(_) => routes.merge(direct_port::routes(host.clone(), shutdown.clone())),
         None => routes,
     };
     let routes = routes.merge(targets.routes()).into_router("OgelBase compute host");
@@ -144,12 +144,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
         None => shutdown.wait().await,
     }
     readiness.set_not_ready("shutting down");
-    let own = async {
-        if let Some(doors) = &doors {
-            doors.end(false).await;
-        }
-    };
-    tokio::join!(host.stop_all(), host.upgrades.cancel_all(), own);
+    tokio::join!(host.stop_all(), host.upgrades.cancel_all(), host.close_ports(false));
     if let Some(registration) = registration {
         registration.take_leave().await;
     }

@@ -76,11 +76,7 @@ fn is_fresh(query: Result<Query<Asked>, QueryRejection>) -> Result<bool, ApiErro
 }
 
 async fn ask(host: &Host, id: &str, query: &[(&str, &str)]) -> Result<String, ApiError> {
-    let address = match host.find_own(id) {
-        Some(own) => own.address(),
-        None => host.running(id)?.address(),
-    };
-    host.http.get_text(&address, "/metrics", query).await
+    host.http.get_text(&host.running(id)?.address(), "/metrics", query).await
 }
 
 /// Metrics are for everybody, also those of computes. Who shows no token is not told which roles and applications there are.

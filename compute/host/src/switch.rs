@@ -14,7 +14,7 @@ use ogel_service::privacy::{self, Others};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::computes::Entry;
+use super::entry::Entry;
 
 /// For a supervisor's answer. It waits for its Postgres for a part of that.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -9,10 +9,7 @@ use std::{
 
 use ogel_process::{tree::Processes, used};
 
-use super::{
-    computes::{Entry, Host},
-    processors::Processors,
-};
+use super::{computes::Host, entry::Entry, processors::Processors};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// As often it is asked whether processors are free.
@@ -42,7 +39,7 @@ fn look(host: &Host, counters: &[(i32, Arc<Entry>)]) {
     for (pid, entry) in counters {
         if let Some(used) = all.get(pid) {
             let processors = entry.counter.add(*pid, *used, now);
-            if host.shares_by_priority() {
+            if host.shares_by_priority() && entry.uid.is_some() {
                 entry.cpu_share.note_use(processors, now);
             }
         }

@@ -63,8 +63,8 @@ pub struct Surface {
     pub conf_file: ConfFile,
     /// Gives Postgres another pageserver.
     pub switch: Switch,
-    /// Where clients wait while Postgres is away.
-    pub gate: Option<Gate>,
+    /// Stops accepting clients before a suspension.
+    pub gate: Gate,
     /// For clients.
     pub connection_string: String,
 }
@@ -112,7 +112,7 @@ struct StopRequest {
     #[serde(default)]
     mode: StopKind,
     /// Stop only if no client is connected, and none has connected for this many seconds. Clients that connect during
-    /// the shutdown wait for the next start.
+    /// the shutdown get no session. On an inherited socket, they wait for the next start.
     unused_for_s: Option<u64>,
 }
 
@@ -286,14 +286,13 @@ struct Stopping {
 async fn stop(Shared(surface): Shared<Surface>, body: Sent<StopRequest>) -> Result<Json<Stopping>, ApiError> {
     let request = body.read_or_default(r#"send {"mode":"fast"} or {"mode":"immediate"}"#)?;
     if let Some(seconds) = request.unused_for_s {
-        let gate = surface.gate.ok_or_else(|| {
-            ApiError::bad_request(
-                "cannot suspend this compute safely: it has no inherited listening socket on which new clients could \
-                 wait",
-                "pass the socket in OGEL_LISTEN_FD (--listen-fd)",
-            )
-        })?;
-        let closed = gate.close_if_unused(Duration::from_secs(seconds)).await;
+        if seconds > 0 && !surface.conf_file.clients_wait() {
+            return Err(ApiError::bad_request(
+                "cannot measure the idle time of a compute without an inherited listening socket",
+                "send 0, or pass the socket in OGEL_LISTEN_FD (--listen-fd)",
+            ));
+        }
+        let closed = surface.gate.close_if_unused(Duration::from_secs(seconds)).await;
         let used = closed.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))?;
         if let Use::Recent(unused_for) = used {
             return Ok(Json(Stopping { state: "running", unused_for_s: Some(unused_for.as_secs()) }));

@@ -234,6 +234,10 @@ impl Gate {
 
     fn is_used(&self) -> anyhow::Result<bool> {
         let connections = Connections::now().context("could not list the open TCP connections")?;
+        if !self.conf_file.clients_wait() {
+            // A proxy's notification feed can come from any address here. It is half-closed, and so is not counted.
+            return Ok(connections.established_by_port().contains_key(&self.port));
+        }
         Ok(connections.clients_of(self.port).accepted > 0)
     }
 }

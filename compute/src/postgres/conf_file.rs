@@ -43,8 +43,9 @@ struct Inner {
     user: BTreeMap<String, String>,
     space: DiskSpace,
     saves_disk: bool,
-    /// Whether clients are let in; `None` where they do not wait for that.
-    accepts_clients: Option<bool>,
+    accepts_clients: bool,
+    /// Whether each run begins without accepting clients.
+    clients_wait: bool,
     /// The tier's file cache size before scaling, if the cache follows a tier.
     tier_cache_mb: Option<u64>,
     life: Option<LifeConf>,
@@ -116,7 +117,8 @@ impl ConfFile {
             user,
             space: DiskSpace::Enough,
             saves_disk: false,
-            accepts_clients: None,
+            accepts_clients: true,
+            clients_wait: false,
             tier_cache_mb: None,
             life: None,
         };
@@ -125,7 +127,12 @@ impl ConfFile {
 
     /// From the next life on, Postgres lets clients in when it is told to.
     pub fn have_clients_wait(&self) {
-        self.inner.lock().accepts_clients = Some(false);
+        self.inner.lock().clients_wait = true;
+    }
+
+    /// Whether clients wait in a socket that outlives PostgreSQL.
+    pub fn clients_wait(&self) -> bool {
+        self.inner.lock().clients_wait
     }
 
     /// From the next start on, the file cache has the size of a tier instead of the host's default.
@@ -168,7 +175,7 @@ impl ConfFile {
             granted_cache_mb: None,
             _shared_buffers: Arc::new(buffers),
         });
-        inner.accepts_clients = inner.accepts_clients.map(|_before| false);
+        inner.accepts_clients = !inner.clients_wait;
         self.write(&inner)
     }
 
@@ -289,10 +296,10 @@ impl ConfFile {
 
     /// Lets clients into the running Postgres, or no further ones.
     pub fn accept_clients(&self, accepts: bool, postmaster: i32) -> anyhow::Result<()> {
-        if self.inner.lock().accepts_clients == Some(accepts) {
+        if self.inner.lock().accepts_clients == accepts {
             return Ok(());
         }
-        self.change(Some(postmaster), |inner| inner.accepts_clients = Some(accepts))
+        self.change(Some(postmaster), |inner| inner.accepts_clients = accepts)
     }
 
     /// What the local file cache takes when it is not given up.
@@ -320,10 +327,7 @@ impl ConfFile {
     fn write(&self, inner: &Inner) -> anyhow::Result<()> {
         let Some(LifeConf { pgdata, machine, .. }) = &inner.life else { return Ok(()) };
         let space = if inner.saves_disk { inner.space.max(DiskSpace::Scarce) } else { inner.space };
-        let gate = match inner.accepts_clients {
-            Some(false) => "accept_clients = off\n",
-            Some(true) | None => "",
-        };
+        let gate = if inner.accepts_clients { "" } else { "accept_clients = off\n" };
         let conf = settings::postgresql_conf(self.pg_version, &inner.settings(), &self.pageserver.address(), *machine)
             + space.settings()
             + gate;

@@ -14,7 +14,7 @@
 //! | [`hosts`] | The machines that run computes |
 //! | [`pageservers`] | Tenant ownership, moves and failover |
 //! | [`storage`] | Timelines on safekeepers and pageservers |
-//! | [`direct_ports`] | The computes of the local project |
+//! | [`direct_ports`] | Port assignment, and the endpoint cache |
 //!
 //! Two rules hold everywhere. The changes of one project are serialized (`projects/locks.rs`). A new timeline is
 //! recorded as pending before it is created (`storage/pending.rs`), so a crash leaves nothing unknown.

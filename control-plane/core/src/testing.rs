@@ -56,6 +56,8 @@ pub struct Machines {
     pub broken: Mutex<BTreeMap<String, String>>,
     /// Computes whose start does not end.
     pub hanging: Mutex<BTreeSet<String>>,
+    /// Computes that get a client after the host has last counted none.
+    pub late_clients: Mutex<BTreeSet<String>>,
     /// Computes that cannot be stopped.
     pub stuck: Mutex<BTreeSet<String>>,
     /// What PostgreSQL has, by compute.
@@ -97,6 +99,7 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
         state: ComputeState::Running,
         sql_address: "127.0.0.1:1".into(),
         clients: 0,
+        idle_ms: None,
         restarts: 0,
         used: Used::default(),
         error: None,
@@ -160,6 +163,11 @@ async fn host(
                 machines.catalogs.lock().insert((*id).to_owned(), stored);
             }
             Ok(Json(compute).into_response())
+        }
+        ("POST", ["v1", "computes", id, "suspend"]) if !is_older => {
+            let stopped = !machines.late_clients.lock().contains(*id);
+            running.retain(|other, _| !stopped || other != id);
+            Ok(Json(json!({ "stopped": stopped })).into_response())
         }
         ("DELETE", ["v1", "computes", id]) => {
             if machines.stuck.lock().contains(*id) {

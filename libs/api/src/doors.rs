@@ -45,7 +45,7 @@ pub struct WantedDoor {
     /// PostgreSQL settings, as NAME=VALUE; of several with one name the last counts. They are in force from the next start on.
     #[serde(default)]
     pub settings: Vec<String>,
-    /// The idle time that `sleep-if-idle` requires. Without it, the host does not track activity.
+    /// The idle time that `sleep-if-idle` requires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleeps_after_s: Option<u64>,
     /// Nothing starts its compute, and its clients wait: the branch is being reset or upgraded.

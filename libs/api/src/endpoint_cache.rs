@@ -21,6 +21,7 @@ use crate::{
     copies::{BRANCH_KEY, KEPT_STATE, REDACT_CREDENTIALS},
     doors::WantedDoor,
     postgres::PgMajor,
+    slots::{KEEP_SIZE, add_publisher_settings},
 };
 
 /// The file's name in the cluster directory.
@@ -66,6 +67,9 @@ pub struct EndpointCache {
     pub project: Option<String>,
     /// PostgreSQL settings of the project.
     pub settings: BTreeMap<String, String>,
+    /// Whether logical replication is enabled for the project.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub publishes: bool,
     /// The branches, in the order of their creation.
     pub branches: Vec<CachedBranch>,
     /// Soft-deleted branches, in the order of their deletion.
@@ -226,6 +230,12 @@ impl EndpointCache {
         let kept = (branch.kept_until.is_some() && branch.name != MAIN).then(|| format!("{KEPT_STATE}=on"));
         let redacted = branch.has_own_passwords.then(|| format!("{REDACT_CREDENTIALS}=on"));
         let key = (branch.name != MAIN).then(|| format!("{BRANCH_KEY}={}", branch.sql_port));
+        let mut publisher = BTreeMap::new();
+        if self.publishes {
+            let limit = branch.settings.get(KEEP_SIZE).or(self.settings.get(KEEP_SIZE));
+            publisher.extend(limit.map(|limit| (KEEP_SIZE.to_owned(), limit.clone())));
+            add_publisher_settings(&mut publisher);
+        }
         WantedDoor {
             branch: branch.name.clone(),
             timeline: branch.timeline,
@@ -236,6 +246,7 @@ impl EndpointCache {
                 .settings_of(branch)
                 .into_iter()
                 .chain(shell_settings())
+                .chain(publisher.iter().map(|(name, value)| format!("{name}={value}")))
                 .chain(kept)
                 .chain(redacted)
                 .chain(key)

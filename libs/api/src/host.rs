@@ -96,6 +96,9 @@ pub struct Compute {
     /// Clients that are connected.
     #[serde(default)]
     pub clients: u32,
+    /// Only with a direct port: milliseconds since the host last saw a client.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_ms: Option<u64>,
     /// How often it was restarted because it had died.
     pub restarts: u32,
     /// What it has used since it was started.
@@ -114,6 +117,26 @@ pub struct Compute {
     /// The stored settings that the running compute ignores, because it cannot start with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored_settings: Vec<crate::ignored_settings::IgnoredSetting>,
+}
+
+/// `POST /v1/computes/ID/suspend`: stops a compute unless it has a client.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Suspend {
+    /// A compute with a direct port also keeps running if a client has connected within this many seconds.
+    pub idle_s: u64,
+    /// The reason that a direct port reports afterwards.
+    pub because: String,
+}
+
+/// The result of a stop or a suspension.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Stopped {
+    /// For a stop, whether the compute existed. For a suspension, whether it is no longer running.
+    pub stopped: bool,
+    /// Total resource usage of the compute.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<Used>,
 }
 
 /// A compute that runs or starts shall read from this pageserver, also after its restarts.

@@ -57,6 +57,8 @@ pub mod series;
 pub mod server_log;
 pub mod slots;
 pub mod standby;
+#[cfg(feature = "client")]
+pub mod ticket_key;
 pub mod upgrade;
 pub mod upgrades;
 pub mod usage;

@@ -1,5 +1,7 @@
 //! Replication slots: what a host reads in a running PostgreSQL, and what the control plane shows of them.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -12,6 +14,15 @@ pub const KEEP_SIZE: &str = "max_slot_wal_keep_size";
 pub const RUNNING_KEEP_SIZE: &str = "ogel.slot_wal_keep_size";
 /// The limit of a publisher, unless the project's settings have another.
 pub const DEFAULT_KEEP_SIZE: &str = "4GB";
+
+/// Adds the settings of a publisher, which override its own: with a lower `wal_level`, a compute that has a slot would
+/// not start.
+pub fn add_publisher_settings(settings: &mut BTreeMap<String, String>) {
+    let keep = settings.entry(KEEP_SIZE.into()).or_insert_with(|| DEFAULT_KEEP_SIZE.into()).clone();
+    settings.insert(RUNNING_KEEP_SIZE.into(), keep);
+    settings.insert("wal_level".into(), "logical".into());
+    settings.insert(OWNERS_PUBLISH.into(), "on".into());
+}
 
 /// `settings` of a project in `/api/v2`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]

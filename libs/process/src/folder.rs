@@ -19,7 +19,7 @@ pub fn delete(folder: &Path) -> io::Result<()> {
 
 /// Gives a folder that is to be deleted another name, and returns that; none if it is not there. Whoever is killed while a folder is deleted leaves half of
 /// it, and a process that finds half of its folder takes it for somebody else's.
-pub fn put_aside(folder: &Path) -> io::Result<Option<PathBuf>> {
+fn put_aside(folder: &Path) -> io::Result<Option<PathBuf>> {
     let named = |number: u32| {
         let mut name = folder.as_os_str().to_owned();
         name.push(format!(".{number}{DELETED}"));

@@ -102,6 +102,7 @@ enum Order {
     Stop { patient: bool },
     Kill { forget: bool },
     Freeze,
+    Command(PathBuf, Vec<OsString>),
     Environment(Vec<(&'static str, Option<String>)>),
 }
 
@@ -175,6 +176,11 @@ impl Node {
     /// Replaces [`Spec::environment`] from its next start on.
     pub async fn set_environment(&self, variables: Vec<(&'static str, Option<String>)>) -> anyhow::Result<()> {
         self.order(Order::Environment(variables)).await
+    }
+
+    /// Replaces [`Spec::program`] and [`Spec::args`] from its next start on.
+    pub async fn set_command(&self, program: PathBuf, args: Vec<OsString>) -> anyhow::Result<()> {
+        self.order(Order::Command(program, args)).await
     }
 
     /// Stops it cleanly; kills it when that takes too long. `patient` waits three times as long.
@@ -263,6 +269,10 @@ impl Task {
             }
             Order::Environment(variables) => {
                 self.spec.environment = variables;
+                Ok(())
+            }
+            Order::Command(program, args) => {
+                (self.spec.program, self.spec.args) = (program, args);
                 Ok(())
             }
             Order::Freeze => {

@@ -79,7 +79,7 @@ impl Connection {
                     let keys = Keys::of_secret(&format!("{}{FEED}", secret.0), TICKET.as_bytes());
                     return server::log_in(&mut stream, &keys).await;
                 }
-                // A door has no secret, and lets in whoever is on its machine.
+                // Up to 0.4, a direct port has no secret, and trusts local connections.
                 match server::next(&mut stream).await? {
                     Frame { tag: b'R', body } if place.is_door && body[..] == [0; 4] => Ok(()),
                     _ => Err(WireError::Malformed("the database requested a password for the notification connection")

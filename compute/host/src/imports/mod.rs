@@ -135,7 +135,7 @@ fn target(host: &Host, compute: &str) -> Option<(JobTarget, Socket)> {
         socket: socket.path(),
         supervisor: SUPERVISOR.to_owned(),
         supervisor_settings: session::SETTINGS.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
-        address: host.address_of(compute, &socket),
+        address: host.sql_address(&*host.find(compute)?),
         programs: host.installation_of(compute).ok()?.prefix.join("bin"),
         pg_restore: host.installations.iter().next_back()?.program("pg_restore"),
     };

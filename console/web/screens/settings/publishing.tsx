@@ -4,7 +4,6 @@ import { refresh, useGet } from "../../data";
 import { Bytes, bytes } from "../../parts/amounts";
 import { Confirm } from "../../parts/dialog";
 import { Loaded } from "../../parts/failure";
-import { isLocal } from "../../parts/local";
 import { RowActions } from "../../parts/row-actions";
 import { type Column, Table } from "../../parts/table";
 import { Ago } from "../../parts/time";
@@ -35,11 +34,7 @@ export function Publishing({ project }: { project: Project }) {
         <p class="muted">Subscribers and programs such as Debezium read the changes. They stay connected while the compute is suspended.</p>
       </div>
       <div>
-        {isLocal(project) ? (
-          <p class="muted">
-            The superuser publishes after <code>ogel restart --pg-setting wal_level=logical</code>.
-          </p>
-        ) : publishes(project) ? (
+        {publishes(project) ? (
           <p>Enabled: owners can create publications and logical slots.</p>
         ) : (
           <button class="button" onClick={() => setIsAsking(true)}>

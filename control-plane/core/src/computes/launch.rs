@@ -99,9 +99,12 @@ impl Launcher {
 
     /// What a proxy needs to reach a compute.
     pub fn awake_at(&self, id: &str, address: String, timeline: TimelineId) -> Awake {
-        // Nobody here has started a door's compute, or given it a secret.
         let is_door = self.hosts.is_door(id);
-        let ticket_secret = (!is_door).then(|| self.vault.ticket_secret(id, timeline));
+        let ticket_secret = if is_door {
+            self.direct_ports.ticket_secret(timeline)
+        } else {
+            Some(self.vault.ticket_secret(id, timeline))
+        };
         Awake { address, timeline: Some(timeline), ticket_secret, is_door }
     }
 }

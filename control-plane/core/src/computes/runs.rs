@@ -88,7 +88,12 @@ impl ComputeRuns {
 
     /// Stops a compute, and counts what it has used up to its end.
     pub async fn end(&self, endpoint: &str) -> Result<(), Problem> {
-        let Some(used) = self.hosts.stop(endpoint).await? else { return Ok(()) };
+        self.count(endpoint, self.hosts.stop(endpoint).await?).await
+    }
+
+    /// Records the usage that a host has reported for a compute.
+    pub async fn count(&self, endpoint: &str, used: Option<Used>) -> Result<(), Problem> {
+        let Some(used) = used else { return Ok(()) };
         let (id, hour) = (endpoint.to_owned(), hour_of(Timestamp::now()));
         self.store.with_late_copy(move |tx| usage::count(tx, &id, totals(used), hour)).await
     }

@@ -3,11 +3,7 @@
 use std::collections::BTreeMap;
 
 use control_plane_catalog::{Endpoint, Project, new::texts};
-use ogel_api::{
-    copies::Disposable,
-    slots::{DEFAULT_KEEP_SIZE, KEEP_SIZE, OWNERS_PUBLISH, RUNNING_KEEP_SIZE},
-    v2::PgSettings,
-};
+use ogel_api::{copies::Disposable, slots::add_publisher_settings, v2::PgSettings};
 
 /// The endpoint's settings count before those that it has from its writer, and these before those of its project.
 pub fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) -> BTreeMap<String, String> {
@@ -18,7 +14,7 @@ pub fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) 
     }
     all.extend(texts(&endpoint.settings.pg_settings));
     if project.publishes {
-        add_settings(&mut all);
+        add_publisher_settings(&mut all);
     }
     if endpoint.shows_a_moment() {
         all.extend(Disposable::PointInTime.settings());
@@ -30,13 +26,4 @@ pub fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) 
 /// and a replica refuses them.
 fn takes_over(name: &str) -> bool {
     !["hot_standby_feedback", super::setting_rules::APPLY_DELAY].contains(&name) && !name.starts_with("recovery_target")
-}
-
-/// Gives a compute of a publisher what it needs, whatever its own settings say. With a lower `wal_level` one that has a
-/// slot would not start.
-fn add_settings(settings: &mut BTreeMap<String, String>) {
-    let keep = settings.entry(KEEP_SIZE.into()).or_insert_with(|| DEFAULT_KEEP_SIZE.into()).clone();
-    settings.insert(RUNNING_KEEP_SIZE.into(), keep);
-    settings.insert("wal_level".into(), "logical".into());
-    settings.insert(OWNERS_PUBLISH.into(), "on".into());
 }

@@ -53,6 +53,8 @@ impl BackgroundJob for StartMissing {
         let down = awake.iter().filter(|endpoint| !runs(&endpoint.id) && self.hosts.is_surely_down(&endpoint.id));
         let mut down: Vec<String> = down.map(|endpoint| endpoint.id.clone()).collect();
         down.retain(|id| !self.starting.lock().contains(id) && self.pauses.stopped_at(id).is_none());
+        // The host restarts a compute that has a direct port.
+        down.retain(|id| !self.hosts.is_door(id));
         if !down.is_empty() {
             let (troubled, now) = (self.store.with(start_failures::all).await?, Timestamp::now());
             down.retain(|id| !troubled.iter().any(|one| one.endpoint == *id && !is_due(&one.trouble, now)));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use control_plane_catalog::{Branch, Endpoint, Store, find, operation_log, problem::Problem};
 use jiff::Timestamp;
-use ogel_api::{doors::DoorAction, reasons::ComputeReason};
+use ogel_api::{doors::DoorAction, host::Suspend, reasons::ComputeReason};
 
 use super::{runs::ComputeRuns, start::Started, suspend::activity::Activity};
 use crate::{
@@ -38,6 +38,29 @@ impl Stopper {
         let wanted = self.want_asleep(project, id, Some(reason.into())).await?;
         self.activity.put_away(id, Timestamp::now(), false).await?;
         self.stop(wanted).await
+    }
+
+    /// Suspends a compute unless its host finds a client. Returns whether it did.
+    pub async fn suspend_if_idle(&self, project: &str, id: &str, request: &Suspend) -> Result<bool, Problem> {
+        // The catalog changes first, so that new logins wait for the project's lock. With a direct port, they wait in
+        // its queue, and the catalog follows the host.
+        let (began_at, follows_host) = (Timestamp::now(), self.hosts.is_door(id));
+        if !follows_host {
+            self.want_asleep(project, id, Some(request.because.clone())).await?;
+        }
+        let done = self.hosts.suspend(id, request).await;
+        if !done.as_ref().is_ok_and(|done| done.stopped) {
+            if !follows_host {
+                self.want_asleep(project, id, None).await?;
+            }
+            return done.map(|_| false);
+        }
+        self.runs.count(id, done?.used).await?;
+        let (project, id) = (project.to_owned(), id.to_owned());
+        let logged = self.store.with_late_copy(move |tx| {
+            operation_log::note(tx, "suspend_compute", &find::endpoint(tx, &project, &id)?.1, Some(&id), began_at)
+        });
+        logged.await.map(|_| true)
     }
 
     /// Notes that an endpoint shall sleep, and why; without a reason, that it shall run after all. That waits for no

@@ -24,7 +24,9 @@ impl BackgroundJob for StopStray {
 
     async fn round(&mut self, poll: Self::Trigger) -> Result<(), Problem> {
         let is_wanted = |id: &String| poll.pending.contains(id) || poll.awake.iter().any(|one| one.id == *id);
-        let ids: Vec<String> = poll.running.iter().map(|one| one.id.clone()).filter(|id| !is_wanted(id)).collect();
+        // A client of a direct port starts its compute before the catalog knows.
+        let managed = poll.running.iter().filter(|one| one.idle_ms.is_none());
+        let ids: Vec<String> = managed.map(|one| one.id.clone()).filter(|id| !is_wanted(id)).collect();
         let stops = stream::iter(ids).map(|id| self.stop_one(id));
         stops.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
     }

@@ -99,6 +99,7 @@ impl TierReviews {
     fn find_work(&self, poll: &HostPoll, now: Timestamp) -> Work {
         let serving: Vec<(&Endpoint, u32)> = poll
             .serving()
+            .filter(|(endpoint, _)| !self.hosts.is_door(&endpoint.id))
             .map(|(endpoint, _)| (endpoint, self.activity.recent_statements(&endpoint.id, now)))
             .collect();
         let (mut tiers, mut work) = (self.tiers.awake(), Work::default());

@@ -3,9 +3,6 @@
 //! A host listens before it reads the cache. So one that refuses a connection needs no message, because it will read
 //! the file that was just written.
 
-pub(crate) mod door_metering;
-pub(crate) mod door_sleep;
-mod doors;
 pub mod ports;
 pub(crate) mod publish;
 
@@ -22,7 +19,9 @@ use ogel_api::{
     doors::{Door, DoorAction, WantedDoor},
     endpoint_cache::{CachedBranch, EndpointCache},
     postgres::PgMajor,
+    proxy::TicketSecret,
     reasons::ComputeReason,
+    ticket_key,
 };
 use ogel_ids::TimelineId;
 use parking_lot::Mutex;
@@ -86,6 +85,11 @@ impl DirectPorts {
     pub async fn open(&self, project: String, directory: &Path) -> Result<(), Problem> {
         self.state.source.get_or_init(|| (project, directory.to_owned()));
         self.publish().await.map(drop)
+    }
+
+    /// The secret that the host gives the primary of this timeline.
+    pub fn ticket_secret(&self, timeline: TimelineId) -> Option<TicketSecret> {
+        ticket_key::secret(&self.state.source.get()?.1, timeline)
     }
 
     fn serves(&self, project: &str) -> bool {

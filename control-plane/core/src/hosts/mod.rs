@@ -1,6 +1,7 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
 mod comparison;
+mod direct_ports;
 pub(crate) mod expiry;
 mod imports;
 mod paused_jobs;
@@ -28,10 +29,9 @@ use ogel_api::{
     busy::Busy,
     catalog::{Authority, Catalog, Change, Changes},
     client::http::Http,
-    doors::Doors,
     host::{
         Compute, ComputeSpec, ComputeState, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag,
-        OLDER_PAGESERVER, Settings, TICKET_SECRET, Used,
+        OLDER_PAGESERVER, Settings, Stopped, Suspend, TICKET_SECRET, Used,
     },
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
@@ -43,7 +43,7 @@ use ogel_service::{
     http::{ApiError, ErrorCode},
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::de::IgnoredAny;
 
 pub use self::upgrades::LONGEST_UPGRADE;
 
@@ -79,8 +79,8 @@ pub struct Hosts {
     /// The release of each major version of PostgreSQL, as the last host which has it has said.
     postgres: Mutex<BTreeMap<PgMajor, String>>,
     /// The host that has the doors of a local cluster.
-    pub(crate) first: Option<String>,
-    pub(crate) doors: Mutex<KnownDoors>,
+    first: Option<String>,
+    doors: Mutex<KnownDoors>,
     /// How far replicas were behind, and when their hosts said so.
     lags: Mutex<HashMap<String, (Lag, Instant)>>,
     /// The stored settings that running computes ignore.
@@ -90,10 +90,11 @@ pub struct Hosts {
 }
 
 #[derive(Default)]
-pub(crate) struct KnownDoors {
+struct KnownDoors {
     /// The name of each compute, by the id of its endpoint.
     pub names: HashMap<String, String>,
-    pub reported: Doors,
+    /// The change counter in the host's last report.
+    pub change: u64,
 }
 
 /// What a compute serves.
@@ -106,14 +107,6 @@ pub struct Serves {
     pub follows: bool,
     /// The page address of the tenant's pageserver; none where there is only one, which hosts know.
     pub pageserver: Option<String>,
-}
-
-/// What a host says of a compute that it has stopped.
-#[derive(Deserialize)]
-struct Stopped {
-    /// What the compute has used; none when the host had no such compute.
-    #[serde(default)]
-    used: Option<Used>,
 }
 
 fn path(id: &str, what: &str) -> String {
@@ -153,15 +146,9 @@ impl Hosts {
     }
 
     /// The host of a compute, and a path there.
-    pub(crate) fn place(&self, id: &str, what: &str) -> Result<(String, String), Problem> {
+    pub fn place(&self, id: &str, what: &str) -> Result<(String, String), Problem> {
         let door = self.door_name(id).map(|name| path(&name, what));
         self.first.clone().zip(door).map_or_else(|| Ok((self.host_of(id)?, path(id, what))), Ok)
-    }
-
-    /// What a compute has used so far.
-    pub async fn used(&self, id: &str) -> Result<Used, Problem> {
-        let (host, path) = self.place(id, "/used")?;
-        Ok(self.http.within(ANSWER_TIMEOUT).get(&host, &path).await?)
     }
 
     /// How far a replica is behind, as its host has said last.
@@ -372,6 +359,23 @@ impl Hosts {
         Ok(stopped.into_iter().find_map(|stopped| stopped.used))
     }
 
+    /// Stops a compute unless it has a client.
+    pub async fn suspend(&self, id: &str, request: &Suspend) -> Result<Stopped, Problem> {
+        let (host, path) = self.place(id, "/suspend")?;
+        match self.answer(&host, self.http.post::<Stopped>(&host, &path, request)).await {
+            // Up to 0.4, a host cannot check and stop in one step.
+            Err(problem) if problem.status == StatusCode::NOT_FOUND => {
+                let stopped = self.clients(id).await? == 0;
+                Ok(Stopped { stopped, used: if stopped { self.stop(id).await? } else { None } })
+            }
+            Ok(done) if done.stopped => {
+                self.placement.lock().note_stopped(id, self.now());
+                Ok(done)
+            }
+            kept => kept,
+        }
+    }
+
     /// Refuses what must not happen while a compute may take writes on a host that does not answer.
     pub fn check_reachable(&self, id: &str, shall_run: bool) -> Result<(), Problem> {
         match self.placement.lock().unreachable(id, shall_run, self.now()) {
@@ -396,16 +400,19 @@ impl Hosts {
         let hosts = self.placement.lock().hosts(self.now());
         let asked_at = self.now();
         let answers = join_all(hosts.iter().map(|(host, _)| async move {
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.http.get::<Computes>(host, "/v1/computes")).await;
+            let listed = self.http.get::<Computes>(host, "/v1/computes?direct_ports=true");
+            let answer = tokio::time::timeout(ANSWER_TIMEOUT, listed).await;
             let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
             (host, answer.unwrap_or_else(|late| Err(silent(late))))
         }))
         .await;
-        let (mut running, mut refusal, mut answered) = (Vec::new(), None, false);
+        let (mut running, mut direct, mut refusal, mut answered) = (Vec::new(), Vec::new(), None, false);
         for (host, answer) in answers {
             match answer {
                 Ok(Computes { mut computes, available_bytes, postgres, pg_versions }) => {
                     answered = true;
+                    // A direct port ties its compute to the host, so placement ignores it.
+                    direct.extend(computes.extract_if(.., |compute| compute.idle_ms.is_some()));
                     self.note_releases(host, postgres, pg_versions);
                     let strays: Vec<String> = {
                         let ids: Vec<&str> = computes.iter().map(|compute| compute.id.as_str()).collect();
@@ -440,6 +447,7 @@ impl Hosts {
         *self.lags.lock() = running.iter().filter_map(lag_of).collect();
         *self.ignored_settings.lock() =
             running.iter().map(|one| (one.id.clone(), one.ignored_settings.clone())).collect();
+        running.extend(direct.into_iter().filter_map(|compute| self.with_endpoint_id(compute)));
         match refusal {
             Some(error) if !answered => Err(error.into()),
             _ => Ok(running),
@@ -497,8 +505,8 @@ impl Hosts {
 
     /// How many clients are connected to a compute at this moment.
     pub async fn clients(&self, id: &str) -> Result<u32, Problem> {
-        let host = self.host_of(id)?;
-        Ok(self.answer(&host, self.http.get::<Compute>(&host, &path(id, ""))).await?.clients)
+        let (host, path) = self.place(id, "")?;
+        Ok(self.answer(&host, self.http.get::<Compute>(&host, &path)).await?.clients)
     }
 
     /// Roles and databases of a compute that runs.

@@ -10,11 +10,7 @@ use tokio::sync::watch;
 use super::Hosts;
 use crate::{Core, jobs::runner::BackgroundJob};
 
-/// The computes that shall run, except those with a direct port: two starters of one compute would fence each
-/// other.
-const AWAKE: &str = "
-    SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch JOIN project ON project.id = branch.project
-    WHERE is_awake AND (is_read_only OR direct_ports IS NULL)";
+const AWAKE: &str = "SELECT * FROM endpoint WHERE is_awake";
 
 /// What runs, and what shall.
 pub struct HostPoll {

@@ -26,7 +26,7 @@ use crate::{
         wake_ahead::WakeAhead,
     },
     deletion::purge::Purge,
-    direct_ports::{door_metering::DoorMetering, door_sleep::DoorSleep, publish::PublishPorts},
+    direct_ports::publish::PublishPorts,
     hosts::{expiry::HostExpiry, poll::HostPoller, power::Machines, railway::Railway},
     pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
     projects::create_main::CreateMain,
@@ -110,8 +110,6 @@ fn spawn_for_direct_ports(runner: &JobRunner, core: &Core) {
         async move { hosts.until_doors_change().await }
     };
     runner.spawn(every_or(SECOND, changed), PublishPorts::new(core));
-    runner.spawn(every(SECOND / 2), DoorSleep::new(core));
-    runner.spawn(every(10 * SECOND), DoorMetering::new(core));
 }
 
 fn spawn_for_pageservers(runner: &JobRunner, core: &Core) {

@@ -18,7 +18,6 @@ pub enum Restricted {
     SetTier,
     LimitComputes,
     AllowIps,
-    EnablePublishing,
 }
 
 /// Refuses a change that the project does not allow.
@@ -60,10 +59,6 @@ pub fn check(tx: &Transaction<'_>, project: &str, change: Restricted) -> Result<
             ports,
             "allowed_ips cannot be enforced on the direct ports of its branches; hint: restrict only the clients of \
              the proxy with `ogel project limits main --from`",
-        ),
-        EnablePublishing => (
-            ports,
-            "logical replication is controlled by wal_level; hint: run `ogel restart --pg-setting wal_level=logical`",
         ),
     };
     if is_refused { Err(Problem::rule(format!("{} is the local project: {why}", project.name))) } else { Ok(()) }

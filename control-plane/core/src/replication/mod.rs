@@ -8,18 +8,13 @@ use std::sync::Arc;
 
 use control_plane_catalog::{Endpoint, Record, Store, find, operation_log, problem::Problem, slots};
 use jiff::Timestamp;
-use ogel_api::slots::{KEEP_SIZE, Slot, SlotState, SlotTrouble, Slots};
+use ogel_api::{
+    doors::DoorAction,
+    slots::{KEEP_SIZE, Slot, SlotState, SlotTrouble, Slots},
+};
 
 use self::slot_watch::SlotWatch;
-use crate::{
-    access,
-    computes::start::Starter,
-    hosts::Hosts,
-    projects::{
-        locks::ProjectLocks,
-        restrictions::{self, Restricted},
-    },
-};
+use crate::{access, computes::start::Starter, hosts::Hosts, projects::locks::ProjectLocks};
 
 pub struct Publishing {
     pub store: Store,
@@ -33,6 +28,10 @@ impl Publishing {
     /// Sets whether the owners of a project may publish. Computes that run without that are restarted.
     pub async fn let_publish(&self, id: &str, is_wanted: bool) -> Result<(), Problem> {
         let (_guard, asked) = (self.locks.take(id).await, id.to_owned());
+        let direct_ports = &self.starter.launcher.direct_ports;
+        if is_wanted {
+            direct_ports.refresh(id).await?;
+        }
         let awake = self.store.with(move |tx| {
             let mut project = find::project(tx, &asked)?;
             if project.publishes && !is_wanted {
@@ -42,15 +41,19 @@ impl Publishing {
                 ));
             }
             if !is_wanted {
-                return Ok(Vec::new());
+                return Ok((Vec::new(), false));
             }
-            restrictions::check(tx, &asked, Restricted::EnablePublishing)?;
-            project.publishes = true;
+let was_enabled = std::mem::replace(&mut project.publishes, true);
             project.save(tx)?;
             let query = "SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE project = ? AND is_awake ORDER BY is_read_only";
-            Endpoint::all(tx, query, [&asked])
+            Ok((Endpoint::all(tx, query, [&asked])?, was_enabled))
         });
-        for endpoint in awake.await? {
+        let (awake, was_enabled) = awake.await?;
+        for endpoint in awake {
+            // A host does not restart a compute with a direct port when its settings change.
+            if !was_enabled && self.hosts.is_door(&endpoint.id) {
+                direct_ports.order(id, &endpoint, DoorAction::Sleep, "logical replication was enabled").await?;
+            }
             self.starter.run_again(id, endpoint).await?;
         }
         Ok(())

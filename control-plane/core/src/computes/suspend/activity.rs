@@ -178,6 +178,13 @@ impl Activity {
         self.activity.lock().entry(endpoint.to_owned()).or_insert_with(new).last = now;
     }
 
+    /// Notes when a host last saw a client on a direct port.
+    pub fn note_connection(&self, endpoint: &str, at: Timestamp) {
+        if let Some(watched) = self.activity.lock().get_mut(endpoint) {
+            watched.last = watched.last.max(at);
+        }
+    }
+
     /// Notes a wake ahead of a compute's users, with the habits that have led to it.
     pub fn note_wake_ahead(&self, id: String, mut watch: Watch, wake: Wake, now: Timestamp) {
         watch.set_stay(Stay { until: wake.until, because: wake.because });

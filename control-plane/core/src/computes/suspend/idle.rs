@@ -1,11 +1,12 @@
 //! Puts databases to sleep that nobody uses. `fleet::tier` says when; budgets and hosts that are short of memory make
 //! that sooner, maintenance and streams of changes later.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use control_plane_catalog::{Endpoint, Store, find, imports::StoredImport, problem::Problem};
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
+use ogel_api::host::Suspend;
 
 use super::{
     activity::{Activity, JUST_NOW, Rest, Seen, later, rest},
@@ -53,11 +54,14 @@ impl BackgroundJob for SuspendIdle {
         let (now, this) = (Timestamp::now(), &*self);
         let serving: Vec<&str> = poll.serving().map(|(endpoint, _)| endpoint.id.as_str()).collect();
         let unsettled = self.activity.settle(&poll.awake, &serving, now);
+        for (id, idle_ms) in poll.running.iter().filter_map(|compute| Some((&compute.id, compute.idle_ms?))) {
+            self.activity.note_connection(id, now - Duration::from_millis(idle_ms));
+        }
         let (idle, sleepy) = self.find_due(&poll, &persistent, now);
         self.slots.cancel_calls();
         // Habits are read before any compute sleeps, because a sleep writes them down.
         let remembered = self.activity.remember(unsettled, now).await;
-        self.maintenance.forget(|id| self.hosts.is_door(id) || idle.iter().any(|one| one.id == id));
+        self.maintenance.forget(|id| idle.iter().any(|one| one.id == id));
         let mut sleepers = self.maintenance.without_maintained(idle, now).await;
         let is_early = sleepers.is_empty();
         if is_early {
@@ -179,18 +183,15 @@ impl SuspendIdle {
         // Roles and databases are read now: while the compute sleeps, nobody else knows them.
         self.known_roles.refresh(&project, &endpoint.branch).await?;
         let reason = because.unwrap_or_else(|| self.activity.reason_to_sleep(id));
-        // The catalog first: whoever logs in from now on has it woken, and waits for this to end.
-        let wanted = self.stopper.want_asleep(&project, id, Some(reason.clone())).await?;
-        let clients = self.hosts.clients(id).await;
-        // A client that has just been given the address may not have connected yet.
-        if !matches!(clients, Ok(0)) || self.activity.seen(id).is_some_and(|seen| seen.last_use > now) {
-            self.stopper.want_asleep(&project, id, None).await?;
-            return clients.map(drop);
+        // Reading the roles can take seconds.
+        let Some(seen) = self.activity.seen(id).filter(|seen| seen.last_use <= now) else { return Ok(()) };
+        let idle_s = now.duration_since(seen.last_use).min(idle_after(&endpoint)).as_secs().unsigned_abs();
+        if !self.stopper.suspend_if_idle(&project, id, &Suspend { idle_s, because: reason.clone() }).await? {
+            return Ok(());
         }
         let wakes_by_itself = matches!(rest(&endpoint), Rest::Learnt);
         self.activity.put_away(id, now, wakes_by_itself).await?;
         self.state_changes.note_not_due(id);
-        self.stopper.stop(wanted).await?;
         tracing::info!(endpoint = id, project, reason, "asleep");
         Ok(())
     }
@@ -200,6 +201,22 @@ impl SuspendIdle {
 mod tests {
     use super::*;
     use crate::testing::World;
+
+    /// A proxy that has cached the address connects without asking the control plane.
+    #[tokio::test]
+    async fn a_client_that_only_the_host_sees_cancels_the_suspension() {
+        let world = World::new().await;
+        world.enter("ep").await;
+        world.core.waker.wake("ep").await.expect("it runs");
+        let suspend = async || {
+            SuspendIdle::new(&world.core).fall_asleep("ep", Timestamp::now(), None, true).await.expect("nothing fails");
+            (world.endpoint("ep").await.is_awake, world.machines.running.lock().contains_key("ep"))
+        };
+        world.machines.late_clients.lock().insert("ep".into());
+        assert_eq!(suspend().await, (true, true));
+        world.machines.is_older.store(true, std::sync::atomic::Ordering::Relaxed);
+        assert_eq!(suspend().await, (false, false), "a released host can only count its clients");
+    }
 
     /// A compute's sleep waits for the project's lock and for other sleepers, and a client may come meanwhile.
     #[tokio::test]

@@ -113,6 +113,7 @@ fn as_settings(settings: &BTreeMap<String, String>) -> PgSettings {
 /// Returns the id of the project.
 fn import_settings(tx: &Transaction<'_>, mut project: Project, cache: &EndpointCache) -> Result<String, Problem> {
     project.defaults.pg_settings = as_settings(&cache.settings);
+    project.publishes |= cache.publishes;
     project.save(tx)?;
     for one in &cache.branches {
         let query = "SELECT * FROM branch WHERE project = ? AND name = ?";

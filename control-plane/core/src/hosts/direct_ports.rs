@@ -1,4 +1,4 @@
-//! The computes behind direct ports. Their host names them after their branches, and omits them from a host poll.
+//! The computes behind direct ports. Their host names them after their branches.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -10,6 +10,7 @@ use control_plane_catalog::problem::Problem;
 use ogel_api::{
     client,
     doors::{Door, DoorAction, Doors, WantedDoor, WantedDoors},
+    host::Compute,
 };
 use ogel_service::http::ApiError;
 use tokio::{
@@ -17,7 +18,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::hosts::{ANSWER_TIMEOUT, Hosts};
+use super::{ANSWER_TIMEOUT, Hosts};
 
 /// A host that has just been killed closes its port within this time.
 const EXIT_TIME: Duration = Duration::from_millis(50);
@@ -38,22 +39,10 @@ impl Hosts {
         self.doors.lock().names.contains_key(id)
     }
 
-    /// The ids of the endpoints that are running, with their idle times, as last reported.
-    pub fn door_activity(&self) -> Vec<(String, Duration)> {
-        let known = self.doors.lock();
-        let doors = known.names.iter().filter_map(|(id, name)| Some((id, known.reported.doors.get(name)?)));
-        doors
-            .filter(|(_, door)| door.is_awake)
-            .map(|(id, door)| (id.clone(), Duration::from_millis(door.idle_ms)))
-            .collect()
-    }
-
-    /// The same endpoints, with the address of their host and their path there.
-    pub fn awake_doors(&self) -> Vec<(String, (String, String))> {
-        self.door_activity()
-            .into_iter()
-            .filter_map(|(id, _)| self.place(&id, "").ok().map(|place| (id, place)))
-            .collect()
+    /// Gives a compute the ID of its endpoint. A point-in-time query has none.
+    pub(super) fn with_endpoint_id(&self, compute: Compute) -> Option<Compute> {
+        let id = self.doors.lock().names.iter().find(|(_, name)| **name == compute.id)?.0.clone();
+        Some(Compute { id, ..compute })
     }
 
     fn door_host(&self) -> &str {
@@ -82,7 +71,7 @@ impl Hosts {
             };
         }
         let reported = result?;
-        self.doors.lock().reported = reported.clone();
+        self.doors.lock().change = reported.change;
         Ok(reported.doors)
     }
 
@@ -101,9 +90,9 @@ impl Hosts {
 
     /// Returns when the host has started or stopped a compute since its last report; never if it does not respond.
     pub async fn until_doors_change(&self) {
-        let path = format!("/v1/doors?after={}", self.doors.lock().reported.change);
+        let path = format!("/v1/doors?after={}", self.doors.lock().change);
         match self.http.get::<Doors>(self.door_host(), &path).await {
-            Ok(reported) => self.doors.lock().reported.change = reported.change,
+            Ok(reported) => self.doors.lock().change = reported.change,
             Err(_) => std::future::pending().await,
         }
     }

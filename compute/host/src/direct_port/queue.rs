@@ -1,31 +1,33 @@
-//! Looks after those who wait at a door: wakes the compute for them, or tells them why there is none.
+//! Holds the socket of a direct port. Resumes the compute for the clients in its queue, or refuses them.
 
 use std::{
     io,
-    net::{Ipv4Addr, TcpStream as StdStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream as StdStream},
     os::fd::AsFd,
-    sync::{Arc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
-use anyhow::bail;
+use anyhow::{Context, bail, ensure};
 use bytes::BytesMut;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use ogel_api::doors::Does;
 use ogel_pgwire::{
     FirstPacket, ServerMessage, WireError, prepare_socket, put_server_message, read_first_packet, sqlstate,
 };
-use ogel_process::node::{Phase, State};
+use ogel_process::node::{Node, Phase, State};
 use serde_json::Value;
 use tokio::{
     io::{AsyncWriteExt, Interest, copy_bidirectional, unix::AsyncFd},
-    net::TcpStream,
-    sync::watch,
+    net::{TcpSocket, TcpStream},
     time::{Instant, sleep, timeout},
 };
 
-use super::{Doors, door::Door};
+use super::DirectPort;
+use crate::{computes::Host, entry::Entry};
 
+/// The length of the queue. The kernel may allow less.
+const BACKLOG: u32 = 4096;
 /// Between two looks at whether clients wait although a compute runs.
 const LOOK: Duration = Duration::from_secs(1);
 /// So long a start may wait for others, or fail, until its clients are told.
@@ -51,14 +53,15 @@ enum Outlook {
 }
 
 /// Works until it is aborted, or the host ends.
-pub async fn watch(door: Arc<Door>, doors: Weak<Doors>) {
+async fn watch(host: Arc<Host>, entry: Arc<Entry>) {
+    let Some(port) = &entry.direct else { return };
+    let mut changes = entry.node.changes();
     let (mut waiting_since, mut was_woken) = (None, false);
     loop {
-        let mut changes = door.node().map(|node| node.changes());
-        if changes.as_mut().is_some_and(|changes| changes.borrow_and_update().phase.is_awake()) {
+        if changes.borrow_and_update().phase.is_awake() {
             // It takes them by itself, or will soon.
-            let _changed_or_not = timeout(LOOK, next(&mut changes)).await;
-            if !door.is_waited_at() {
+            let _changed_or_not = timeout(LOOK, changes.changed()).await;
+            if !port.is_waited_at() {
                 (waiting_since, was_woken) = (None, false);
                 continue;
             }
@@ -66,38 +69,34 @@ pub async fn watch(door: Arc<Door>, doors: Weak<Doors>) {
             if waited < LOOK {
                 continue;
             }
-            let Some(doors) = doors.upgrade() else { return };
-            match doors.outlook(&door, waited).await {
+            match host.outlook(&entry, waited).await {
                 Outlook::Served => waiting_since = None,
                 Outlook::Soon => {}
                 Outlook::Vain(why) => {
-                    let taken = door.take_waiting();
+                    let taken = port.take_waiting();
                     // It may have begun to serve before they were taken: then they are brought there.
-                    let why = match doors.outlook(&door, waited).await {
+                    let why = match host.outlook(&entry, waited).await {
                         Outlook::Served => None,
                         Outlook::Soon | Outlook::Vain(_) => Some(why),
                     };
-                    taken.into_iter().for_each(|client| answer(client, why.clone(), door.port));
+                    taken.into_iter().for_each(|client| answer(client, why.clone(), entry.sql_port));
                     waiting_since = None;
                 }
             }
             continue;
         }
-        if door.phase() == Phase::Fenced {
-            let Some(doors) = doors.upgrade() else { return };
-            doors.note_fenced(&door).await;
+        if entry.phase() == Phase::Fenced {
+            host.note_fenced(&entry, port).await;
         }
-        if door.is_paused() {
+        if port.is_paused() {
             sleep(PAUSE).await;
             continue;
         }
         tokio::select! {
-            () = next(&mut changes) => {}
-            () = door.node_changed.notified() => {}
-            watched = door.somebody_waits() => {
-                let Some(doors) = doors.upgrade() else { return };
+            _ = changes.changed() => {}
+            watched = port.somebody_waits() => {
                 let received = match watched {
-                    Ok(()) => doors.receive(&door, was_woken).await,
+                    Ok(()) => host.receive(&entry, port, was_woken).await,
                     Err(_) => {
                         sleep(PAUSE).await;
                         Ok(())
@@ -106,27 +105,40 @@ pub async fn watch(door: Arc<Door>, doors: Weak<Doors>) {
                 was_woken = received.is_ok();
                 // Who waits while the branch is changed is served afterwards.
                 if let Err(why) = received
-                    && !door.is_paused()
-                    && !door.has_left()
+                    && !port.is_paused()
+                    && !port.is_closed()
                 {
                     let why = format!("{why:#}");
-                    door.take_waiting().into_iter().for_each(|client| answer(client, Some(why.clone()), door.port));
+                    port.take_waiting().into_iter().for_each(|client| answer(client, Some(why.clone()), entry.sql_port));
                 }
             }
         }
     }
 }
 
-/// The next change of a process, if there is one.
-async fn next(changes: &mut Option<watch::Receiver<State>>) {
-    let Some(changes) = changes else { return std::future::pending().await };
-    if changes.changed().await.is_err() {
-        // Another node is about to take its place.
-        sleep(PAUSE).await;
-    }
+/// A socket that does not block: whoever has it as well may be quicker to take a client.
+fn bind(port: u16) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
+    socket.listen(BACKLOG)?.into_std()
 }
 
-impl Door {
+impl DirectPort {
+    /// Releases the socket permanently. A running compute keeps its own copy.
+    pub(super) async fn close(&self, node: &Node) {
+        let watcher = {
+            let mut state = self.0.lock();
+            (state.is_closed, state.socket) = (true, None);
+            state.watcher.take()
+        };
+        node.serve_clients_of(None);
+        if let Some(watcher) = watcher {
+            watcher.abort();
+            let _is_cancelled = watcher.await;
+        }
+    }
+
     /// Ends as soon as a client waits in the socket's queue.
     async fn somebody_waits(&self) -> io::Result<()> {
         // One that is made now tells of those who have come before.
@@ -151,44 +163,60 @@ impl Door {
     }
 }
 
-impl Doors {
+impl Host {
+    /// Opens the socket and watches its queue, unless that is already done.
+    pub(super) fn listen(self: &Arc<Self>, entry: &Arc<Entry>, port: &DirectPort) -> anyhow::Result<()> {
+        let (Entry { id, sql_port, .. }, mut state) = (&**entry, port.0.lock());
+        ensure!(!state.is_closed, "could not open the port of {id}: its branch no longer exists");
+        if state.socket.is_none() {
+            state.socket = Some(Arc::new(bind(*sql_port).with_context(|| {
+                format!(
+                    "port {sql_port} of 127.0.0.1, which belongs to {id}, is in use by another process, possibly a \
+                     copy of this cluster (stop that process, or assign a new port with `ogel down` and `ogel up`)"
+                )
+            })?));
+        }
+        entry.node.serve_clients_of(state.socket.clone());
+        state.watcher.get_or_insert_with(|| tokio::spawn(watch(self.clone(), entry.clone())));
+        Ok(())
+    }
+
     /// Starts the compute for those who wait, or says why they wait in vain. `again`: they have been waiting since it
     /// was started before.
-    async fn receive(&self, door: &Arc<Door>, again: bool) -> anyhow::Result<()> {
-        let _one_at_a_time = door.turn.lock().await;
-        let branch = door.wanted().branch;
-        let state = door.node().map(|node| node.state()).unwrap_or_default();
+    async fn receive(self: &Arc<Self>, entry: &Arc<Entry>, port: &DirectPort, again: bool) -> anyhow::Result<()> {
+        let _lock = self.lock(&entry.id).await;
+        let branch = port.wanted().branch;
+        let state = entry.node.state();
         if state.phase == Phase::Fenced {
             bail!(
                 "could not connect to branch {branch}: its compute was fenced by another compute; hint: make it the \
                  primary again with \"ogel compute start {branch}\""
             );
         }
-        if let Does::Refuse(done) = door.does() {
+        if let Does::Refuse(done) = port.does() {
             bail!("connections to {branch} are refused: {done}; hint: start it with \"ogel compute start {branch}\"");
         }
         match state.phase {
-            Phase::Failed if again => bail!(has_ended(&door.id, &state)),
+            Phase::Failed if again => bail!(has_ended(&entry.id, &state)),
             Phase::Stopped | Phase::Failed => {}
             // Somebody else was quicker.
             Phase::Running | Phase::Frozen | Phase::Restarting | Phase::Fenced => return Ok(()),
         }
-        self.launch_in_turn(door, "a client connected").await
+        self.resume(entry, port, "a client connected").await
     }
 
     /// Another compute has taken the branch. No later host may take it back by itself: whoever serves there would end.
-    async fn note_fenced(&self, door: &Door) {
-        let _one_at_a_time = door.turn.lock().await;
-        if door.phase() == Phase::Fenced && door.does() == Does::Run {
-            door.set_does(Does::Refuse(TAKEN.into()), TAKEN);
-            self.note();
+    async fn note_fenced(&self, entry: &Entry, port: &DirectPort) {
+        let _lock = self.lock(&entry.id).await;
+        if entry.phase() == Phase::Fenced && port.does() == Does::Run {
+            port.set_does(Does::Refuse(TAKEN.into()), TAKEN);
+            self.save_run_states();
         }
     }
 
     /// After clients have waited so long.
-    async fn outlook(&self, door: &Door, waited: Duration) -> Outlook {
-        let (name, Some(node)) = (&door.id, door.node()) else { return Outlook::Soon };
-        let state = node.state();
+    async fn outlook(&self, entry: &Entry, waited: Duration) -> Outlook {
+        let (name, state) = (&entry.id, entry.node.state());
         match state.phase {
             Phase::Running => {}
             Phase::Restarting if waited >= PATIENCE => return Outlook::Vain(has_ended(name, &state)),
@@ -196,7 +224,7 @@ impl Doors {
             Phase::Frozen => return Outlook::Served,
             _ => return Outlook::Soon,
         }
-        let address = format!("127.0.0.1:{}", node.spec.http_port);
+        let address = entry.address();
         let status: Value = self.http.within(ANSWER_TIMEOUT).get(&address, "/v1/status").await.unwrap_or_default();
         let is_stuck = status["waiting_s"].as_u64().is_some_and(|waits| waits >= PATIENCE.as_secs())
             || status["state"] == "failed" && waited >= PATIENCE;
