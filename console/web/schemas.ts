@@ -386,6 +386,7 @@ export interface components {
             left_out: components["schemas"]["ImportFinding"][];
             mismatches: string[];
             notes: components["schemas"]["ImportFinding"][];
+            passed_preflight: boolean;
             pause_ms: number;
             replicates: boolean;
             rows: number;

@@ -224,4 +224,6 @@ pub enum RefusalCode {
     ProtocolError = 7,
     /// Nothing is acknowledged until space returns; the connection stays.
     OutOfSpace = 8,
+    /// Writes are permanently disabled in this cluster (H98). Sent only to a proposer that asks for this code.
+    WritesDisabled = 9,
 }

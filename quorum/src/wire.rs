@@ -433,6 +433,7 @@ impl Reader {
             6 => RefusalCode::DamagedWal,
             7 => RefusalCode::ProtocolError,
             8 => RefusalCode::OutOfSpace,
+            9 => RefusalCode::WritesDisabled,
             value => return Err(WireError::BadValue { field: "refusal code", value: value.into() }),
         })
     }

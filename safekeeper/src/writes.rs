@@ -85,10 +85,12 @@ impl WriteGate {
         self.is_closed() && self.rule.borrow().stopped.is_some()
     }
 
-    /// What a proposer is told while it is closed. The code is one that computes of all releases know.
-    pub fn refusal(&self) -> Refused {
-        let text = self.rule.borrow().stopped.as_ref().map_or(OVERDUE.into(), |why| format!("{NO_WRITES}: {why}"));
-        Refused { code: RefusalCode::ProtocolError, text }
+    /// What a proposer is told while it is closed. A released compute cannot decode `WritesDisabled`.
+    pub fn refusal(&self, knows_code: bool) -> Refused {
+        let stopped = self.rule.borrow().stopped.clone();
+        let code =
+            if knows_code && stopped.is_some() { RefusalCode::WritesDisabled } else { RefusalCode::ProtocolError };
+        Refused { code, text: stopped.map_or(OVERDUE.into(), |why| format!("{NO_WRITES}: {why}")) }
     }
 
     async fn change(&self, change: impl FnOnce(Writes) -> Writes) -> Result<Json<Writes>, ApiError> {

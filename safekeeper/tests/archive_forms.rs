@@ -236,6 +236,7 @@ async fn a_damaged_piece_is_named_and_the_others_are_read() {
         loop {
             let state = it.node.state(timeline(1)).await;
             if let Some(reason) = state["waits_for_space"].as_str() {
+                assert_eq!(state["waits_for_archive"], true);
                 assert!(reason.contains("compressed chunk 2 of 3"), "{reason}");
                 break fs::write(&tail, good).unwrap();
             }

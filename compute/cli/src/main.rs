@@ -28,7 +28,6 @@ use compute::{
 use compute_host::{self as host, control_group};
 use compute_http::{self as http, access::Access};
 use compute_migrate::{export, upgrade};
-use ogel_api::storage::restore::NO_WRITES;
 use ogel_service::{Shutdown, config, freed_memory, listen, logging, metrics::registry::Registry, names, privacy};
 
 const HELP: &str = "\
@@ -112,7 +111,7 @@ fn run(arguments: &[OsString]) -> i32 {
             let text = format!("{error:#}");
             eprintln!("{}{text}", exit_code::LAST_WORDS);
             // Another start with the same PostgreSQL, or in the same cluster, would end the same way.
-            let is_final = branch_version_in(&text).is_some() || text.contains(NO_WRITES);
+            let is_final = branch_version_in(&text).is_some() || error.is::<compute::propose::WritesDisabled>();
             if is_final { exit_code::BAD_CONFIGURATION } else { exit_code::FAILED }
         }
     }

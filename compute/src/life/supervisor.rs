@@ -134,6 +134,7 @@ impl Supervisor {
                     self.board.leave(State::Fenced, Some(why));
                     return Ok(Outcome::Fenced { by_term });
                 }
+                LifeEnd::Reign(ReignEnd::WritesDisabled(reason)) => bail!(crate::propose::WritesDisabled(reason)),
                 LifeEnd::Reign(ReignEnd::Failed(reason)) => {
                     bail!("PostgreSQL was stopped because the WAL proposer failed: {reason}")
                 }

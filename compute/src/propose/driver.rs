@@ -206,8 +206,11 @@ impl Driver {
                         link.waits_for_space()
                     }
                     // Another cluster has taken over: not even reads are right here any more (H98).
-                    AcceptorMessage::Refused(refused) if refused.text.starts_with(NO_WRITES) => {
-                        return self.end(ReignEnd::Failed(refused.text.clone()));
+                    // Safekeepers up to 0.4 send only the text.
+                    AcceptorMessage::Refused(refused)
+                        if refused.code == RefusalCode::WritesDisabled || refused.text.starts_with(NO_WRITES) =>
+                    {
+                        return self.end(ReignEnd::WritesDisabled(refused.text.clone()));
                     }
                     _ => {}
                 }

@@ -55,7 +55,14 @@ pub enum ReignEnd {
     },
     /// A contradiction after which going on could lose data: stop at once.
     Failed(String),
+    /// The safekeepers permanently refuse WAL, for this reason.
+    WritesDisabled(String),
 }
+
+/// The error for [`ReignEnd::WritesDisabled`]. Another start would end the same way.
+#[derive(Debug, thiserror::Error)]
+#[error("PostgreSQL was stopped because the WAL proposer failed: {0}")]
+pub struct WritesDisabled(pub String);
 
 /// What the rest of the supervisor waits for. Changes rarely.
 #[derive(Debug, Clone, Default)]

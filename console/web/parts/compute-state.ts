@@ -3,18 +3,16 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import type { Why } from "../types";
 
-const STOPPED = "somebody has stopped it";
-
-/** The catalog stores these reasons as text. Any other reason is displayed unchanged. */
-const REASONS = new Map([
-  ["it was made", "it was just created"],
-  ["it was deleted", "it has not been used since it was undeleted"],
-  ["it was awake when the cluster was stopped", "it was running before the cluster restarted"],
-  ["nobody has used it", "it was idle"],
-  ["somebody has connected", "a client connected"],
-  ["somebody has started it", "a user started it"],
-  ["somebody has suspended it", "a user suspended it"],
-  [STOPPED, "a user stopped it"],
+/** The catalog may hold an earlier release's wording. A reason without a code is displayed unchanged. */
+const REASONS = new Map<Why["reason_code"], string>([
+  ["created", "it was just created"],
+  ["undeleted", "it has not been used since it was undeleted"],
+  ["cluster_restarted", "it was running before the cluster restarted"],
+  ["idle", "it was idle"],
+  ["client_connected", "a client connected"],
+  ["user_started", "a user started it"],
+  ["user_suspended", "a user suspended it"],
+  ["user_stopped", "a user stopped it"],
 ]);
 
 interface Compute {
@@ -22,14 +20,15 @@ interface Compute {
   /** Not every route reports this. Without it, the reason is the only evidence of a stop. */
   is_off?: boolean;
   reason?: string;
+  reason_code?: Why["reason_code"];
 }
 
 /** The state's name, and a reason that can follow "because". */
-export function describe({ is_awake, reason = "", is_off = reason === STOPPED }: Compute) {
+export function describe({ is_awake, reason = "", reason_code, is_off = reason_code === "user_stopped" }: Compute) {
   const state = is_awake ? "Running" : is_off ? "Stopped" : "Suspended";
   // A compute that is stopped while suspended keeps the reason for its suspension.
-  const stored = state === "Stopped" ? STOPPED : reason;
-  return { state, because: REASONS.get(stored) ?? stored };
+  const code = state === "Stopped" ? "user_stopped" : reason_code;
+  return { state, because: REASONS.get(code) ?? reason };
 }
 
 /** The response of the `why` route, for screens whose list of branches does not say which are stopped. */

@@ -11,13 +11,14 @@ interface StateProps {
   isStopped?: boolean;
   /** The end of a sentence that begins with "because". */
   reason?: string;
+  code?: Why["reason_code"];
   /** It cannot be woken: that comes before all else. */
   trouble?: Trouble;
 }
 
 /** Awake, asleep or neither, with the reason when there is room for it. */
-export function StateBadge({ endpoint, isAwake, isStopped, reason, trouble }: StateProps) {
-  const { state, because } = describe({ is_awake: isAwake, is_off: useIsStopped(endpoint) ?? isStopped, reason });
+export function StateBadge({ endpoint, isAwake, isStopped, reason, code, trouble }: StateProps) {
+  const { state, because } = describe({ is_awake: isAwake, is_off: useIsStopped(endpoint) ?? isStopped, reason, reason_code: code });
   const word = trouble ? "Failed to start" : state;
   const title = trouble ? `${word} since ${clockTime(trouble.since)}: ${trouble.reason}` : reason && `${word} because ${because}`;
   return (
@@ -29,8 +30,8 @@ export function StateBadge({ endpoint, isAwake, isStopped, reason, trouble }: St
 }
 
 /** The state and its reason as a sentence, without the final period. */
-export function StateSentence({ endpoint, is_awake, is_off, reason }: Pick<Why, "endpoint" | "is_awake" | "is_off" | "reason">) {
-  const { state, because } = describe({ is_awake, is_off: useIsStopped(endpoint) ?? is_off, reason });
+export function StateSentence({ endpoint, is_awake, is_off, reason, reason_code }: Pick<Why, "endpoint" | "is_awake" | "is_off" | "reason" | "reason_code">) {
+  const { state, because } = describe({ is_awake, is_off: useIsStopped(endpoint) ?? is_off, reason, reason_code });
   return (
     <>
       <strong>{state}</strong> because {marked(because)}

@@ -63,7 +63,7 @@ function columns(sorted: Order, currency: string, local: string | undefined): Co
 }
 
 function State(one: OverviewProject) {
-  const badge = <StateBadge isAwake={one.state === "awake"} isStopped={one.is_off} reason={one.reason} trouble={one.trouble} />;
+  const badge = <StateBadge isAwake={one.state === "awake"} isStopped={one.is_off} reason={one.reason} code={one.reason_code} trouble={one.trouble} />;
   return one.trouble ? <a href={settingsOf(one.id)}>{badge}</a> : badge;
 }
 
@@ -72,7 +72,7 @@ function Name({ one, isLocal }: { one: OverviewProject; isLocal: boolean }) {
     <>
       <bdi>{one.name}</bdi> {isLocal && <Badge>ogel up</Badge>}
       <span class="narrow small">
-        <StateBadge isAwake={one.state === "awake"} isStopped={one.is_off} reason={one.reason} trouble={one.trouble} />
+        <StateBadge isAwake={one.state === "awake"} isStopped={one.is_off} reason={one.reason} code={one.reason_code} trouble={one.trouble} />
       </span>
     </>
   );

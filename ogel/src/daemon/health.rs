@@ -257,7 +257,9 @@ fn problem(node: &NodeStatus) -> Option<String> {
              {number}`"
         ));
     }
-    if let Some(lack) = node.says("waits_for_space").filter(|lack| lack.starts_with(NOT_BROUGHT_BACK)) {
+    let is_archive =
+        |lack: &str| node.detail["waits_for_archive"].as_bool().unwrap_or(lack.starts_with(NOT_BROUGHT_BACK));
+    if let Some(lack) = node.says("waits_for_space").filter(|lack| is_archive(lack)) {
         return Some(format!(
             "{name} is waiting to download the WAL of an idle branch from the object store: {lack}; it resumes \
              automatically when the store responds"
@@ -383,6 +385,8 @@ mod tests {
         let no_store = running(json!({ "waits_for_space": format!("{NOT_BROUGHT_BACK}: no answer") }));
         let text = Health::of(&status(&[("safekeeper-1", no_store)])).text();
         assert!(text.contains("is waiting to download the WAL") && !text.contains("out of disk space"), "{text}");
+        let coded = running(json!({ "waits_for_space": "no answer", "waits_for_archive": true }));
+        assert!(Health::of(&status(&[("safekeeper-1", coded)])).text().contains("is waiting to download the WAL"));
         let full = running(json!({ "waits_for_space": "no disk space" }));
         let text = Health::of(&status(&[("safekeeper-1", full.clone()), ("safekeeper-2", full)])).text();
         assert!(text.contains("commits wait") && text.contains("no disk space"), "{text}");

@@ -107,6 +107,7 @@ fn describe(timeline: &Timeline) -> api::Timeline {
         membership: shown(&state.membership),
         proposer_connected,
         waits_for_space: timeline.space_lack(),
+        waits_for_archive: timeline.waits_for_archive(),
         last_record_lsn: feedback.last_record_lsn,
         disk_consistent_lsn: feedback.disk_consistent_lsn,
         remote_consistent_lsn: feedback.remote_consistent_lsn.max(durable.remote_consistent_lsn),

@@ -26,7 +26,8 @@ pub struct DiskQueue {
     /// No turn begins until [`DiskQueue::resume`].
     is_paused: bool,
     /// What the last try lacked (space, descriptors, the object store), until WAL is written again.
-    lack: Option<String>,
+    /// The flag is set for the object store.
+    lack: Option<(String, bool)>,
 }
 
 impl DiskQueue {
@@ -60,7 +61,11 @@ impl DiskQueue {
     }
 
     pub fn lack(&self) -> Option<&str> {
-        self.lack.as_deref()
+        self.lack.as_ref().map(|(text, _)| text.as_str())
+    }
+
+    pub fn lacks_archive(&self) -> bool {
+        matches!(self.lack, Some((_, true)))
     }
 
     /// Lends the disk, when there is work that can be done and nobody does it.
@@ -112,9 +117,9 @@ impl DiskQueue {
     }
 
     /// Begins no turn for now. Tells whether nothing was lacking before.
-    pub fn pause(&mut self, lack: String) -> bool {
+    pub fn pause(&mut self, lack: String, is_archive: bool) -> bool {
         self.is_paused = true;
-        self.lack.replace(lack).is_none()
+        self.lack.replace((lack, is_archive)).is_none()
     }
 
     /// Lets the next turn try again. Writes of other logs than `present` go: a vote must not wait behind WAL that

@@ -255,6 +255,11 @@ impl Timeline {
         self.lock().queue.lack().map(str::to_owned)
     }
 
+    /// Whether the cause of [`Self::space_lack`] is the object store.
+    pub fn waits_for_archive(&self) -> bool {
+        self.lock().queue.lacks_archive()
+    }
+
     /// Adds a proposer's connection; its answers come through the outbox.
     pub fn connect(&self, socket: Arc<TcpStream>) -> (ConnectionId, Arc<Outbox>) {
         let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));

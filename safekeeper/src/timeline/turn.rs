@@ -61,7 +61,7 @@ impl Timeline {
             let outcome = self.carry_out_batch(&mut disk, &batch);
             if let Some(reason) = outcome.no_space {
                 let rest = batch.into_iter().skip(outcome.done);
-                return self.wait_for_space(disk, rest.collect(), reason);
+                return self.wait_for_space(disk, rest.collect(), reason, outcome.lacks_archive);
             }
         }
     }
@@ -98,7 +98,7 @@ impl Timeline {
                     break;
                 }
                 Outcome::NotArchived { reason } => {
-                    total.no_space = Some(reason);
+                    (total.no_space, total.lacks_archive) = (Some(reason), true);
                     break;
                 }
             }
@@ -171,7 +171,7 @@ impl Timeline {
 
     /// Puts back what found no space. What was written before it is flushed and acknowledged all the same, and progress
     /// is persisted: only then WAL that is archived and ingested may be removed, which is what this may wait for.
-    fn wait_for_space(self: &Arc<Self>, mut disk: Box<Disk>, rest: Vec<DiskWork>, reason: String) {
+    fn wait_for_space(self: &Arc<Self>, mut disk: Box<Disk>, rest: Vec<DiskWork>, reason: String, lacks_archive: bool) {
         loop {
             let Some(flush) = self.lock().queue.take_flush() else { break };
             self.carry_out_batch(&mut disk, &[flush]);
@@ -185,7 +185,7 @@ impl Timeline {
         let mut inner = self.lock();
         rest.into_iter().rev().for_each(|work| inner.queue.put_back(work));
         inner.queue.end_turn(disk);
-        if inner.queue.pause(reason.clone()) {
+        if inner.queue.pause(reason.clone(), lacks_archive) {
             self.shared.metrics.timelines_out_of_space.inc();
             tracing::error!(timeline = %self.key, reason, "stopped acknowledging WAL; retrying every second; readers are not affected");
         }
@@ -215,4 +215,5 @@ struct BatchOutcome {
     event: Option<AcceptorEvent>,
     undecodable: Option<String>,
     no_space: Option<String>,
+    lacks_archive: bool,
 }

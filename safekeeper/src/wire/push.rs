@@ -50,7 +50,7 @@ pub async fn serve(
     mut connection: Connection,
     timeline: Result<Arc<Timeline>, Refused>,
     feedback: Option<Arc<ReplicaFeedback>>,
-    gate: Arc<WriteGate>,
+    gate: (Arc<WriteGate>, bool),
     metrics: &Metrics,
 ) -> Result<(), WireError> {
     connection.writer().copy_both_response();
@@ -103,6 +103,8 @@ struct Push {
     silence: Duration,
     crowd: Crowd,
     gate: Arc<WriteGate>,
+    /// Whether the proposer can decode `RefusalCode::WritesDisabled`.
+    knows_code: bool,
     /// When the gate was found closed. This connection takes no WAL from then on.
     barred_since: Option<Instant>,
     _feedback: Option<Subscription>,
@@ -126,7 +128,7 @@ impl Push {
         timeline: Arc<Timeline>,
         feedback: Option<Arc<ReplicaFeedback>>,
         wants_generations: bool,
-        gate: Arc<WriteGate>,
+        (gate, knows_code): (Arc<WriteGate>, bool),
     ) -> Result<Self, WireError> {
         reader.socket().set_read_timeout(Some(LOOK_AROUND))?;
         let (id, outbox) = timeline.connect(reader.socket().clone());
@@ -142,6 +144,7 @@ impl Push {
             silence: SILENCE_BEFORE_WAL,
             crowd: Crowd::default(),
             gate,
+            knows_code,
             barred_since: None,
         })
     }
@@ -155,7 +158,7 @@ impl Push {
                 return Ok(());
             }
             if self.barred_since.is_some_and(|since| since.elapsed() >= LAST_WORDS) {
-                let refusal = self.gate.refusal();
+                let refusal = self.gate.refusal(self.knows_code);
                 self.outbox.push(AcceptorMessage::Refused(refusal.clone()));
                 self.outbox.close(refusal.text);
             }

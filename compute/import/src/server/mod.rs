@@ -189,6 +189,7 @@ impl<'a> Migration<'a> {
     }
 
     fn create_schema(&mut self) -> anyhow::Result<()> {
+        self.report.change(|status| status.progress.passed_preflight = true);
         self.report.step("creating the roles and the schema", 0);
         publication::remove(self.target.job, &mut self.control)?;
         self.record_definitions()?;

@@ -155,7 +155,7 @@ function Name({ line: { branch, isOpen, goesOn }, showsVersion, hasOwnPasswords,
           {hasOwnPasswords && <Badge>own passwords</Badge>}
           {showsVersion && <Badge>PG {branch.pg_version}</Badge>}
         </span>
-        <span class="small">{compute ? <StateBadge endpoint={compute.id} isAwake={compute.is_awake} reason={compute.reason} trouble={compute.trouble} /> : <span class="muted">No compute</span>}</span>
+        <span class="small">{compute ? <StateBadge endpoint={compute.id} isAwake={compute.is_awake} reason={compute.reason} code={compute.reason_code} trouble={compute.trouble} /> : <span class="muted">No compute</span>}</span>
       </span>
     </span>
   );

@@ -148,6 +148,8 @@ pub struct ImportProgress {
     pub state: ImportState,
     /// The current step, for display.
     pub step: String,
+    /// Whether the source server has passed the preflight checks.
+    pub passed_preflight: bool,
     /// Bytes processed in the current step.
     pub done_bytes: u64,
     /// Estimated total for `done_bytes`; 0 if unknown.

@@ -29,8 +29,10 @@ pub struct Tail {
     pub stopped_at: Option<Lsn>,
 }
 
-/// How a safekeeper's refusal of a writer begins when it is stopped for good. A compute ends on these words.
+/// How a safekeeper's refusal of a writer begins when it is stopped for good. Computes up to 0.4 exit on these words.
 pub const NO_WRITES: &str = "this cluster takes no writes";
+/// The startup option by which a proposer asks for a distinct code for that refusal.
+pub const WRITES_DISABLED_OPTION: &str = "ogel.writes_disabled_code";
 
 /// `/v1/writes` of a safekeeper: whether it accepts WAL. `POST` sets or clears the deadline, and can disable writes.
 /// `DELETE` clears both. The state persists across restarts.

@@ -56,6 +56,7 @@ pub struct TimelineEntry {
 }
 
 /// How [`Timeline::waits_for_space`] begins where not the disk, but the object store is what a timeline waits for.
+/// Releases up to 0.4 have only these words, and not [`Timeline::waits_for_archive`].
 pub const NOT_BROUGHT_BACK: &str = "this timeline's WAL cannot be brought back";
 
 /// `GET …/timeline/TL`
@@ -85,6 +86,9 @@ pub struct Timeline {
     pub proposer_connected: bool,
     /// Why nothing is acknowledged: for lack of disk space or quota, or of the WAL that only the object store has.
     pub waits_for_space: Option<String>,
+    /// Whether the cause in `waits_for_space` is WAL that could not be read from the object store.
+    #[serde(default)]
+    pub waits_for_archive: bool,
     /// What the pageserver has ingested.
     pub last_record_lsn: Lsn,
     /// What it has in files.

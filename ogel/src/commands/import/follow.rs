@@ -34,6 +34,7 @@ pub struct Follower<'a> {
     interrupts: Signal,
     was_interrupted: bool,
     said: Vec<String>,
+    has_shown_preflight: bool,
     step: (String, Instant),
 }
 
@@ -47,6 +48,7 @@ impl<'a> Follower<'a> {
             interrupts: signal(SignalKind::interrupt())?,
             was_interrupted: false,
             said: Vec::new(),
+            has_shown_preflight: false,
             step: (String::new(), Instant::now()),
         })
     }
@@ -147,13 +149,15 @@ impl<'a> Follower<'a> {
                     url.map_or_else(String::new, |url| format!(": {url}"))
                 ));
             }
-            // The preflight report is shown before the copy, while aborting is still cheap.
+            // The preflight report is shown before the copy, while aborting is still cheap. Up to 0.4, only the
+            // name of the step tells that it is complete.
             ImportState::Running
                 if import.source.is_some()
                     && !self.wants_cutover
-                    && progress.step.starts_with("creating the roles")
-                    && self.step.0 != progress.step =>
+                    && (progress.passed_preflight || progress.step.starts_with("creating the roles"))
+                    && !self.has_shown_preflight =>
             {
+                self.has_shown_preflight = true;
                 messages.push(format!("preflight:\n{}", report::findings(progress).trim_end()));
             }
             _ => {}
