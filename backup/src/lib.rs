@@ -62,6 +62,7 @@ use ogel_service::{
     auth::TokenArgs,
     logging::{self, LogFormat},
 };
+use ogel_util::size;
 use pageserver::keyspace::Timestamp;
 use serde_json::{Value, json};
 
@@ -278,10 +279,6 @@ fn unlocked(url: &str) -> String {
     )
 }
 
-fn megabytes(bytes: u64) -> String {
-    format!("{:.1} MB", bytes as f64 / 1e6)
-}
-
 async fn with_progress<T>(work: impl Future<Output = T>, carrier: &Carrier, is_shown: bool) -> T {
     let mut work = std::pin::pin!(work);
     loop {
@@ -290,7 +287,7 @@ async fn with_progress<T>(work: impl Future<Output = T>, carrier: &Carrier, is_s
             Err(_) if is_shown => {
                 let carried = carrier.carried();
                 let _may_be_closed =
-                    writeln!(io::stderr(), "{} objects copied, {}", carried.objects, megabytes(carried.bytes));
+                    writeln!(io::stderr(), "{} objects copied, {}", carried.objects, size(carried.bytes));
             }
             Err(_) => {}
         }
@@ -362,12 +359,12 @@ async fn copy_once(args: &CopyArgs, verifies_all: bool, is_json: bool) -> anyhow
         "the backup of {} is in {url}: {} timelines, {}; {} were copied",
         made.began_at,
         made.timelines,
-        megabytes(made.bytes),
-        megabytes(made.new.bytes)
+        size(made.bytes),
+        size(made.new.bytes)
     )];
     lines.extend(made.problems.iter().map(|problem| format!("warning: {problem}")));
     if made.verified.objects > 0 {
-        lines.push(format!("verified {} stored objects, {}", made.verified.objects, megabytes(made.verified.bytes)));
+        lines.push(format!("verified {} stored objects, {}", made.verified.objects, size(made.verified.bytes)));
     }
     lines.extend(made.repaired.iter().map(|key| format!("replaced {key}, which was corrupt or missing")));
     lines.extend(
@@ -404,7 +401,7 @@ async fn prune_old(args: &PruneArgs) -> anyhow::Result<ExitCode> {
         pruned.copies,
         pruned.objects,
         if args.dry_run { "would be" } else { "are" },
-        megabytes(pruned.bytes),
+        size(pruned.bytes),
         pruned.copies_kept,
         pruned.oldest_kept.map_or(String::new(), |oldest| format!(", the oldest from {oldest}"))
     );

@@ -8,6 +8,7 @@ use std::{fs, io, path::Path};
 use anyhow::{Context, anyhow, bail, ensure};
 use ogel_object_store::{ObjectStore, StoreError, StoreMetrics, encryption::KeySettings};
 use ogel_service::durable_file;
+use ogel_util::quote;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -45,7 +46,7 @@ fn with_absolute_path(key: String) -> String {
         .map(|path| format!("file:{}", path.display())),
         Some(("command", text)) if text.starts_with("./") || text.starts_with("../") => {
             let directory = std::env::current_dir().ok().map(|path| path.display().to_string());
-            directory.map(|directory| format!("command:'{}'/{text}", directory.replace('\'', r"'\''")))
+            directory.map(|directory| format!("command:{}/{text}", quote::shell(&directory)))
         }
         _ => None,
     };

@@ -41,6 +41,7 @@ use std::{
 
 use anyhow::Context;
 use ogel_api::postgres::PgMajor;
+use ogel_util::quote;
 
 /// The node that runs the computes.
 pub const HOST: &str = "host";
@@ -262,8 +263,7 @@ pub fn advise(text: &str) -> Cow<'_, str> {
 fn advise_for(folder: &Path, text: &str) -> String {
     let folder = folder.to_string_lossy();
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+".contains(&byte);
-    let quoted =
-        if folder.bytes().all(plain) { folder.into_owned() } else { format!("'{}'", folder.replace('\'', r"'\''")) };
+    let quoted = if folder.bytes().all(plain) { folder.into_owned() } else { quote::shell(&folder) };
     // Behind the command: so it is still found by its name.
     let mut parts = text.split('`').map(str::to_owned).collect::<Vec<_>>();
     for command in parts.iter_mut().skip(1).step_by(2) {

@@ -8,6 +8,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ogel_pgwire::{ServerMessage, put_message, put_text, sqlstate};
+use ogel_util::Backoff;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -42,7 +43,7 @@ const FIRST_BYTES_OF_LISTENERS: usize = 128;
 /// The buffer for what a server says while it takes over a session, and for what a client says that gets none.
 const ANSWER_BYTES: usize = 8 << 10;
 /// The pause between two tries to let a client listen without its server: at first, and at most.
-const LISTEN_AGAIN_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
+const LISTEN_AGAIN_PAUSES: Backoff = Backoff::from_millis(20, 2_000);
 
 /// A client that is logged in.
 pub struct Session<'a> {
@@ -202,7 +203,7 @@ impl<'a> Session<'a> {
         cancel_key.leads_to(&server.address, server.welcome.key.clone());
         let holder = pool.hold(self.identity.key.clone());
         self.seen.is_active.store(true, Ordering::Relaxed);
-        let (mut retry_at, mut pause) = (None, LISTEN_AGAIN_PAUSES.0);
+        let (mut retry_at, mut pause) = (None, LISTEN_AGAIN_PAUSES.min);
         let end = loop {
             let others = Others { pool, holder: &holder, idle_after, mark, retry_at, is_brief };
             let endpoint = &self.identity.target.endpoint;
@@ -224,7 +225,7 @@ impl<'a> Session<'a> {
             if Box::pin(Listener::move_to_feed(listener, feed_of, line)).await? {
                 break end;
             }
-            (retry_at, pause) = (Some(Instant::now() + pause), (pause * 2).min(LISTEN_AGAIN_PAUSES.1));
+            (retry_at, pause) = (Some(Instant::now() + pause), LISTEN_AGAIN_PAUSES.after(pause));
         };
         self.seen.is_active.store(false, Ordering::Relaxed);
         self.seen.listens.store(listener.is_some(), Ordering::Relaxed);

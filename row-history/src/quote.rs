@@ -1,12 +1,6 @@
-//! Names and values as SQL text. Literals assume `standard_conforming_strings = on`.
+//! Names and values as SQL text.
 
-pub fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-pub fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
+pub use ogel_util::quote::{identifier, literal};
 
 pub fn nullable(text: Option<&str>) -> String {
     text.map_or_else(|| "NULL".to_owned(), literal)

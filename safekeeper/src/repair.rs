@@ -21,6 +21,7 @@ use ogel_ids::Lsn;
 use ogel_object_store::StoreError;
 use ogel_pgwire::WireError;
 use ogel_service::Shutdown;
+use ogel_util::Backoff;
 use quorum::{AcceptorState, PeerStatus, Repair};
 
 use crate::{
@@ -95,7 +96,7 @@ impl RepairError {
     fn pause(&self, before: Duration) -> Duration {
         match self {
             Self::Store(_) | Self::Pull(_) | Self::Install(_) | Self::Fetch(FetchError::Wire(WireError::Server(_))) => {
-                (before * 2).clamp(RETRY_INTERVAL, LONGEST_PAUSE)
+                Backoff { min: RETRY_INTERVAL, max: LONGEST_PAUSE }.after(before)
             }
             _ => Duration::ZERO,
         }

@@ -114,7 +114,7 @@ impl Report {
         let when = |time: Timestamp| format!("{time:.0}, {}", ago(now.duration_since(time).as_secs()));
         let copy = self.copied_at.as_ref().and_then(|time| time.parse().ok());
         let copy = copy.map_or(String::new(), |time| format!(", backup taken at {}", when(time)));
-        let mut lines = vec![format!("restored from {}{copy}: {:.1} MB\n", self.from, self.bytes as f64 / 1e6)];
+        let mut lines = vec![format!("restored from {}{copy}: {}\n", self.from, ogel_util::size(self.bytes))];
         let width = self.projects.iter().map(|project| project.name.chars().count()).fold("project".len(), usize::max);
         lines.push(format!("{:<width$}  last commit", "project"));
         lines.extend(self.projects.iter().map(|Project { name, last_commit, problem, .. }| {

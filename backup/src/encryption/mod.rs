@@ -17,10 +17,11 @@ use ogel_object_store::{
     encryption::{KEY_LIST_LIFETIME, Scope},
     item::Item,
 };
+use ogel_util::size;
 use pageserver::remote::encryption::{Survey, tenants};
 use serde_json::json;
 
-use super::{Retention, answer, megabytes, open_configured, open_first, verify::REPLACEMENTS};
+use super::{Retention, answer, open_configured, open_first, verify::REPLACEMENTS};
 
 const HOW_TO_ENABLE: &str =
     "hint: set OGEL_KEY, and restart the services or, in a local cluster, run `ogel encryption enable`";
@@ -236,7 +237,7 @@ async fn wait(store: &ObjectStore, tenants: &[TenantId]) -> anyhow::Result<()> {
             let has_only_layers = outdated.iter().all(|one| Item::of(&one.object.key) == Some(Item::Layer));
             let note =
                 if has_only_layers { " (recent layers are deleted up to ten minutes after their rewrite)" } else { "" };
-            let size = megabytes(outdated.iter().map(|one| one.object.size_bytes).sum());
+            let size = size(outdated.iter().map(|one| one.object.size_bytes).sum());
             let _may_be_closed =
                 writeln!(io::stderr(), "waiting for the pageservers to rewrite {least} objects, {size}{note}");
         }

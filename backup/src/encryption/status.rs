@@ -8,6 +8,7 @@ use ogel_object_store::{
     encryption::{KeyName, NEVER_ENCRYPTED, NO_COMMON_WRAPPER, Scope, has_common_wrapper},
     item,
 };
+use ogel_util::size;
 use pageserver::{
     keyspace::Timestamp,
     remote::encryption::{Survey, tenants},
@@ -15,10 +16,7 @@ use pageserver::{
 use serde::Serialize;
 
 use super::HOW_TO_ENABLE;
-use crate::{
-    inventory::{self, Inventory},
-    megabytes,
-};
+use crate::inventory::{self, Inventory};
 
 const DAY_US: i64 = 86_400 * 1_000_000;
 
@@ -169,7 +167,7 @@ impl Report {
         lines.extend(self.key_problems.iter().cloned());
         for (amount, what) in [(&self.unencrypted, "not encrypted yet"), (&self.replaced_key, "with a replaced key")] {
             if amount.objects > 0 {
-                lines.push(format!("{what}: {} objects, {}", amount.objects, megabytes(amount.bytes)));
+                lines.push(format!("{what}: {} objects, {}", amount.objects, size(amount.bytes)));
             }
         }
         lines.extend(self.projects.iter().map(

@@ -5,9 +5,10 @@ use std::{path::PathBuf, process::ExitCode};
 use anyhow::ensure;
 use clap::Args;
 use ogel_object_store::{RemoteArgs, SecondArgs};
+use ogel_util::size;
 
 use super::{Outcome, Repair, Scrubber, Source, Sources};
-use crate::{answer, megabytes, open_configured, open_first};
+use crate::{answer, open_configured, open_first};
 
 #[derive(Debug, Args)]
 pub struct ScrubArgs {
@@ -49,7 +50,7 @@ impl ScrubArgs {
 }
 
 fn describe(Outcome { verified, repaired, damaged, failures }: &Outcome) -> Vec<String> {
-    let mut lines = vec![format!("verified {} objects, {}", verified.objects, megabytes(verified.bytes))];
+    let mut lines = vec![format!("verified {} objects, {}", verified.objects, size(verified.bytes))];
     lines.extend(repaired.iter().map(|Repair { object, source }| match source {
         Source::Disk => format!("replaced {object} from the pageserver's disk"),
         Source::Backup => format!("replaced {object} from the backup repository"),

@@ -4,6 +4,7 @@ use std::{process::Stdio, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use compute::postgres::SUPERVISOR;
+use ogel_util::quote;
 use tokio::{
     io::{AsyncReadExt, copy, sink},
     process::Command,
@@ -27,7 +28,7 @@ pub fn pg_dump(installation: &Installation, socket: &Socket, database: &str) -> 
     let mut dump = socket.command(&installation.program("pg_dump"));
     dump.args(["--no-password", "--host", CLIENT_DIRECTORY])
         .args(["--port", &socket.port.to_string(), "--username", SUPERVISOR, "--dbname"])
-        .arg(format!("dbname='{}'", database.replace('\\', "\\\\").replace('\'', "\\'")));
+        .arg(format!("dbname={}", quote::conninfo(database)));
     dump
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use compute::postgres::session;
 use ogel_pgwire::{Client, WireError, sqlstate};
 use ogel_service::http::ApiError;
+pub use ogel_util::quote::{identifier, literal};
 
 /// Something with that name is there already.
 const TAKEN: [&str; 2] = ["42710", "42P04"];
@@ -44,16 +45,6 @@ pub async fn all_rows(client: &mut Client, select: &str) -> Result<Vec<Vec<Optio
     rows.append(&mut page.rows);
     client.simple_query("COMMIT").await?;
     Ok(rows)
-}
-
-/// A text as SQL writes it.
-pub fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}
-
-/// A name as SQL writes it.
-pub fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// What PostgreSQL has said, as an answer over HTTP.

@@ -25,7 +25,7 @@ use crate::{
         data_dir::{Life, SOCKET_DIR},
         first_connection::first_connection,
         missing_extensions, redaction,
-        start::{RETRY_MAX, RETRY_MIN, explain, now_s, write_settings},
+        start::{RETRY, explain, now_s, write_settings},
         stop::StopMode,
         supervisor::{LifeEnd, Supervisor},
     },
@@ -145,7 +145,7 @@ impl Follower<'_> {
     /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so.
     async fn basebackup(&self) -> anyhow::Result<Start> {
         let Supervisor { config, board, run_user, .. } = self.supervisor;
-        let mut retry_after = RETRY_MIN;
+        let mut retry_after = RETRY.min;
         let manifest = loop {
             let attempt = config.pageserver.attempt();
             match self.lease.begin(config, &attempt, self.life, *run_user).await {
@@ -157,7 +157,7 @@ impl Follower<'_> {
             }
             self.life.empty_pgdata(*run_user).context("could not empty the data directory before retrying")?;
             let has_switched = attempt.pause(retry_after).await;
-            retry_after = if has_switched { RETRY_MIN } else { (retry_after * 2).min(RETRY_MAX / 4) };
+            retry_after = if has_switched { RETRY.min } else { RETRY.after(retry_after).min(RETRY.max / 4) };
         };
         manifest.check_version(config)?;
         let path = self.life.pgdata.join("global/pg_control");

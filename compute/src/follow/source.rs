@@ -9,6 +9,7 @@ use bytes::{Buf, BufMut, Bytes};
 use futures::future::join_all;
 use ogel_ids::Lsn;
 use ogel_pgwire::{Client, ConnectOptions};
+use ogel_util::Backoff;
 use tokio::{
     sync::{mpsc, watch},
     time::{sleep, timeout},
@@ -26,8 +27,7 @@ const PATIENCE: Duration = Duration::from_millis(400);
 /// It grows to this while no safekeeper brings anything: old WAL comes from the object store.
 const MAX_PATIENCE: Duration = Duration::from_secs(20);
 /// Before the next safekeeper is tried; it grows while none brings anything.
-const RETRY_MIN: Duration = Duration::from_millis(20);
-const RETRY_MAX: Duration = Duration::from_millis(500);
+const RETRY: Backoff = Backoff::from_millis(20, 500);
 /// A standby's status in which nothing is said: a safekeeper only wants to know that its reader is there.
 const EMPTY_STATUS_BYTES: usize = 33;
 
@@ -120,7 +120,7 @@ impl<'a> Source<'a> {
         let count = self.config.safekeepers.len();
         // Replicas spread over the safekeepers.
         let mut node = getrandom::u32().map_or(0, |random| random as usize % count);
-        let (mut at, mut patience, mut retry_after, mut refusals) = (from, PATIENCE, RETRY_MIN, 0);
+        let (mut at, mut patience, mut retry_after, mut refusals) = (from, PATIENCE, RETRY.min, 0);
         let mut news = self.heard.subscribe();
         loop {
             let Some((next, _)) = self.best(node) else {
@@ -137,7 +137,7 @@ impl<'a> Source<'a> {
                 }
             };
             if reading.at.get() > at {
-                (at, patience, retry_after) = (reading.at.get(), PATIENCE, RETRY_MIN);
+                (at, patience, retry_after) = (reading.at.get(), PATIENCE, RETRY.min);
             }
             refusals = if local_wal::is_gone(&error) { refusals + 1 } else { 0 };
             if refusals >= count {
@@ -146,7 +146,7 @@ impl<'a> Source<'a> {
             let safekeeper = self.config.safekeepers[node].node_id;
             tracing::info!(%safekeeper, lsn = %at, reason = format!("{error:#}"), "stopped streaming WAL from a safekeeper");
             sleep(retry_after).await;
-            retry_after = (retry_after * 2).min(RETRY_MAX);
+            retry_after = RETRY.after(retry_after);
         }
     }
 

@@ -5,6 +5,7 @@ use std::{path::Path, time::Duration};
 use anyhow::Context;
 use ogel_pgwire::Client;
 use ogel_service::auth::Password;
+use ogel_util::quote;
 
 use crate::{
     config::Auth,
@@ -76,9 +77,9 @@ async fn set_password(client: &mut Client, password: &Password) -> anyhow::Resul
             "SET log_statement = 'none'; SET log_min_duration_statement = -1; SET log_min_error_statement = 'panic'",
         )
         .await?;
-    let literal = password.reveal().replace('\'', "''");
+    let literal = quote::literal(password.reveal());
     client
-        .simple_query(&format!("ALTER ROLE {SUPERUSER} PASSWORD '{literal}'"))
+        .simple_query(&format!("ALTER ROLE {SUPERUSER} PASSWORD {literal}"))
         .await
         .context("could not set the superuser password")?;
     tracing::info!("set the password of role {SUPERUSER} from OGEL_PASSWORD");

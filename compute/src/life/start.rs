@@ -11,6 +11,7 @@ use futures::FutureExt;
 use ogel_api::postgres::PgMajor;
 use ogel_ids::Lsn;
 use ogel_service::disk_space;
+use ogel_util::Backoff;
 use quorum::{Victory, proposer::NodeState};
 use wal_decoder::control_file::ControlFile;
 
@@ -43,10 +44,8 @@ use crate::{
     propose::Reign,
 };
 
-/// Before the first new try to fetch something.
-pub(crate) const RETRY_MIN: Duration = Duration::from_millis(50);
-/// Between later tries.
-pub(crate) const RETRY_MAX: Duration = Duration::from_secs(2);
+/// Between attempts to fetch something.
+pub(crate) const RETRY: Backoff = Backoff::from_millis(50, 2_000);
 /// An election takes a few round trips: when it takes longer, the status says what is in the way.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(2);
 /// When after this time no safekeeper can be used at all, the list of them is wrong, or all of them are away.
@@ -360,7 +359,7 @@ impl Starter<'_> {
 
     /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so.
     async fn basebackup(&self, victory: &Victory) -> anyhow::Result<Manifest> {
-        let mut retry_after = RETRY_MIN;
+        let mut retry_after = RETRY.min;
         loop {
             let attempt = self.config.pageserver.attempt();
             let request = BasebackupRequest {
@@ -383,7 +382,7 @@ impl Starter<'_> {
                 }
             }
             self.life.empty_pgdata(self.run_user).context("could not empty the data directory before retrying")?;
-            retry_after = if attempt.pause(retry_after).await { RETRY_MIN } else { (retry_after * 2).min(RETRY_MAX) };
+            retry_after = if attempt.pause(retry_after).await { RETRY.min } else { RETRY.after(retry_after) };
         }
     }
 
@@ -405,7 +404,7 @@ impl Starter<'_> {
         }
         let mut order: Vec<_> = self.config.safekeepers.iter().collect();
         order.sort_by_key(|safekeeper| safekeeper.node_id != victory.donor);
-        let mut retry_after = RETRY_MIN;
+        let mut retry_after = RETRY.min;
         loop {
             let mut is_hopeless = false;
             for safekeeper in &order {
@@ -433,7 +432,7 @@ impl Starter<'_> {
                 return false;
             }
             tokio::time::sleep(retry_after).await;
-            retry_after = (retry_after * 2).min(RETRY_MAX);
+            retry_after = RETRY.after(retry_after);
         }
     }
 

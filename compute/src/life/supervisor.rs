@@ -8,6 +8,7 @@ use std::{
 use anyhow::bail;
 use futures::future::LocalBoxFuture;
 use ogel_ids::Term;
+use ogel_util::Backoff;
 
 use crate::{
     config::{Config, SqlListen},
@@ -32,10 +33,8 @@ use crate::{
     propose::{Progress, Reign, ReignEnd, ReignSpec},
 };
 
-/// Before the first new life.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-/// Between later ones.
-const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Before PostgreSQL is restarted.
+const RETRY: Backoff = Backoff::from_millis(100, 10_000);
 /// A life this long was a good one: the next start is tried at once.
 const GOOD_LIFE: Duration = Duration::from_secs(60);
 /// Between two looks at the length of Postgres' log, which clients can fill.
@@ -115,7 +114,7 @@ impl Supervisor {
     }
 
     async fn lives(&mut self, replica: Option<&(Position, Lease)>) -> anyhow::Result<Outcome> {
-        let (mut retry_after, mut own_highest_term, mut ever_ran) = (RETRY_MIN, None, false);
+        let (mut retry_after, mut own_highest_term, mut ever_ran) = (RETRY.min, None, false);
         loop {
             let (began, mut ran) = (Instant::now(), false);
             let end = match replica {
@@ -144,7 +143,7 @@ impl Supervisor {
                 LifeEnd::Died(how) => how,
             };
             if began.elapsed() > GOOD_LIFE {
-                retry_after = RETRY_MIN;
+                retry_after = RETRY.min;
             }
             let next = if replica.is_some() {
                 "restarting with a new data directory"
@@ -157,7 +156,7 @@ impl Supervisor {
                 () = tokio::time::sleep(retry_after) => {}
                 () = self.stop.wait(StopMode::Fast) => return Ok(Outcome::Stopped),
             }
-            retry_after = (retry_after * 2).min(RETRY_MAX);
+            retry_after = RETRY.after(retry_after);
         }
     }
 

@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes};
 use ogel_ids::{Lsn, NodeId, TenantId, TimelineId};
 use ogel_pgwire::{Client, ConnectOptions, CopyBothReader, CopyBothWriter, Endpoint, WireError};
+use ogel_util::Backoff;
 use quorum::{AcceptorMessage, ProposerMessage};
 use tokio::{sync::mpsc, task::JoinHandle};
 
 use crate::config::SafekeeperAddress;
 
-/// Before the first try to connect again.
-const RETRY_MIN: Duration = Duration::from_millis(50);
-/// Between later tries.
-const RETRY_MAX: Duration = Duration::from_millis(500);
+/// Between attempts to connect.
+const RETRY: Backoff = Backoff::from_millis(50, 500);
 /// A batch of messages goes out when it is this long.
 const BATCH_BYTES: usize = 256 << 10;
 /// WAL of this size is not copied into the batch.
@@ -122,7 +121,7 @@ impl Link {
             events,
             connection: 0,
             announced: false,
-            retry_after: RETRY_MIN,
+            retry_after: RETRY.min,
             outgoing,
             held: Held::default(),
             task: tokio::spawn(async {}),
@@ -141,7 +140,7 @@ impl Link {
 
     /// It does its work: the next loss is answered quickly.
     pub fn works(&mut self) {
-        self.retry_after = RETRY_MIN;
+        self.retry_after = RETRY.min;
         self.last_error = None;
     }
 
@@ -183,7 +182,7 @@ impl Link {
         self.last_error = Some(reason);
         self.announced = false;
         let after = self.retry_after;
-        self.retry_after = (after * 2).min(RETRY_MAX);
+        self.retry_after = RETRY.after(after);
         self.connect(after);
     }
 

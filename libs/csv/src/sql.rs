@@ -1,19 +1,13 @@
 //! The SQL of an import. Each `table` argument is a name that [`describe_table`] has returned, which is quoted.
 
+use ogel_util::quote::{identifier, literal};
+
 use crate::{CsvColumn, TableColumn};
 
 /// Starts the transaction. With the year first, PostgreSQL rejects a date such as 01/02/2026 inside an array or a range
 /// instead of guessing. The timeout releases the locks of a client that disappears.
 pub const BEGIN: &str = "BEGIN; SET LOCAL DateStyle = 'ISO, YMD'; SET LOCAL client_min_messages = warning; \
     SET LOCAL idle_in_transaction_session_timeout = '5min'";
-
-fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
 
 /// A query with one row: the quoted form of a name as the user typed it, and whether that relation exists.
 pub fn describe_table(name: &str) -> String {

@@ -17,6 +17,7 @@ use anyhow::{Context, bail};
 use nix::sys::signal::Signal;
 pub use ogel_api::process::{Phase, State};
 use ogel_service::shared_memory;
+use ogel_util::Backoff;
 use tokio::{
     process::{Child, Command},
     sync::{mpsc, oneshot, watch},
@@ -26,7 +27,7 @@ use tokio::{
 use crate::{folder, launcher, log, tree};
 
 /// First and longest pause before a process that died is started again.
-const RESTART_PAUSE: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+const RESTART_PAUSE: Backoff = Backoff::from_millis(200, 10_000);
 /// A process that lived this long starts with the first pause again.
 const HEALTHY_AFTER: Duration = Duration::from_secs(30);
 /// Exit code of a process that refuses its configuration: starting it again would not help.
@@ -127,7 +128,7 @@ impl Node {
             child: None,
             started: Instant::now(),
             restart: None,
-            pause: RESTART_PAUSE.0,
+            pause: RESTART_PAUSE.min,
             publish,
         };
         tokio::spawn(task.run(inbox));
@@ -252,7 +253,7 @@ impl Task {
                     return Ok(());
                 }
                 self.restart = None;
-                self.pause = RESTART_PAUSE.0;
+                self.pause = RESTART_PAUSE.min;
                 self.launch().await
             }
             Order::Stop { patient } => {
@@ -333,10 +334,10 @@ impl Task {
 
     fn plan_restart(&mut self) {
         if self.started.elapsed() > HEALTHY_AFTER {
-            self.pause = RESTART_PAUSE.0;
+            self.pause = RESTART_PAUSE.min;
         }
         self.restart = Some(Instant::now() + self.pause);
-        self.pause = (self.pause * 2).min(RESTART_PAUSE.1);
+        self.pause = RESTART_PAUSE.after(self.pause);
         self.phase(Phase::Restarting);
     }
 

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use ogel_csv::{CsvEvent, CsvLoaded, CsvOption, CsvReport, CsvSetting};
+use ogel_util::quote;
 use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::{
@@ -204,7 +205,7 @@ fn option(setting: &CsvSetting) -> String {
     let CsvSetting { option, column, value } = setting;
     let argument = column.as_ref().map_or_else(|| value.clone(), |column| format!("{column}={value}"));
     let is_plain = argument.chars().all(|letter| letter.is_alphanumeric() || "-_=/.".contains(letter));
-    let argument = if is_plain { argument } else { format!("'{}'", argument.replace('\'', "'\\''")) };
+    let argument = if is_plain { argument } else { quote::shell(&argument) };
     format!("--{} {argument}", option.name())
 }
 
@@ -274,7 +275,7 @@ impl Session<'_> {
             let path = format!("{}/csv?offset={offset}{size}", self.path);
             offset += part.len();
             self.api.put_bytes(&path, part).await?;
-            progress.report(&format!("{} MB", offset >> 20));
+            progress.report(&ogel_util::size(offset as u64));
         }
         let CsvEvent::Report(report) = self.import(&request, "checking").await? else {
             bail!("the control plane returned no report")

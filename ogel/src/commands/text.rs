@@ -4,6 +4,7 @@ use std::array::from_fn;
 
 use ogel_api::platform::{Outlook, Trouble, Why};
 pub use ogel_recovery::text::ago;
+pub use ogel_util::size;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -30,15 +31,6 @@ pub fn columns<const N: usize>(headings: [&str; N], rows: impl IntoIterator<Item
         cells.join("  ").trim_end().to_owned()
     };
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// A size in powers of ten, as the console and object stores report it.
-pub fn size(bytes: u64) -> String {
-    let units = [(1e12, "TB"), (1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
-    match units.into_iter().find(|(unit, _)| bytes as f64 >= *unit) {
-        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit),
-        None => format!("{bytes} B"),
-    }
 }
 
 /// Why a compute runs or sleeps, and what ends that.

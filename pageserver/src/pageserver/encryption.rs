@@ -21,6 +21,7 @@ use ogel_object_store::{
     item::{self, Item},
 };
 use ogel_storage_api::pageserver::EncryptionProgress;
+use ogel_util::Backoff;
 
 use super::{Pageserver, TimelineUnavailable};
 use crate::{
@@ -36,7 +37,7 @@ use crate::{
 /// Between two listings of the cluster's keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Between two passes. The delay doubles while they make no progress.
-const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const RETRY_DELAYS: Backoff = Backoff::from_millis(1_000, 600_000);
 
 #[derive(Default)]
 struct Task {
@@ -88,7 +89,7 @@ impl Pageserver {
     }
 
     async fn encrypt_forever(&self) {
-        let (mut task, mut delay, mut retry_at) = (Task::default(), RETRY_DELAYS.0, Instant::now());
+        let (mut task, mut delay, mut retry_at) = (Task::default(), RETRY_DELAYS.min, Instant::now());
         loop {
             let has_changed = self.notice_key_change(&mut task).await.unwrap_or_else(|error| {
                 self.note_encryption_error(&error);
@@ -98,7 +99,7 @@ impl Pageserver {
                 let before = task.pending.clone();
                 self.encryption_pass(&mut task).await;
                 let is_stuck = !has_changed && task.pending == before;
-                delay = if is_stuck { (2 * delay).min(RETRY_DELAYS.1) } else { RETRY_DELAYS.0 };
+                delay = if is_stuck { RETRY_DELAYS.after(delay) } else { RETRY_DELAYS.min };
                 retry_at = Instant::now() + delay;
             }
             super::health::ENCRYPTION.report("", &self.encryption.lock().error.as_ref().map_or(Ok(()), Err));

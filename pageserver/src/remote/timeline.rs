@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use ogel_ids::{Lsn, TimelineId};
 use ogel_object_store::{ObjectStore, StoreError, item};
+use ogel_util::Backoff;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -43,8 +44,7 @@ const MAX_CREATION_FILE_BYTES: u64 = 1 << 30;
 /// How often, and how long, the readers of a layer that is no longer needed are waited for.
 const READERS_POLL: Duration = Duration::from_millis(200);
 const READERS_PATIENCE: Duration = Duration::from_secs(3600);
-const BACK_OFF_MIN: Duration = Duration::from_millis(500);
-const BACK_OFF_MAX: Duration = Duration::from_secs(30);
+const BACK_OFF: Backoff = Backoff::from_millis(500, 30_000);
 
 /// Why something will never be durable.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -397,7 +397,7 @@ impl TimelineStore {
 
     /// Works until the queue is empty, or for good: no task exists while there is nothing to do.
     async fn upload_all(&self) {
-        let mut back_off = BACK_OFF_MIN;
+        let mut back_off = BACK_OFF.min;
         loop {
             let batch: Vec<Arc<Item>> = {
                 let mut queue = self.0.queue.lock();
@@ -407,14 +407,14 @@ impl TimelineStore {
                 }
                 queue.items.iter().take(MAX_BATCH).cloned().collect()
             };
-            let was_held_up = back_off > BACK_OFF_MIN || self.0.tenant.standing().is_paused();
+            let was_held_up = back_off > BACK_OFF.min || self.0.tenant.standing().is_paused();
             self.0.tenant.until_uploads_may_run().await;
             if let Some(failure) = self.0.tenant.failure() {
                 return self.end(failure);
             }
             match self.upload(&batch, was_held_up).await {
                 Ok(()) => {
-                    back_off = BACK_OFF_MIN;
+                    back_off = BACK_OFF.min;
                     self.settle(&batch).await;
                 }
                 // An upload that was under way when the pause began has met the claim that the pause was for.
@@ -428,7 +428,7 @@ impl TimelineStore {
                     }
                     let random = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
                     tokio::time::sleep(back_off.mul_f64(0.5 + random / 2.0)).await;
-                    back_off = (back_off * 2).min(BACK_OFF_MAX);
+                    back_off = BACK_OFF.after(back_off);
                 }
             }
         }

@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
-const SHORTEST: Duration = Duration::from_secs(4);
-const LONGEST: Duration = Duration::from_secs(32);
+use ogel_util::Backoff;
+
+const LENGTH: Backoff = Backoff::from_millis(4_000, 32_000);
 /// A stream that has found changes on such a look stays for so long: more may follow.
 const STAY: Duration = Duration::from_secs(10);
 
@@ -21,7 +22,7 @@ impl Absence {
     /// The stream lets its server go. It has passed a change on last at `changed_at`.
     pub fn begin(&mut self, changed_at: Duration, now: Duration) {
         let in_vain = self.left.filter(|(at, _)| changed_at <= *at);
-        self.left = Some((now, in_vain.map_or(SHORTEST, |(_, length)| (length * 2).min(LONGEST))));
+        self.left = Some((now, in_vain.map_or(LENGTH.min, |(_, length)| LENGTH.after(length))));
     }
 
     /// Whether it is time to look again.

@@ -13,6 +13,7 @@ use bytes::{Buf, BytesMut};
 use ogel_api::proxy::{Awake, EndpointState};
 use ogel_ids::TimelineId;
 use ogel_pgwire::WireError;
+use ogel_util::Backoff;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     time::{Instant, sleep_until, timeout},
@@ -236,7 +237,7 @@ impl<'s, 'a> Keeper<'s, 'a> {
 
     fn pause(&mut self) {
         let pause = self.next_try.1;
-        self.next_try = (Instant::now() + pause, (pause * 2).min(LONGEST_PAUSE));
+        self.next_try = (Instant::now() + pause, Backoff { min: STEP, max: LONGEST_PAUSE }.after(pause));
     }
 
     async fn take(&mut self, event: Event, buffer: &[u8]) -> Result<(), Failure> {

@@ -6,6 +6,8 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
+use ogel_util::quote;
+
 use super::messages::until_nul;
 
 /// Before the value of the setting by which a server tells what it has of the session.
@@ -151,8 +153,7 @@ impl Remains {
 
 /// A query that has a server show the client by this name, in ASCII. `RESET application_name` goes back to it.
 pub fn naming(name: &str) -> String {
-    let name = name.replace('\\', "\\\\").replace('\'', "''");
-    format!("SELECT pg_catalog.set_config('ogel.client_name', E'{name}', false)")
+    format!("SELECT pg_catalog.set_config('ogel.client_name', {}, false)", quote::literal(name))
 }
 
 /// The statements that give another server what a session has, and whether each only sets something.

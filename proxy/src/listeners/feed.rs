@@ -12,6 +12,7 @@ use std::{
 
 use ogel_api::proxy::{Awake, EndpointState};
 use ogel_pgwire::WireError;
+use ogel_util::Backoff;
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -40,8 +41,7 @@ const MOST_BYTES: usize = 8 << 20;
 /// A feed pauses for so long at most: all listeners of the database wait meanwhile.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// The time between two looks while a feed pauses, and between its first tries to connect.
-const SHORTEST_STEP: Duration = Duration::from_millis(10);
-const LONGEST_STEP: Duration = Duration::from_secs(2);
+const RETRY: Backoff = Backoff::from_millis(10, 2_000);
 
 const DROPPED: Loss = "the database was dropped";
 
@@ -201,7 +201,7 @@ impl Feed {
 
     /// Connects whenever the compute runs, until something may have been missed.
     async fn follow(&self, mut states: Followed) -> Loss {
-        let (mut comeback, mut since, mut step) = (Comeback::First, Instant::now(), SHORTEST_STEP);
+        let (mut comeback, mut since, mut step) = (Comeback::First, Instant::now(), RETRY.min);
         loop {
             let state = states.borrow_and_update().clone();
             self.follow_upgrade(state.as_ref());
@@ -221,18 +221,18 @@ impl Feed {
                     ),
                     End::Stopped => {
                         comeback = Comeback::stopped(states.borrow().as_ref());
-                        (since, step) = (Instant::now(), SHORTEST_STEP);
+                        (since, step) = (Instant::now(), RETRY.min);
                     }
                     End::Broken(error) => {
                         tracing::info!(endpoint = self.endpoint, %error, "lost the notification connection; reconnecting");
-                        (comeback, since, step) = (Comeback::Broken(place), Instant::now(), SHORTEST_STEP);
+                        (comeback, since, step) = (Comeback::Broken(place), Instant::now(), RETRY.min);
                     }
                 }
             }
             step = tokio::select! {
-                Ok(()) = states.changed() => SHORTEST_STEP,
-                () = self.needed.notified() => SHORTEST_STEP,
-                () = sleep(step) => (step * 2).min(LONGEST_STEP),
+                Ok(()) = states.changed() => RETRY.min,
+                () = self.needed.notified() => RETRY.min,
+                () = sleep(step) => RETRY.after(step),
             };
         }
     }
@@ -317,7 +317,7 @@ impl Feed {
 async fn pause_while(is_full: impl Fn() -> bool) {
     let began = Instant::now();
     while is_full() && began.elapsed() < LONGEST_PAUSE {
-        sleep(SHORTEST_STEP).await;
+        sleep(RETRY.min).await;
     }
 }
 

@@ -14,6 +14,7 @@ use ogel_import_api::{
     job::Job,
     source_url::{SourceUrl, SslMode},
 };
+use ogel_util::quote;
 
 use crate::{
     programs,
@@ -47,10 +48,6 @@ pub struct Source<'a> {
     pub endpoint: Endpoint,
     /// Known after the first connection.
     is_sql_ascii: OnceLock<bool>,
-}
-
-fn conninfo_value(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
 pub fn connect(job: &Job, endpoint: &Endpoint, database: &str) -> anyhow::Result<Connection> {
@@ -113,7 +110,7 @@ impl<'a> Source<'a> {
             SslMode::VerifyFull => "verify-full sslrootcert=system",
         };
         let SourceUrl { host, port, user, password, database, .. } = &self.url;
-        let [host, user, password, database] = [host, user, password, database].map(|text| conninfo_value(text));
+        let [host, user, password, database] = [host, user, password, database].map(|text| quote::conninfo(text));
         let password = if with_password { format!(" password={password}") } else { String::new() };
         format!(
             "host={host} hostaddr={} port={port} user={user} dbname={database} sslmode={ssl} sslcertmode=disable \
@@ -149,7 +146,7 @@ impl<'a> Source<'a> {
     pub fn roles(&self, with_passwords: bool) -> anyhow::Result<impl BufRead + use<>> {
         let mut command = self.command("pg_dumpall")?;
         // Given as a plain name, the database could be interpreted as a connection string.
-        command.arg("--roles-only").arg(format!("--database=dbname={}", conninfo_value(&self.url.database)));
+        command.arg("--roles-only").arg(format!("--database=dbname={}", quote::conninfo(&self.url.database)));
         programs::output(command.args((!with_passwords).then_some("--no-role-passwords")))
     }
 }

@@ -8,14 +8,7 @@ pub mod split;
 pub mod statement;
 mod subject;
 
-/// Quotes a string, independently of `standard_conforming_strings`.
-pub fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
-pub fn identifier(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
+pub use ogel_util::quote::{identifier, literal};
 
 /// An array of type `text[]`.
 pub fn array<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> String {

@@ -90,7 +90,7 @@ mod tests {
         let text =
             "ALTER ROLE \"A\" WITH SUPERUSER NOINHERIT LOGIN NOREPLICATION CONNECTION LIMIT 3 PASSWORD 'x'' SUPERUSER'";
         let role = RoleDefinition::parse(&statements(text)[0]).unwrap();
-        assert_eq!(role.clauses, ["NOINHERIT", "LOGIN", "CONNECTION LIMIT 3", "PASSWORD E'x'' SUPERUSER'"]);
+        assert_eq!(role.clauses, ["NOINHERIT", "LOGIN", "CONNECTION LIMIT 3", "PASSWORD 'x'' SUPERUSER'"]);
         assert_eq!((role.name.as_str(), role.dropped), ("A", vec!["SUPERUSER"]));
     }
 

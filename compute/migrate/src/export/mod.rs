@@ -29,6 +29,7 @@ use compute::{
     postgres::{run_user::RunUser, versioned_settings},
 };
 use ogel_service::disk_space;
+use ogel_util::size;
 use wal_decoder::control_file::ControlFile;
 
 pub use config::{Args, Config, Moment};
@@ -36,7 +37,6 @@ pub use report::Report;
 
 use folder::Folder;
 use inventory::Inventory;
-use report::megabytes;
 use source::Source;
 
 const CONTROL_PATH: &str = "global/pg_control";
@@ -84,12 +84,12 @@ async fn fill(config: &Config, source: &Arc<Source>, folder: &Folder) -> anyhow:
     let (needed, free) = (inventory.size_bytes(), disk_space::free_bytes(path)?);
     ensure!(
         needed + manifest.wal_segment_size <= free,
-        "the export requires {} MB, but only {} MB are free; hint: free disk space, or specify a directory on \
+        "the export requires {}, but only {} are free; hint: free disk space, or specify a directory on \
          another disk",
-        megabytes(needed + manifest.wal_segment_size),
-        megabytes(free)
+        size(needed + manifest.wal_segment_size),
+        size(free)
     );
-    say(&format!("exporting {} MB as of {}", megabytes(needed), manifest.lsn));
+    say(&format!("exporting {} as of {}", size(needed), manifest.lsn));
     let control = match config.follow {
         true => start::as_follower(config, path, &manifest, &inventory, control).await?,
         false => start::on_its_own(path, manifest.lsn, control)?,

@@ -20,13 +20,13 @@ use anyhow::Context;
 use bytes::Bytes;
 use ogel_ids::Lsn;
 use ogel_pgwire::{CopyOut, WireError, sqlstate};
+use ogel_util::size;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use wal_decoder::key::{PAGE_SIZE, RelFork};
 
 use super::{
     inventory::{SizedFork, segment_path},
-    report::megabytes,
     say,
     source::Source,
 };
@@ -111,8 +111,8 @@ pub async fn copy(
             Ok(Some(ended)) => ended??,
             Ok(None) => return Ok(()),
             Err(_elapsed) => {
-                let copied = megabytes(copier.copied_bytes.load(Ordering::Relaxed));
-                say(&format!("{copied} of {} MB", megabytes(total_bytes)));
+                let copied = size(copier.copied_bytes.load(Ordering::Relaxed));
+                say(&format!("{copied} of {}", size(total_bytes)));
             }
         }
     }

@@ -5,6 +5,7 @@ use std::{fmt, path::PathBuf};
 use compute::{basebackup::Manifest, postgres::run_user::RunUser};
 use nix::unistd::{Uid, User};
 use ogel_ids::{Lsn, TenantId, TimelineId};
+use ogel_util::{quote, size};
 use serde::Serialize;
 
 use super::{
@@ -33,11 +34,6 @@ pub struct Report {
     /// None when the catalogs could not be read.
     needs: Option<Needs>,
     unlogged_relations: u64,
-}
-
-/// Rounded up.
-pub fn megabytes(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 20)
 }
 
 impl Report {
@@ -73,7 +69,7 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let folder = self.folder.display().to_string();
-        write!(f, "Exported {} MB to {folder} as of {}", megabytes(self.size_bytes), self.lsn)?;
+        write!(f, "Exported {} to {folder} as of {}", size(self.size_bytes), self.lsn)?;
         self.newest_commit.iter().try_for_each(|time| write!(f, ", with the commits up to {time}"))?;
         let (major, minor) = (self.pg_version_num / 10_000, self.pg_version_num % 10_000);
         writeln!(
@@ -102,7 +98,7 @@ impl fmt::Display for Report {
             writeln!(f, "Unlogged tables are exported empty")?;
         }
         let user = self.owner.as_ref().map_or(String::new(), |owner| format!(", as the user {owner}"));
-        write!(f, "Start it{user}:\n  pg_ctl -D '{}' start", folder.replace('\'', r"'\''"))?;
+        write!(f, "Start it{user}:\n  pg_ctl -D {} start", quote::shell(&folder))?;
         if self.follows {
             write!(
                 f,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use compute::postgres::versioned_settings;
 use ogel_api::postgres::PgMajor;
+use ogel_util::quote;
 use wal_decoder::{checkpoint_state::ServerSettings, control_file::ControlFile};
 
 use super::Config;
@@ -116,5 +117,5 @@ fn primary_conninfo(config: &Config) -> String {
 }
 
 fn line(name: &str, value: &str) -> String {
-    format!("{name} = '{}'\n", value.replace('\\', r"\\").replace('\'', "''"))
+    format!("{name} = {}\n", quote::setting(value))
 }

@@ -20,7 +20,7 @@ use wal_decoder::{
     writer::{AppendAt, shutdown_checkpoint},
 };
 
-use super::{Config, Inventory, inventory::Stretch, report::megabytes, say};
+use super::{Config, Inventory, inventory::Stretch, say};
 
 /// A cluster of its own that was stopped cleanly at `lsn`. Its WAL begins anew in the next segment, under another system identifier: neither it
 /// nor the branch takes the other's WAL (H49).
@@ -65,7 +65,7 @@ pub async fn as_follower(
         "could not find a checkpoint before {}; hint: run CHECKPOINT on the branch, and export again",
         manifest.lsn
     );
-    say(&format!("fetching {} MB of WAL since the last checkpoint", megabytes(manifest.lsn.bytes_since(redo))));
+    say(&format!("fetching {} of WAL since the last checkpoint", ogel_util::size(manifest.lsn.bytes_since(redo))));
     let gathered = folder.join("pg_wal/gathered");
     let local =
         LocalWal::new(gathered.clone(), manifest.wal_segment_size, RunUser::Same).context("could not write pg_wal")?;

@@ -126,9 +126,9 @@ impl Hollow {
         let (needed, free) = (self.read_bytes * TIMES_CATALOGS + SPARE_BYTES, disk_space::free_bytes(&self.path)?);
         ensure!(
             needed <= free,
-            "the upgrade requires {} MB on the host's disk, but only {} MB are free",
-            needed >> 20,
-            free >> 20
+            "the upgrade requires {} on the host's disk, but only {} are free",
+            ogel_util::size(needed),
+            ogel_util::size(free)
         );
         let parts = relations::plan(&forks, control.relation_segment_blocks);
         relations::copy(source, self.manifest.lsn, parts, &self.path, CONNECTIONS, relations::Fate::ThrownAway).await

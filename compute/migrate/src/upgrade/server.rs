@@ -13,6 +13,7 @@ use compute::postgres::{
     session, settings,
 };
 use ogel_pgwire::Client;
+use ogel_util::quote;
 
 use super::{
     folder::Folder,
@@ -85,8 +86,7 @@ fn postgresql_conf(user: &BTreeMap<String, String>, postgres: &Postgres, socket_
         all.insert("max_active_replication_origins", REPLICATION_ORIGINS.into());
         all.insert("io_method", "sync".into());
     }
-    let line =
-        |(name, value): (&str, String)| format!("{name} = '{}'\n", value.replace('\\', r"\\").replace('\'', "''"));
+    let line = |(name, value): (&str, String)| format!("{name} = {}\n", quote::setting(&value));
     all.into_iter().map(line).collect()
 }
 

@@ -6,6 +6,7 @@ use std::{collections::HashSet, sync::Arc};
 use control_plane_catalog::{Endpoint, Project, Store, find, problem::Problem, start_failures};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{ignored_settings::SettingProblem, platform::Trouble, reasons::ComputeReason, v2::PgSettings};
+use ogel_util::quote;
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -71,8 +72,8 @@ fn next_step(project: &Project, endpoint: &Endpoint, reason: &str) -> String {
     } else {
         return format!("check the log of the compute host, then retry with `ogel api -X POST {path}/start`");
     };
-    let change = change.to_string().replace('\'', r"'\''");
-    format!("remove the setting {name} with `ogel api -X PATCH {path} -d '{change}'`")
+    let change = quote::shell(&change.to_string());
+    format!("remove the setting {name} with `ogel api -X PATCH {path} -d {change}`")
 }
 
 /// The advice for an endpoint that was to be made and did not start. No command can name it, since it is gone again.

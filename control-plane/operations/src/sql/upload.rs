@@ -33,10 +33,10 @@ pub fn check_space(directory: &Path, more_bytes: u64, file_bytes: u64) -> Result
     let needed = more_bytes.saturating_add(file_bytes.max(MIN_FREE_BYTES));
     if free < needed {
         return Err(Problem::rule(format!(
-            "the file needs {} MB of free disk space on the control plane, which has {} MB; hint: compress the file \
+            "the file needs {} of free disk space on the control plane, which has {}; hint: compress the file \
              with gzip, or split it",
-            needed >> 20,
-            free >> 20
+            ogel_util::size(needed),
+            ogel_util::size(free)
         )));
     }
     Ok(())

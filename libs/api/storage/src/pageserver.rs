@@ -153,7 +153,7 @@ impl std::fmt::Display for EncryptionProgress {
             Self { is_surveyed: false, .. } => f.write_str("looking for unencrypted objects"),
             Self { pending_objects: 0, .. } => f.write_str("all layers and archived WAL are encrypted"),
             Self { pending_objects, pending_bytes, .. } => {
-                write!(f, "{pending_objects} objects, {:.1} MB, remain to be encrypted", *pending_bytes as f64 / 1e6)
+                write!(f, "{pending_objects} objects, {}, remain to be encrypted", ogel_util::size(*pending_bytes))
             }
         }
     }

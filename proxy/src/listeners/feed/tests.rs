@@ -36,7 +36,7 @@ async fn the_databases_of_a_compute_share_one_limit() {
     assert_eq!((megabytes(&all), share.load(Ordering::Relaxed) >> 20), (31, 31));
     assert_eq!((megabytes(&all[..1]), megabytes(&[neighbor])), (1, 7), "only its largest backlogs are dropped");
     drop(all);
-    sleep(SHORTEST_STEP).await;
+    sleep(RETRY.min).await;
     assert_eq!((share.load(Ordering::Relaxed), feeds.bytes.load(Ordering::Relaxed)), (0, 0));
 }
 
