@@ -51,7 +51,7 @@ def test_suite_and_indexes(make_cluster, extension: str, tmp_path: Path, monkeyp
     cluster = make_cluster().up()
     cluster.ogel("extension", "add", extension, "--pg-version", str(PG_MAJOR), timeout_s=1200)
     cluster.ogel("restart")
-    (archive,) = [path for path in (cluster.dir / "ogel-extensions" / extension).iterdir() if ".tar" in path.name]
+    (archive,) = cluster.dir.glob(f"ogel-extensions/{extension}*/*.tar*")
     subprocess.run(["tar", "-xf", str(archive), "--strip-components=1", "-C", str(tmp_path)], check=True)
     server = cluster.dir / ("ogel-postgresql" if PG_MAJOR == 17 else f"ogel-postgresql-{PG_MAJOR}")
     environment = os.environ | {"PG_CONFIG": str(server / "bin/pg_config"), "PATH": f"{server}/bin:{os.environ['PATH']}"}

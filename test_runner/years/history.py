@@ -141,4 +141,10 @@ class History:
 
 
 # The steps that follow the job on every day with clients.
-DAILY = (History.check_vacuum, History.reset_staging, History.check_dropped_table, History.back_up, History.check_retention)
+DAILY = (
+    History.check_vacuum,
+    History.reset_staging,
+    History.check_dropped_table,
+    History.back_up,
+    History.check_retention,
+)
