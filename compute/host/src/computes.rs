@@ -137,7 +137,7 @@ impl Host {
         let (installations, shares_cpu) = (config.installations.clone(), priority::can_be_raised());
         let (computes, turns, clients) = Default::default();
         let bounds = Bounds::new(config.limits);
-        let ended = EndedFolders::new(config.data_dir.join("ended"), &config.data_dir.join("computes"))
+        let ended = EndedFolders::new(config.data_dir.join("ended"))
             .context("could not delete the compute directories of a previous run")?;
         let upgrades = Upgrades::new(&config.data_dir);
         let imports = Imports::new(&config.data_dir).context("could not prepare the directory for imports")?;

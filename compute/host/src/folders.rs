@@ -19,22 +19,30 @@ pub struct EndedFolders {
     leftovers: Leftovers,
 }
 
+fn names(folder: &Path) -> Vec<fs::DirEntry> {
+    fs::read_dir(folder).into_iter().flatten().flatten().collect()
+}
+
 impl EndedFolders {
-    /// Below the host's folder. What an earlier host has left there, and in `computes`, is deleted, too: what it holds is with the storage.
-    pub fn new(folder: PathBuf, computes: &Path) -> io::Result<Self> {
+    /// Below the host's folder. What an earlier host has left there is deleted, too: what it holds is with the storage.
+    pub fn new(folder: PathBuf) -> io::Result<Self> {
         privacy::create_folder(&folder, Others::StayOut)?;
-        let names = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().collect::<Vec<_>>();
         let (left, leftovers) = (names(&folder), Leftovers::start()?);
         let numbers = left.iter().filter_map(|entry| entry.file_name().to_str()?.parse::<u64>().ok());
         let next = AtomicU64::new(numbers.max().map_or(0, |last| last + 1));
         let ended = Self { folder, next, leftovers };
         left.iter().for_each(|entry| ended.delete(entry.path()));
+        Ok(ended)
+    }
+
+    /// Takes the directories of an earlier host's computes, whose processes must have exited.
+    pub fn take_all(&self, computes: &Path) -> io::Result<()> {
         for folder in names(computes).iter().map(fs::DirEntry::path) {
             if folder.join(data_dir::MARKER).exists() {
-                ended.take(&folder)?;
+                self.take(&folder)?;
             }
         }
-        Ok(ended)
+        Ok(())
     }
 
     /// Takes a compute's folder, if it is there. Nothing works in it any more.
@@ -75,7 +83,8 @@ mod tests {
         };
         make(&computes.join("left"));
         make(&ended.join("7"));
-        let folders = EndedFolders::new(ended.clone(), &computes).expect("writable");
+        let folders = EndedFolders::new(ended.clone()).expect("writable");
+        folders.take_all(&computes).expect("moved");
         assert!(!computes.join("left").exists(), "the next one with this name needs the place");
         make(&computes.join("ep-1"));
         folders.take(&computes.join("ep-1")).expect("moved");

@@ -91,7 +91,6 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let shutdown = Shutdown::on_signals()?;
     let folder = DataFolder::take_passable(&config.data_dir)?;
     let listener = listen::bind(&config.listen).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
-    end_leftovers(&folder.path().join("computes"), |_| true).await;
     let (verifier, mut registration) = (config.verifier.clone(), config.registration.clone());
     if let Some(registration) = &mut registration
         && let Some(own) = own_address::wait_for(registration, &listener, &shutdown).await?
@@ -107,6 +106,10 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     if host.config.own.is_some() {
         host.open_ports().await?;
     }
+    // This can take long, so direct ports do not wait for it.
+    let computes = folder.path().join("computes");
+    end_leftovers(&computes, |_| true).await;
+    host.ended.take_all(&computes).context("could not remove the directories of an earlier host's computes")?;
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
     shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));

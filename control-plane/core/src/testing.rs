@@ -183,12 +183,9 @@ async fn host(
         (method, ["v1", "computes", id, "catalog"]) => {
             let mut catalogs = machines.catalogs.lock();
             let catalog = catalogs.entry((*id).to_owned()).or_insert_with(|| machines.default_catalog.lock().clone());
-            let changes = if method == "POST" {
-                serde_json::from_slice(&body).expect("changes")
-            } else {
-                Changes { changes: Vec::new() }
-            };
-            set_passwords(catalog, changes);
+            if method == "POST" {
+                set_passwords(catalog, serde_json::from_slice(&body).expect("changes"));
+            }
             Ok(Json(catalog.clone()).into_response())
         }
         _ => Err(missing()),

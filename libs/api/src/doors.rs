@@ -136,6 +136,8 @@ pub enum DoorAction {
     Sleep,
     /// The same, unless a client was connected within `sleeps_after_s`.
     SleepIfIdle,
+    /// As `sleep`, but only if the settings have changed since the compute was started.
+    SleepIfReconfigured,
     /// Kill all its processes. Connections are refused until the compute is started.
     Kill,
     /// Kill the compute and delete its directory.

@@ -43,7 +43,8 @@ impl Host {
             }
             DoorAction::Stop => Some("its compute is stopped"),
             DoorAction::Kill | DoorAction::Forget => Some("its compute was killed"),
-            DoorAction::Sleep | DoorAction::Freeze | DoorAction::Hold => None,
+            DoorAction::SleepIfReconfigured if !port.is_reconfigured() => return Ok(()),
+            DoorAction::Sleep | DoorAction::SleepIfReconfigured | DoorAction::Freeze | DoorAction::Hold => None,
         };
         // Also before the lock, so that a client that is already waiting does not resume the compute.
         let refuse = || refusal.into_iter().for_each(|text| port.set_does(Does::Refuse(text.into()), because));
@@ -55,7 +56,9 @@ impl Host {
         let is_idle = entry.phase() == Phase::Failed || port.does() != Does::Run && port.wanted().branch != MAIN;
         match action {
             DoorAction::Hold if is_idle => port.set_does(Does::Sleep, because),
-            DoorAction::Sleep if port.does() == Does::Run => port.set_does(Does::Sleep, because),
+            DoorAction::Sleep | DoorAction::SleepIfReconfigured if port.does() == Does::Run => {
+                port.set_does(Does::Sleep, because);
+            }
             DoorAction::Freeze => port.set_does(port.does(), because),
             _ => {}
         }
@@ -83,6 +86,10 @@ impl Host {
             return Ok(());
         }
         self.listen(entry, port)?;
+        if entry.phase() != Phase::Frozen {
+            let mut state = port.0.lock();
+            state.started_with = state.wanted.settings.clone();
+        }
         self.launch(entry).await?;
         entry.pid().inspect(|pid| entry.counter.begin(*pid, Instant::now()));
         port.set_does(Does::Run, because);

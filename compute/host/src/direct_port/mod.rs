@@ -35,6 +35,8 @@ pub struct DirectPort(Mutex<State>);
 struct State {
     /// Settings take effect at the next start.
     wanted: WantedDoor,
+    /// The settings of the last start.
+    started_with: Vec<String>,
     run: RunState,
     socket: Option<Arc<TcpListener>>,
     /// The task that watches the socket's queue.
@@ -46,11 +48,24 @@ struct State {
 
 impl DirectPort {
     fn new(wanted: WantedDoor, run: RunState, socket: Option<Arc<TcpListener>>) -> Self {
-        Self(Mutex::new(State { wanted, run, socket, watcher: None, is_closed: false, last_client: Instant::now() }))
+        Self(Mutex::new(State {
+            wanted,
+            started_with: Vec::new(),
+            run,
+            socket,
+            watcher: None,
+            is_closed: false,
+            last_client: Instant::now(),
+        }))
     }
 
     pub fn wanted(&self) -> WantedDoor {
         self.0.lock().wanted.clone()
+    }
+
+    fn is_reconfigured(&self) -> bool {
+        let state = self.0.lock();
+        state.started_with != state.wanted.settings
     }
 
     fn does(&self) -> Does {

@@ -174,7 +174,7 @@ impl Branches {
         let is_of_the_past = at.is_some();
         match is_of_the_past {
             true => self.known_roles.settle_passwords(project_id, &parent.id).await?,
-            false => self.known_roles.refresh_for_copy(project_id, &parent.id).await?,
+            false => self.known_roles.refresh_unless_hung(project_id, &parent.id).await?,
         }
         let pending = self.pending.begin(project.tenant, None).await?;
         let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state, at)).await?;

@@ -39,7 +39,7 @@ impl PublishPorts {
         let query = "SELECT branch.* FROM password_due JOIN branch ON branch.id = password_due.branch
                      JOIN endpoint ON endpoint.branch = branch.id WHERE direct_port IS NOT NULL AND is_awake";
         for due in self.store.with(move |tx| Branch::all(tx, query, [])).await? {
-            self.known_roles.refresh_for_copy(&due.project, &due.id).await?;
+            self.known_roles.refresh_unless_hung(&due.project, &due.id).await?;
         }
         Ok(())
     }

@@ -41,18 +41,19 @@ impl Publishing {
                 ));
             }
             if !is_wanted {
-                return Ok((Vec::new(), false));
+                return Ok(Vec::new());
             }
-let was_enabled = std::mem::replace(&mut project.publishes, true);
+            project.publishes = true;
             project.save(tx)?;
             let query = "SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE project = ? AND is_awake ORDER BY is_read_only";
-            Ok((Endpoint::all(tx, query, [&asked])?, was_enabled))
+            Endpoint::all(tx, query, [&asked])
         });
-        let (awake, was_enabled) = awake.await?;
-        for endpoint in awake {
+        for endpoint in awake.await? {
             // A host does not restart a compute with a direct port when its settings change.
-            if !was_enabled && self.hosts.is_door(&endpoint.id) {
-                direct_ports.order(id, &endpoint, DoorAction::Sleep, "logical replication was enabled").await?;
+            if self.hosts.is_door(&endpoint.id) {
+                direct_ports
+                    .order(id, &endpoint, DoorAction::SleepIfReconfigured, "logical replication was enabled")
+                    .await?;
             }
             self.starter.run_again(id, endpoint).await?;
         }

@@ -101,9 +101,9 @@ impl KnownRoles {
         Ok(branch)
     }
 
-    /// As [`Self::refresh`], before another branch gets the state of this one. A branch with a direct port is
-    /// created although its parent hangs.
-    pub async fn refresh_for_copy(&self, project: &str, id: &str) -> Result<(), Problem> {
+    /// As [`Self::refresh`], before a branch is copied or suspended. With a direct port, that proceeds even if
+    /// the compute hangs.
+    pub async fn refresh_unless_hung(&self, project: &str, id: &str) -> Result<(), Problem> {
         match find::has_direct_ports(&self.store, project).await? {
             true => self.refresh_if_stale(project, id, Duration::ZERO).await,
             false => self.refresh(project, id).await.map(drop),
@@ -233,7 +233,7 @@ impl KnownRoles {
                 }
             }
         }
-        self.refresh_for_copy(project, branch).await
+        self.refresh_unless_hung(project, branch).await
     }
 
     /// The current roles of a branch that have a password. Wakes no compute, and so returns none if only a start could

@@ -39,7 +39,7 @@ impl Upgrades {
         let asked = self.keeping_awake(&writer.id, self.hosts.statements(&writer.id, MOST_STATEMENTS));
         let Statements { statements, unavailable } = run.unless_cancelled(asked).await?;
         run.stored.told.no_statements = unavailable;
-        self.known_roles.refresh_for_copy(&project.id, &branch.id).await?;
+        self.known_roles.refresh_unless_hung(&project.id, &branch.id).await?;
         let ((host, _), old_compute) = (self.hosts.host_and_name(&writer.id)?, new_id(Kind::Endpoint));
         // The job `cleanup` stops the computes of both timelines when no branch gets these.
         let old = self.pending.begin(project.tenant, Some(&old_compute)).await?;

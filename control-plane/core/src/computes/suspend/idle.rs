@@ -181,7 +181,7 @@ impl SuspendIdle {
             return Ok(());
         }
         // Roles and databases are read now: while the compute sleeps, nobody else knows them.
-        self.known_roles.refresh(&project, &endpoint.branch).await?;
+        self.known_roles.refresh_unless_hung(&project, &endpoint.branch).await?;
         let reason = because.unwrap_or_else(|| self.activity.reason_to_sleep(id));
         // Reading the roles can take seconds.
         let Some(seen) = self.activity.seen(id).filter(|seen| seen.last_use <= now) else { return Ok(()) };
