@@ -164,15 +164,15 @@ async fn host(
             }
             Ok(Json(compute).into_response())
         }
+        ("DELETE", ["v1", "computes", id]) | ("POST", [.., id, "suspend"]) if machines.stuck.lock().contains(*id) => {
+            Err(ApiError::internal("it does not end", "see the host's log"))
+        }
         ("POST", ["v1", "computes", id, "suspend"]) if !is_older => {
             let stopped = !machines.late_clients.lock().contains(*id);
             running.retain(|other, _| !stopped || other != id);
             Ok(Json(json!({ "stopped": stopped })).into_response())
         }
         ("DELETE", ["v1", "computes", id]) => {
-            if machines.stuck.lock().contains(*id) {
-                return Err(ApiError::internal("it does not end", "see the host's log"));
-            }
             Ok(Json(json!({ "stopped": running.remove(*id).is_some() })).into_response())
         }
         ("GET", ["v1", "computes", id, "metrics"]) if is_older => Ok(metrics(&machines, id, &uri).into_response()),

@@ -46,6 +46,10 @@ impl Stopper {
         // its queue, and the catalog follows the host.
         let (began_at, follows_host) = (Timestamp::now(), self.hosts.is_door(id));
         if !follows_host {
+            // The polled count can be outdated, and the API would show a compute that stays as suspended meanwhile.
+            if self.hosts.clients(id).await? > 0 {
+                return Ok(false);
+            }
             self.want_asleep(project, id, Some(request.because.clone())).await?;
         }
         let done = self.hosts.suspend(id, request).await;

@@ -46,7 +46,8 @@ async fn until_started_and_asleep(world: &World, id: &str) {
 #[tokio::test]
 async fn one_that_cannot_be_started_or_stopped_holds_up_no_other() {
     let world = World::new().await;
-    for id in ["ep-1-broken", "ep-2-stuck", "ep-3-hangs", "ep-4"] {
+    let stuck = world.enter("ep-2-stuck").await;
+    for id in ["ep-1-broken", "ep-3-hangs", "ep-4"] {
         world.enter(id).await;
     }
     world.machines.broken.lock().insert("ep-1-broken".into(), "shared_buffers is too large".into());
@@ -54,6 +55,11 @@ async fn one_that_cannot_be_started_or_stopped_holds_up_no_other() {
     world.machines.hanging.lock().insert("ep-3-hangs".into());
     start_jobs(&world);
     until_started_and_asleep(&world, "ep-4").await;
+    let (_, failures) = world.core.metrics.of_job("sleep");
+    until(|| failures.get() > 0).await;
+    let guard = world.core.locks.take(&stuck).await;
+    world.core.stopper.want_asleep(&stuck, "ep-2-stuck", Some("it was stopped".into())).await.expect("noted");
+    drop(guard);
     let (_, failures) = world.core.metrics.of_job("unwanted");
     until(|| failures.get() > 0).await;
     world.enter("ep-5").await;
