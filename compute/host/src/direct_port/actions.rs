@@ -86,7 +86,8 @@ impl Host {
             return Ok(());
         }
         self.listen(entry, port)?;
-        if entry.phase() != Phase::Frozen {
+        // A frozen or restarting compute keeps its arguments.
+        if !entry.phase().is_awake() {
             let mut state = port.0.lock();
             state.started_with = state.wanted.settings.clone();
         }
