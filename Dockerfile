@@ -97,6 +97,11 @@ ENTRYPOINT ["compute-start"]
 # Its storage programs run as ogel. A compute in it wants to be started as root, for the reason above.
 FROM compute AS ogel
 RUN chown ogel:ogel /data && chmod 755 /data
+# With these manifests, `ogel restore` and `ogel backup test` can run a local cluster.
+RUN manifest='{"pg_version": "%s", "patched": "/opt/ogel/pgsql%s", "template": "share/ogel/template%s.tar.zst", "ext": "lib/ogel%s"}\n' \
+    && printf "$manifest" "$(/opt/ogel/pgsql/bin/pg_config --version | cut -d' ' -f2)" "" "" "" > /usr/local/pg-install.json \
+    && printf "$manifest" "$(/opt/ogel/pgsql-18/bin/pg_config --version | cut -d' ' -f2)" -18 -18 /18 > /usr/local/pg-install-18.json
+COPY docker/restore /usr/local/bin/restore-volumes
 USER ogel
 COPY --from=artifacts /out/bin/safekeeper /out/bin/pageserver /out/bin/control-plane /out/bin/proxy /usr/local/bin/
 COPY --from=artifacts /out/template.tar.zst /out/template-18.tar.zst /usr/local/share/ogel/

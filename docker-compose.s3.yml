@@ -15,3 +15,4 @@ services:
   pageserver: {environment: {<<: *s3}}
   control-plane: {environment: {<<: *s3}}
   copier: {environment: {<<: *s3}}
+  restore: {environment: {<<: *s3}}

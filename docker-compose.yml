@@ -33,6 +33,13 @@ x-encryption: &encryption
   OGEL_OLD_KEY: ${OGEL_OLD_KEY:-}
   OGEL_ENCRYPTION: ${OGEL_ENCRYPTION:-}
 
+x-repository: &repository
+  OGEL_SECOND_REMOTE: ${OGEL_SECOND_REMOTE:-}
+  OGEL_SECOND_S3_ENDPOINT: ${OGEL_SECOND_S3_ENDPOINT:-}
+  OGEL_SECOND_S3_REGION: ${OGEL_SECOND_S3_REGION:-}
+  OGEL_SECOND_S3_ACCESS_KEY_ID: ${OGEL_SECOND_S3_ACCESS_KEY_ID:-}
+  OGEL_SECOND_S3_SECRET_ACCESS_KEY: ${OGEL_SECOND_S3_SECRET_ACCESS_KEY:-}
+
 x-safekeeper-environment: &safekeeper-environment
   <<: *encryption
   OGEL_PEERS: 1=safekeeper-1:5454,2=safekeeper-2:5454,3=safekeeper-3:5454
@@ -102,6 +109,7 @@ services:
       OGEL_SAFEKEEPERS_HTTP: safekeeper-1:7676,safekeeper-2:7676,safekeeper-3:7676
       OGEL_PAGESERVER_HTTP: pageserver:9898
       OGEL_REMOTE: file:///objects
+      OGEL_CATALOG: ${OGEL_CATALOG:-main}
       OGEL_KEYS_DIR: /keys
       OGEL_PASSWORDS_KEY_FILE: /keys/passwords.key
       OGEL_AUTH_SIGNING_KEY: /keys/key
@@ -184,11 +192,7 @@ services:
       OGEL_REMOTE: file:///objects
       OGEL_SAFEKEEPERS_HTTP: safekeeper-1:7676,safekeeper-2:7676,safekeeper-3:7676
       OGEL_AUTH_TOKEN_FILE: /keys/pageserver.token
-      OGEL_SECOND_REMOTE: ${OGEL_SECOND_REMOTE:-}
-      OGEL_SECOND_S3_ENDPOINT: ${OGEL_SECOND_S3_ENDPOINT:-}
-      OGEL_SECOND_S3_REGION: ${OGEL_SECOND_S3_REGION:-}
-      OGEL_SECOND_S3_ACCESS_KEY_ID: ${OGEL_SECOND_S3_ACCESS_KEY_ID:-}
-      OGEL_SECOND_S3_SECRET_ACCESS_KEY: ${OGEL_SECOND_S3_SECRET_ACCESS_KEY:-}
+      <<: *repository
       OGEL_SECOND_EVERY_S: ${OGEL_SECOND_EVERY_S:-900}
       OGEL_SECOND_VERIFY_DAYS: ${OGEL_SECOND_VERIFY_DAYS:-30}
       OGEL_SECOND_ALLOW_UNLOCKED: ${OGEL_SECOND_ALLOW_UNLOCKED:-false}
@@ -201,6 +205,31 @@ services:
     restart: unless-stopped
     volumes: ["objects:/objects", "keys-storage:/keys:ro"]
     healthcheck: {<<: *health, test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:9899/readyz"]}
+
+  # Restores a backup into empty volumes, before the first start: docs/docker.md#restore-a-backup
+  restore:
+    build: {context: ., target: ogel, args: {EXTENSIONS: "${OGEL_EXTENSIONS:-}"}}
+    image: ${OGEL_IMAGES:-localhost/ogelbase}/ogel:${OGEL_IMAGE_TAG:-latest}
+    logging: *logging
+    profiles: [restore]
+    entrypoint: ["restore-volumes"]
+    user: root
+    init: true
+    environment:
+      <<: [*encryption, *repository]
+      OGEL_REMOTE: file:///objects
+      OGEL_RETENTION_S: ${OGEL_RETENTION_S:-604800}
+      OGEL_WAL_MARGIN_S: ${OGEL_WAL_MARGIN_S:-86400}
+      OGEL_KEEP_WAL: ${OGEL_KEEP_WAL:-false}
+    restart: "no"
+    volumes:
+      - objects:/objects
+      - safekeeper-1:/volumes/safekeeper-1
+      - safekeeper-2:/volumes/safekeeper-2
+      - safekeeper-3:/volumes/safekeeper-3
+      - pageserver:/volumes/pageserver
+      - control-plane:/volumes/control-plane
+      - keys-control-plane:/volumes/keys
 
   # Metrics, alert rules and boards; read-only, without a login, on loopback: docker-compose --profile monitoring up -d, then http://127.0.0.1:3000
   prometheus:

@@ -59,6 +59,19 @@ class Machines:
         ALIVE.add(self)
 
     def up(self) -> None:
+        self.configure()
+        for server in SERVERS:
+            self.follow("servers-start", server)
+
+    def restore(self, repository: str) -> None:
+        """Starts configured servers from a local cluster's backup. Its `passwords.key` must be in `self.dir`."""
+        self.shell("server-1", f"export OGEL_SECOND_REMOTE={repository}\n" + block("servers-restore"))
+        self.shell("server-1", "ogel --dir /var/lib/ogelbase-restore role password postgres --new")
+        self.follow("servers-distribute", "server-1")
+        for server in SERVERS:
+            self.follow("servers-start", server)
+
+    def configure(self) -> None:
         self.network.create_or_skip()
         self.store = Ministack(self.network.outside)
         self._install_package()
@@ -71,8 +84,6 @@ class Machines:
         examples, _, rest = block("servers-keys").partition("\n\n")
         names = [line.partition("=")[0] for line in examples.splitlines()]
         self.shell("server-1", "".join(f"{name}={values[name]}\n" for name in names) + rest)
-        for server in SERVERS:
-            self.follow("servers-start", server)
 
     def _install_package(self) -> None:
         """The names are those that docker/collect gives."""
@@ -85,6 +96,7 @@ class Machines:
         for major, suffix in [(17, ""), (18, "-18")]:
             (package / f"pgsql{suffix}").symlink_to(pg_manifest(major)["patched"])
             (package / f"template{suffix}.tar.zst").symlink_to(pg_manifest(major)["template"])
+            (package / f"pg-install{suffix}.json").write_text(json.dumps(pg_manifest(major)))
         for name, text in [("systemctl", SYSTEMCTL), ("scp", SCP)]:
             (package / "bin" / name).write_text(text)
             (package / "bin" / name).chmod(0o755)
@@ -94,6 +106,7 @@ class Machines:
 
     def _make_disk(self, server: str) -> None:
         (self.disk(server) / "etc/systemd/system").mkdir(parents=True)
+        (self.disk(server) / "var/lib").mkdir(parents=True)
 
     def follow(self, name: str, server: str) -> str:
         """Runs a block of the page; what it printed."""
