@@ -128,3 +128,25 @@ def test_layers_that_a_repository_has_lost_are_reported_and_copied_again(
     assert cluster.run("status").returncode == 3
     wait_until(lambda: cluster.run("store", "drill").returncode == 0, "the repository is complete again")
     wait_until(lambda: cluster.run("status").returncode == 0, "the cluster is healthy")
+
+
+@pytest.mark.slow
+def test_a_lost_last_segment_and_a_corrupt_control_file_are_repaired(
+    make_cluster: MakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_repository(tmp_path, monkeypatch)
+    cluster = make_cluster().up()
+    cluster.sql("SELECT pg_switch_wal(); CREATE TABLE t AS SELECT 1 AS a")
+    cluster.ogel("down")
+    cluster.up("--no-compute").ogel("store", "copy")
+    cluster.ogel("down")
+    (stored,), (cached,) = (cluster.dir.glob(f"{name}/tenants/*/timelines/*") for name in ("remote", "pageserver"))
+    segment = max(stored.glob("wal/*"))
+    segment.unlink()
+    for tail in stored.glob("tails/*"):
+        os.utime(tail, (0, tail.stat().st_mtime - 3600))
+    for directory in stored, cached:
+        (directory / "pg_control").write_bytes(b"")
+    cluster.ogel("store", "scrub")
+    assert segment.exists()
+    assert cluster.up().sql("TABLE t") == [(1,)]

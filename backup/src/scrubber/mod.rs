@@ -31,7 +31,7 @@ use serde::Serialize;
 
 use crate::{
     carrier::Carried,
-    inventory::Defects,
+    inventory::{Defects, Objects},
     verify::{Content, Expected},
 };
 pub use command::ScrubArgs;
@@ -72,6 +72,8 @@ pub struct Scrubber<'a> {
 #[derive(Clone, Copy)]
 pub enum Selection<'a> {
     ReportedOnly,
+    /// The layers that are not in this listing, or have another size in it.
+    Unlisted(&'a Objects),
     /// Those with a greater name; all for the empty string.
     After(&'a str),
 }
@@ -130,7 +132,13 @@ impl<'a> Scrubber<'a> {
         loop {
             let survey::Found { objects, absent: mut defects } = survey::of(self.store, scope).await?;
             for (key, size_bytes) in objects {
-                let is_selected = matches!(selection, Selection::After(last) if key.as_str() > last);
+                let is_selected = match selection {
+                    Selection::ReportedOnly => false,
+                    Selection::Unlisted(listed) => {
+                        Item::of(&key) == Some(Item::Layer) && listed.get(&key) != Some(&size_bytes)
+                    }
+                    Selection::After(last) => key.as_str() > last,
+                };
                 if intact.contains(&key) || !(is_selected || self.reported.contains(&key)) {
                     continue;
                 }

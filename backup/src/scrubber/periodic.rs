@@ -8,12 +8,12 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use ogel_ids::NodeId;
+use ogel_ids::{NodeId, TenantId};
 use ogel_object_store::{ObjectStore, encryption::Scope};
 use ogel_service::{durable_file, health::Job};
 use pageserver::{
     keyspace::Timestamp,
-    remote::{AttachError, NewestClaim},
+    remote::{AttachError, NewestClaim, layout},
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,8 @@ use crate::scrub::is_due;
 const FILE: &str = "scrub.json";
 const VERSION: u32 = 1;
 const PASS_INTERVAL: Duration = Duration::from_secs(600);
+/// How often in each period a tenant's objects are listed, which finds the missing ones without reading the others.
+const LISTINGS_PER_PERIOD: i64 = 30;
 /// Damaged objects are read again after this time, because they may have been repaired or become obsolete.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// A repair by another process is noticed after this time.
@@ -48,6 +50,8 @@ pub struct PeriodicScrub {
     period: Duration,
     schedule: Schedule,
     rechecked_at: Option<Instant>,
+    /// The tenants whose listing is due. After a restart, they wait for the next one.
+    to_list: BTreeSet<TenantId>,
 }
 
 impl PeriodicScrub {
@@ -56,7 +60,7 @@ impl PeriodicScrub {
         let stored = fs::read(data_dir.join(FILE)).ok().and_then(|text| serde_json::from_slice::<Schedule>(&text).ok());
         let new = || Schedule { version: VERSION, scheduled_until_us: Timestamp::now().0, pending: BTreeMap::new() };
         let schedule = stored.filter(|stored| stored.version == VERSION).unwrap_or_else(new);
-        Self { store, node_id, data_dir, period, schedule, rechecked_at: None }
+        Self { store, node_id, data_dir, period, schedule, rechecked_at: None, to_list: BTreeSet::new() }
     }
 
     /// The pause before each pass.
@@ -92,6 +96,13 @@ impl PeriodicScrub {
             scrubber.scrub_reported().await;
             self.rechecked_at = Some(Instant::now());
         }
+        while let Some(tenant) = self.to_list.pop_first() {
+            if self.is_ours(Scope::Tenant(tenant)).await? {
+                let listed = store.list_all(&layout::timelines(tenant)).await?;
+                let listed = listed.into_iter().map(|object| (object.key, object.size_bytes)).collect();
+                scrubber.scrub(Scope::Tenant(tenant), Selection::Unlisted(&listed), &mut |_| {}).await;
+            }
+        }
         let mut saved_at = Instant::now();
         for (directory, last) in self.schedule.pending.clone() {
             let scope = Scope::of(&directory);
@@ -113,9 +124,14 @@ impl PeriodicScrub {
 
     async fn add_due(&mut self, now: Timestamp) -> anyhow::Result<()> {
         let (since, period_s) = (Timestamp(self.schedule.scheduled_until_us), self.period.as_secs().cast_signed());
-        for directory in survey::scopes(&self.store).await?.into_iter().map(Scope::directory) {
+        for scope in survey::scopes(&self.store).await? {
+            let directory = scope.directory();
             if is_due(&directory, (since, now), period_s) {
                 self.schedule.pending.entry(directory).or_default();
+            } else if let Scope::Tenant(tenant) = scope
+                && is_due(&directory, (since, now), period_s / LISTINGS_PER_PERIOD)
+            {
+                self.to_list.insert(tenant);
             }
         }
         self.schedule.scheduled_until_us = now.0;

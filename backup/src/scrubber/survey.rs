@@ -9,6 +9,7 @@ use ogel_object_store::{
     item::{self, Item},
 };
 use pageserver::{
+    keyspace::Timestamp,
     manifest::{Edit, Manifest, TimelineState},
     remote::{
         AttachError,
@@ -20,12 +21,14 @@ use pageserver::{
 
 use crate::{
     inventory::{Defects, Objects},
-    keys,
+    keys, readers,
     survey::{self, SurveyError},
     wal_names,
 };
 
 const MISSING: &str = "is missing";
+/// For a backup, a safekeeper uploads the tail without waiting for the segments before it.
+const TAIL_LEAD_S: i64 = 300;
 
 #[derive(Default)]
 pub struct Found {
@@ -123,15 +126,16 @@ impl Found {
     /// Notes what the timeline lacks, and returns its objects.
     async fn add_timeline(&mut self, store: &ObjectStore, manifest: &Manifest) -> Result<Objects, StoreError> {
         let (tenant, timeline, size) = (manifest.tenant, manifest.timeline, u64::from(manifest.wal_segment_size));
-        let mut objects = Objects::new();
+        // Segments after `archived` may not be archived yet.
+        let (mut objects, mut archived) = (Objects::new(), Lsn::INVALID);
+        let settled_s = readers::unix_s(Timestamp::now()) - TAIL_LEAD_S;
         // The horizon last: it is raised before the WAL below it is deleted.
         for item in [Item::Tail, Item::Segment, Item::WalFloor] {
             let listed = store.list_all(&item.of_timeline(tenant, timeline)).await?;
+            let settled = listed.iter().filter(|object| item != Item::Tail || object.modified_unix_s < settled_s);
+            archived = settled.filter_map(|object| wal_names::end_of(&object.key, size)).fold(archived, Lsn::max);
             objects.extend(listed.into_iter().map(|object| (object.key, object.size_bytes)));
         }
-        // Later segments may not be archived yet.
-        let segments = objects.keys().filter(|key| Item::of(key) == Some(Item::Segment));
-        let archived = segments.filter_map(|key| wal_names::end_of(key, size)).max().unwrap_or(Lsn::INVALID);
         let directory = Item::Segment.of_timeline(tenant, timeline);
         for hole in wal_names::holes(&objects, (manifest.start_lsn, archived.min(manifest.disk_consistent_lsn)), size) {
             self.absent.insert(format!("{directory}/{}", hole.segment_file_name(size)), MISSING.to_owned());

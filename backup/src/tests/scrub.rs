@@ -166,3 +166,16 @@ async fn a_pass_reads_what_became_due_while_the_pageserver_was_stopped_and_fails
     start(1).pass().await.unwrap();
     assert_eq!(store.get(&key, SIZE).await.unwrap(), LAYER);
 }
+
+#[tokio::test]
+async fn a_missing_layer_is_reported_within_a_day() {
+    let (cluster, directory) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let (store, day) = (cluster.store(), Duration::from_secs(86_400));
+    let since_us = Timestamp::now().0 - day.as_micros() as i64;
+    let schedule = serde_json::json!({ "version": 1, "scheduled_until_us": since_us, "pending": {} });
+    fs::write(directory.path().join("scrub.json"), schedule.to_string()).unwrap();
+    let key = keys_of(&store, Item::Layer, MAIN).await.remove(0);
+    store.delete(&key).await.unwrap();
+    let mut scrub = PeriodicScrub::new(store, NodeId(1), directory.path().to_owned(), 30 * day);
+    assert!(scrub.pass().await.unwrap_err().to_string().contains(&key));
+}

@@ -325,17 +325,20 @@ impl Timeline {
     }
 
     fn creation_file(&self, item: Item, name: &str) -> std::io::Result<Vec<u8>> {
+        // A corrupt copy must not outlast the repair of the stored object.
+        let is_intact =
+            |bytes: &[u8]| item != Item::ControlFile || wal_decoder::control_file::ControlFile::parse(bytes).is_ok();
         match std::fs::read(self.folder.join(name)) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let bytes = self.store.creation_file(item).map_err(std::io::Error::other)?;
-                // Only a cache: whoever cannot write it asks again.
-                if item != Item::WalPrefix || !self.store.store().is_encrypting() {
-                    let _ = ogel_service::durable_file::replace(&self.folder.join(name), &bytes);
-                }
-                Ok(bytes.into())
-            }
-            other => other,
+            Ok(bytes) if is_intact(&bytes) => return Ok(bytes),
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+            _ => {}
         }
+        let bytes = self.store.creation_file(item).map_err(std::io::Error::other)?;
+        // Only a cache: whoever cannot write it asks again.
+        if item != Item::WalPrefix || !self.store.store().is_encrypting() {
+            let _ = ogel_service::durable_file::replace(&self.folder.join(name), &bytes);
+        }
+        Ok(bytes.into())
     }
 
     /// The `pg_control` that its founder was created with: see [`Timeline::with_founder`]. Blocks.
