@@ -13,7 +13,7 @@ use ogel_api::storage::history::LEDGER_SCHEMA;
 use ogel_ids::{Lsn, TimelineId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Refusal, catalog::Catalog, quote::literal};
+use crate::{Refusal, catalog::Catalog, output::short_name, quote::literal};
 
 /// Serializes the undos and merges of a database. The key spells "ogelundo".
 pub const LOCK: &str = "SELECT pg_advisory_xact_lock(x'6f67656c756e646f'::int8)";
@@ -21,6 +21,7 @@ pub const LOCK: &str = "SELECT pg_advisory_xact_lock(x'6f67656c756e646f'::int8)"
 pub const STAMP: &str = "SELECT json_build_object(
     'xid', pg_current_xact_id()::text::int8, 'applied_at', now(), 'applied_by', session_user)";
 const VERSION: u32 = 1;
+const UNDO: &str = "undo";
 
 /// The transaction that applied an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,9 @@ pub struct Entry {
     lsn: Lsn,
     /// The table's name in the source at `lsn`. Empty if the operation covered all tables.
     pub relation: String,
+    /// For a merge, see [`MergeBases::root`]. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    root: Option<TimelineId>,
     #[serde(flatten)]
     pub stamp: Stamp,
 }
@@ -51,14 +55,14 @@ impl Entry {
 #[derive(Debug, Clone, Copy)]
 pub enum Operation {
     Undo { xid: u64, lsn: Lsn },
-    Merge { timeline: TimelineId, lsn: Lsn },
+    Merge { timeline: TimelineId, root: TimelineId, lsn: Lsn },
 }
 
 impl Operation {
     fn key(self) -> (&'static str, String, Lsn) {
         match self {
-            Self::Undo { xid, lsn } => ("undo", xid.to_string(), lsn),
-            Self::Merge { timeline, lsn } => ("merge", timeline.to_string(), lsn),
+            Self::Undo { xid, lsn } => (UNDO, xid.to_string(), lsn),
+            Self::Merge { timeline, lsn, .. } => ("merge", timeline.to_string(), lsn),
         }
     }
 }
@@ -170,18 +174,28 @@ impl Ledger {
     /// The entries that concern an operation.
     pub fn of(&self, operation: Operation) -> Vec<Entry> {
         let (kind, source, lsn) = operation.key();
+        // A merge also depends on the undos: see `merged_undos`.
         let is_merge = matches!(operation, Operation::Merge { .. });
         let concerns =
-            |entry: &&Entry| entry.operation == kind && (is_merge || entry.source == source && entry.lsn == lsn);
+            |entry: &&Entry| is_merge || entry.operation == kind && entry.source == source && entry.lsn == lsn;
         self.entries.iter().filter(concerns).cloned().collect()
     }
 
     /// `relations` is `None` if the operation covers all tables.
     pub fn record(&mut self, operation: Operation, relations: Option<&[String]>, stamp: &Stamp) {
         let (kind, source, lsn) = operation.key();
+        let root = if let Operation::Merge { root, .. } = operation { Some(root) } else { None };
         for relation in relations.unwrap_or(&[String::new()]) {
             let (operation, source, relation) = (kind.to_owned(), source.clone(), relation.clone());
-            self.entries.push(Entry { operation, source, lsn, relation, stamp: stamp.clone() });
+            self.entries.push(Entry { operation, source, lsn, relation, root, stamp: stamp.clone() });
+        }
+    }
+
+    /// Records the result of [`merged_undos`] under the merge's transaction ID. The time still identifies each undo.
+    pub fn record_merged(&mut self, undos: &[Entry], merge: &Stamp) {
+        for mut undo in undos.iter().cloned() {
+            undo.stamp.xid = merge.xid;
+            self.entries.push(undo);
         }
     }
 
@@ -197,6 +211,34 @@ impl Ledger {
         self.entries.extend(reversal.restored.iter().cloned());
         Ok(())
     }
+}
+
+/// The undos whose rows a merge brings to the target, which must not repeat them (R13). `tables` has the name of each
+/// merged table, and whether it has a key. Without one, the merge cannot recognize rows that the target has restored.
+pub fn merged_undos(
+    [base, tip]: [&Ledger; 2],
+    target: &[Entry],
+    tables: &[(&str, bool)],
+) -> Result<Vec<Entry>, Refusal> {
+    let covers = |entry: &Entry, table: &str| entry.relation.is_empty() || entry.relation == table;
+    let mut merged = Vec::new();
+    for undo in tip.entries.iter().filter(|entry| entry.operation == UNDO && !base.entries.contains(entry)) {
+        for (table, has_key) in tables.iter().filter(|(table, _)| covers(undo, table)) {
+            match target.iter().find(|own| (&own.source, own.lsn) == (&undo.source, undo.lsn) && covers(own, table)) {
+                None => merged.push(Entry { relation: (*table).to_owned(), ..undo.clone() }),
+                Some(own) if *has_key || own.stamp.applied_at == undo.stamp.applied_at => {}
+                Some(_) => {
+                    return Err(Refusal(format!(
+                        "both branches have undone transaction {}, so a merge could duplicate rows of {}, which has no \
+                         key; hint: omit the table with --exclude-table",
+                        undo.source,
+                        short_name(table)
+                    )));
+                }
+            }
+        }
+    }
+    Ok(merged)
 }
 
 /// The OIDs in `tip` of the tables that had these names in `base`. A table may since have been renamed, or replaced by
@@ -216,6 +258,8 @@ pub type Lineage = [(TimelineId, Lsn)];
 /// The positions in the source's history up to which its changes are on the target already (R14).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MergeBases {
+    /// The oldest timeline of the source that the target does not share. A reset to the source's own past keeps it.
+    pub root: TimelineId,
     pub default: Lsn,
     /// The tables that were merged separately after that, by their names at each position.
     pub tables: BTreeMap<Lsn, BTreeSet<String>>,
@@ -239,12 +283,16 @@ impl MergeBases {
         if index > 0 && target_end < source_end {
             return Err(lost_base());
         }
-        let mut bases = Self { default: source_end.min(target_end), tables: BTreeMap::new() };
+        let own = &source[..index.max(1)];
+        let mut bases =
+            Self { root: own[own.len() - 1].0, default: source_end.min(target_end), tables: BTreeMap::new() };
         for entry in entries {
-            let piece = source[..index.max(1)].iter().find(|(timeline, _)| timeline.to_string() == entry.source);
-            let Some((_, end)) = piece else { continue };
+            let piece = own.iter().find(|(timeline, _)| timeline.to_string() == entry.source);
+            if piece.is_none() && own.iter().all(|(timeline, _)| Some(*timeline) != entry.root) {
+                continue;
+            }
             // The source was reset to a time before this merge.
-            if entry.lsn > *end {
+            if piece.is_none_or(|(_, end)| entry.lsn > *end) {
                 return Err(lost_base());
             }
             match entry.relation.as_str() {
@@ -268,7 +316,8 @@ mod tests {
 
     fn merged(lsn: u64, relation: &str) -> Entry {
         let stamp = Stamp { xid: 1, applied_at: String::new(), applied_by: String::new() };
-        Entry { operation: "merge".into(), source: DEV.to_string(), lsn: Lsn(lsn), relation: relation.into(), stamp }
+        let (source, root) = (DEV.to_string(), Some(DEV));
+        Entry { operation: "merge".into(), source, lsn: Lsn(lsn), relation: relation.into(), root, stamp }
     }
 
     #[test]
@@ -276,13 +325,18 @@ mod tests {
         let (main, dev) = ([(MAIN, Lsn::MAX)], [(DEV, Lsn::MAX), (MAIN, Lsn(100))]);
         let entries = [merged(150, "a"), merged(200, ""), merged(300, "b")];
         let bases = MergeBases::find(&dev, &main, &entries).unwrap();
-        assert_eq!(bases, MergeBases { default: Lsn(200), tables: [(Lsn(300), ["b".to_owned()].into())].into() });
+        assert_eq!(
+            bases,
+            MergeBases { root: DEV, default: Lsn(200), tables: [(Lsn(300), ["b".to_owned()].into())].into() }
+        );
 
         let from_parent = [(RESET, Lsn::MAX), (MAIN, Lsn(400))];
         let bases = MergeBases::find(&from_parent, &main, &entries).unwrap();
-        assert_eq!(bases, MergeBases { default: Lsn(400), tables: BTreeMap::new() });
+        assert_eq!(bases, MergeBases { root: RESET, default: Lsn(400), tables: BTreeMap::new() });
         let before_last_merge = [(RESET, Lsn::MAX), (DEV, Lsn(250)), (MAIN, Lsn(100))];
         assert_eq!(MergeBases::find(&before_last_merge, &main, &entries), Err(lost_base()));
+        let of_discarded_timeline = Entry { source: RESET.to_string(), ..merged(300, "") };
+        assert_eq!(MergeBases::find(&dev, &main, &[of_discarded_timeline]), Err(lost_base()));
         assert_eq!(MergeBases::find(&dev, &[(RESET, Lsn::MAX), (MAIN, Lsn(90))], &[]), Err(lost_base()));
     }
 }

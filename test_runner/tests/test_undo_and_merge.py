@@ -262,6 +262,35 @@ def test_a_renamed_table_is_merged_once(shop: Project, db: psycopg.Connection) -
 
 
 @pytest.mark.slow
+def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE payments (amount int)")
+    with shop.branch("rewound") as branch:
+        branch.execute("INSERT INTO payments VALUES (1)")
+        first = position(branch)
+        branch.execute("INSERT INTO payments VALUES (2)")
+        second = position(branch)
+    for target, status in (second, 0), (first, 1):
+        assert shop.run("branch", "reset", "rewound", "--to", target).returncode == 0
+        assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (status, [(1,), (2,)])
+
+
+@pytest.mark.slow
+def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE visits AS SELECT 1 AS n")
+    xid = commit(db, "DELETE FROM visits")
+    for name in "first-repair", "second-repair":
+        with shop.branch(name):
+            shop.undo(xid, name)
+    shop.merge("first-repair", scope={"tables": ["visits"]})
+    assert failure(shop, xid) == "ALREADY_UNDONE"
+    assert (run(shop, "branch", "merge", "second-repair")[0], rows(db, "visits")) == (1, [(1,)])
+    with shop.connect("first-repair") as branch:
+        branch.execute("INSERT INTO visits VALUES (2)")
+    shop.merge("first-repair")
+    assert rows(db, "visits") == [(1,), (2,)]
+
+
+@pytest.mark.slow
 def test_a_merge_is_refused_if_only_the_parent_has_reused_a_name(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE goods (id int PRIMARY KEY, price int); INSERT INTO goods VALUES (1, 5)")
     migration = "ALTER TABLE goods RENAME price TO old_price; ALTER TABLE goods ADD price int"

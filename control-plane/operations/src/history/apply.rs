@@ -45,6 +45,7 @@ pub struct Change<'a> {
     /// The ledger from which the differences were derived.
     pub entries: Vec<Entry>,
     pub reversal: Reversal,
+    pub merged_undos: Vec<Entry>,
     pub differences: Differences,
     pub schema: SchemaChange,
     /// The target's sequences are advanced to these values.
@@ -302,8 +303,7 @@ impl<'a> Writer<'a> {
         };
         self.enter("");
         self.connection.execute(&format!("{BEGIN} {}", locks::set_timeout(LOCK_TIMEOUT))).await?;
-        let Change { operation, entries, reversal, .. } = self.change;
-        ledger::record(self.connection, *operation, entries, reversal, self.relations.as_deref()).await?;
+        ledger::record(self.connection, self.change, self.relations.as_deref()).await?;
         self.check_objects().await?;
         if self.report.outcome == ApplyOutcome::Conflicts {
             return Ok(());

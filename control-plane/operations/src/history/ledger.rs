@@ -1,9 +1,12 @@
 //! Reads and writes the record of undos and merges.
 
 use control_plane_catalog::problem::Problem;
-use row_history::ledger::{self, Entry, Ledger, Operation, Reversal, Stamp, Storage};
+use row_history::ledger::{self, Entry, Ledger, Stamp, Storage};
 
-use super::connection::{Connection, Failure};
+use super::{
+    apply::Change,
+    connection::{Connection, Failure},
+};
 
 async fn load(connection: &mut Connection) -> Result<(Ledger, Storage), Failure> {
     let storage: Storage = connection.json(&Storage::query()).await?;
@@ -26,19 +29,19 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Ledger, Failure>
 /// change covers all tables.
 pub(super) async fn record(
     connection: &mut Connection,
-    operation: Operation,
-    entries: &[Entry],
-    reversal: &Reversal,
+    Change { operation, entries, reversal, merged_undos, .. }: &Change<'_>,
     relations: Option<&[String]>,
 ) -> Result<(), Failure> {
     connection.execute(ledger::LOCK).await?;
     let (mut ledger, storage) = load(connection).await?;
-    if ledger.of(operation) != entries {
+    if ledger.of(*operation) != *entries {
         let message = "another undo or merge has just committed, so nothing was changed; hint: try again";
         return Err(Problem::rule(message).into());
     }
     ledger.reverse(reversal)?;
-    ledger.record(operation, relations, &connection.json::<Stamp>(ledger::STAMP).await?);
+    let stamp: Stamp = connection.json(ledger::STAMP).await?;
+    ledger.record(*operation, relations, &stamp);
+    ledger.record_merged(merged_undos, &stamp);
     let json = serde_json::to_string(&ledger).map_err(Problem::internal)?;
     connection.execute(&storage.write(&json)?).await.map(drop)
 }

@@ -11,7 +11,7 @@ use ogel_service::http::ErrorCode;
 use row_history::{
     catalog::{Catalog, Selection, Table},
     later_columns::{self, LaterValues},
-    ledger::{Entry, MergeBases, Operation, Reversal, lost_base, merged_tables},
+    ledger::{Entry, MergeBases, Operation, Reversal, lost_base, merged_tables, merged_undos},
     output::short_name,
     pairing::{Purpose, reused_name},
     schema::SchemaChange,
@@ -90,10 +90,10 @@ impl Request {
         })?;
         let (mut tip, mut target) = try_join!(self.state(&self.branch, at), self.target(&parent, request))?;
         let lsn = tip.session.look.lsn;
-        let operation = Operation::Merge { timeline: self.branch.timeline, lsn };
-        let entries = ledger::read(self.connect(&mut target).await?).await?.of(operation);
+        let entries = ledger::read(self.connect(&mut target).await?).await?.entries;
         let (own_lineage, parent_lineage) = (self.lineage(&self.branch).await?, self.lineage(&parent).await?);
         let bases = MergeBases::find(&own_lineage, &parent_lineage, &entries).map_err(Problem::rule)?;
+        let operation = Operation::Merge { timeline: self.branch.timeline, root: bases.root, lsn };
         let is_first = bases == MergeBases::find(&own_lineage, &parent_lineage, &[]).map_err(Problem::rule)?;
 
         let (mut differences, mut compared, mut warnings) = (Differences::default(), HashSet::new(), Vec::new());
@@ -181,10 +181,14 @@ impl Request {
         let query = sequences::all();
         let (old, new) =
             try_join!(base.session.connection.json::<Vec<Sequence>>(&query), tip.session.connection.json(&query))?;
+        let ledgers = try_join!(ledger::read(&mut base.session.connection), ledger::read(&mut tip.session.connection))?;
         drop(base);
+        let tables: Vec<_> =
+            differences.tables.iter().map(|(one, _)| (&*one.table.name, !one.key.is_empty())).collect();
         let (source_name, target_name) = (&self.branch.name, &parent.name);
         let change = Change {
             operation,
+            merged_undos: merged_undos([&ledgers.0, &ledgers.1], &entries, &tables).map_err(Problem::rule)?,
             entries,
             reversal: Reversal::default(),
             differences,

@@ -159,6 +159,7 @@ impl Request {
             operation,
             entries,
             reversal,
+            merged_undos: Vec::new(),
             differences,
             schema,
             sequences,
