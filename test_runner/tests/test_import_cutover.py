@@ -340,3 +340,18 @@ def test_the_target_of_an_open_import_is_not_suspended(ogel: Cluster) -> None:
     wait_until(lambda: endpoint(witness)["current_state"] == "idle", "a compute that was used later is suspended")
     assert endpoint(started["project"])["current_state"] == "active"
     assert run_import(ogel, "abort", "-p", "awake")[0] == 0
+
+
+@slow
+def test_a_source_behind_a_proxy_can_be_reopened(ogel: Cluster) -> None:
+    """The proxy's user name is not the name of a role."""
+    owner = ogel.ogel("project", "create", "old")["connection_string"]
+    ogel.ogel("project", "publish", "old")
+    sql(owner, "CREATE DATABASE moved")
+    url = f"{owner.rpartition('/')[0]}/moved"
+    sql(url, ACCOUNT)
+    assert run_import(ogel, url, "-p", "new")[0] == 0
+    notes = run_import(ogel, "cutover", "-p", "new", "--yes")[1]["progress"]["notes"]
+    (undo,) = [one for note in notes for one in note["objects"] if one.startswith("ALTER DATABASE")]
+    sql(owner, undo)
+    assert sql(url, f"{PAY} RETURNING balance") == [(1,)]

@@ -126,11 +126,13 @@ pub fn make_read_only(source: &Source<'_>, control: &mut Connection) -> anyhow::
         statements.push(format!("ALTER DATABASE {database} SET default_transaction_read_only = 'yes'"));
     }
     control.execute(statements.join("; "))?;
+    // Behind a proxy, the URL's user name need not be a role.
+    let [role] = control.row("SELECT current_user")?;
     Ok(format!(
         "{}; ALTER DATABASE {database} RESET default_transaction_read_only; ALTER ROLE {} IN DATABASE {database} \
          RESET application_name",
         set_limit(source, limit),
-        identifier(&source.url.user)
+        identifier(&role)
     ))
 }
 

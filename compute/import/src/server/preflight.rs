@@ -17,7 +17,11 @@ const REQUIRED_TYPES: &str = "'table', 'index', 'default value', 'table constrai
     'trigger', 'type', 'composite type', 'rule', 'function', 'procedure'";
 const MAX_SHOWN_DEPENDENTS: u32 = 10;
 /// Queries for objects of the source, each with what the user must know about them.
-const NOTES: [(&str, &str); 6] = [
+const NOTES: [(&str, &str); 7] = [
+    (
+        "the target empties this unlogged table whenever its compute stops; to keep the rows, use SET LOGGED",
+        "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'",
+    ),
     (
         "the database is read-only by default, and so is the target",
         "SELECT setting FROM pg_db_role_setting JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS setting
