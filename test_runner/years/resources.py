@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from pathlib import Path
-from statistics import median
+from statistics import median, quantiles
 
 from harness.cluster import process_status
 from years.site import Site
@@ -16,6 +16,8 @@ LEAST_DAYS = 2 * WARM_UP_DAYS
 GROWTH = 1.25
 # Differences that do not count as growth, by the last word of a quantity's name.
 NOISE = {"MB": 16, "kB": 16, "files": 10, "descriptors": 10, "ms": 100}
+# The catalog's copy keeps two logs of at most 1,000 pages. Their cycle lasts months, too long to compare medians.
+MAX_CATALOG_FILES = 2000
 
 Sample = dict[str, float]
 
@@ -38,6 +40,9 @@ def measure(site: Site) -> Sample:
     for name, directory in directories.items():
         sizes = file_sizes(directory)
         sample |= {f"{name} disk MB": sum(sizes) / 2**20, f"{name} files": len(sizes)}
+    catalog_files = len(file_sizes(root / "remote/control"))
+    assert catalog_files <= MAX_CATALOG_FILES, f"the catalog's copy has {catalog_files} objects"
+    sample["store files"] -= catalog_files
     for node in site.cluster.ogel("status")["nodes"]:
         if (pid := node["process"]["pid"]) and not node["branch"]:
             sample[f"{node['name']} memory MB"] = int(process_status(pid)["RssAnon"].split()[0]) / 1024
@@ -55,7 +60,9 @@ def growing(samples: dict[int, Sample]) -> list[str]:
     middle, found = (WARM_UP_DAYS + max(samples)) / 2, []
     for name in sorted({name for sample in samples.values() for name in sample}):
         values = {day: sample[name] for day, sample in samples.items() if day >= WARM_UP_DAYS and name in sample}
-        before = median(value for day, value in values.items() if day < middle)
+        earlier = [value for day, value in values.items() if day < middle]
+        # Restarts empty the caches, and one half may have more of them.
+        before = quantiles(earlier)[-1] if name.endswith("memory MB") else median(earlier)
         after = median(value for day, value in values.items() if day >= middle)
         if after > GROWTH * before + NOISE[name.split()[-1]]:
             found.append(f"{name}: {before:.0f}, later {after:.0f}")
