@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import time
 from collections.abc import Callable
@@ -16,7 +17,7 @@ import psycopg
 import pytest
 
 from harness import metrics
-from harness.cluster import RELEASE, ROOT, Cluster, wait_until
+from harness.cluster import RELEASE, ROOT, Cluster, freeze, wait_until
 from harness.servers import Servers
 
 DAY_S = 86_400
@@ -223,3 +224,16 @@ def test_no_service_starts_an_unreported_task() -> None:
                 found[str(path.relative_to(ROOT))] = count
     lines = (ROOT / "test_runner/tasks-without-a-job.txt").read_text().splitlines()
     assert found == {line.split()[0]: int(line.split()[1]) for line in lines if not line.startswith("#")}
+
+
+@pytest.mark.slow
+def test_a_compute_that_hangs_is_a_failure(make_servers: Callable[..., Servers]) -> None:
+    servers = start(make_servers)
+    (pid_file,) = servers.dir.glob("host-1/computes/**/postmaster.pid")
+    postmaster = int(pid_file.read_text().split()[0])
+    freeze(postmaster)
+    try:
+        wait_until(lambda: ("compute", "main/main") in failures(servers), "the compute is reported", 200)
+    finally:
+        os.kill(postmaster, signal.SIGCONT)
+    wait_until(lambda: status(servers)["healthy"], "the cluster is healthy again")

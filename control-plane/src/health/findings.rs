@@ -75,8 +75,11 @@ pub struct BackupFacts {
     troubles: Vec<String>,
 }
 
+#[derive(Default)]
 pub struct ProjectFacts {
     pub failed_starts: Vec<Troubled>,
+    /// `PROJECT/BRANCH` of each running primary that accepts no connection.
+    pub unresponsive: Vec<String>,
     /// `PROJECT/BRANCH`, and the age of its oldest unfrozen transaction or multixact ID.
     pub wraparound_ages: Vec<(String, u64)>,
     /// The check, its subject, and a sentence that may end with a hint.
@@ -255,6 +258,10 @@ pub fn of_projects(facts: &ProjectFacts) -> Vec<DiagnosticCheck> {
         let detail = format!("its compute has failed to start since {:.0}: {}", trouble.since, trouble.reason);
         finding(Failed, "compute", name, detail, &trouble.next)
     });
+    let hung = facts.unresponsive.iter().map(|name| {
+        let hint = "check the storage services and the compute's log; then run `ogel compute kill` and `start`";
+        finding(Failed, "compute", name, "its compute is running, but PostgreSQL does not respond".into(), hint)
+    });
     let ages = facts.wraparound_ages.iter().filter(|(_, age)| *age >= WRAPAROUND_WARNING).map(|(name, age)| {
         let detail =
             format!("its oldest unfrozen transaction or multixact ID has the age {age}, and writes stop at 2^31");
@@ -264,7 +271,7 @@ pub fn of_projects(facts: &ProjectFacts) -> Vec<DiagnosticCheck> {
     let notices = facts.notices.iter();
     let notices =
         notices.map(|(check, name, text)| sentence(Warning, check, name, text, "see docs/troubleshooting.md"));
-    starts.chain(ages).chain(notices).collect()
+    starts.chain(hung).chain(ages).chain(notices).collect()
 }
 
 #[cfg(test)]
@@ -316,7 +323,7 @@ mod tests {
     #[test]
     fn the_age_of_transaction_ids_is_a_warning_before_it_is_a_failure() {
         let wraparound_ages = [200_000_000, 1_100_000_000, 2_000_000_000].map(|age| (String::new(), age)).into();
-        let found = of_projects(&ProjectFacts { failed_starts: Vec::new(), wraparound_ages, notices: Vec::new() });
+        let found = of_projects(&ProjectFacts { wraparound_ages, ..Default::default() });
         assert_eq!(checks(found), [(Warning, "wraparound".into()), (Failed, "wraparound".into())]);
     }
 }

@@ -112,9 +112,11 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
 pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     let mut failed_starts = parts.store.with_late_copy(start_failures::all).await?;
     failed_starts.retain(|one| access::sees(&one.project));
-    let visible = branches(parts).await?.into_values().filter(|branch| access::sees(&branch.project));
-    let ages = visible.filter_map(|branch| Some((branch.name, parts.series.wraparound_age(&branch.id)?)));
-    let mut facts = ProjectFacts { failed_starts, wraparound_ages: ages.collect(), notices: Vec::new() };
+    let hung = parts.series.unresponsive_branches().await?;
+    let visible = Vec::from_iter(branches(parts).await?.into_values().filter(|branch| access::sees(&branch.project)));
+    let unresponsive = visible.iter().filter(|one| hung.contains(&one.id)).map(|one| one.name.clone()).collect();
+    let ages = visible.into_iter().filter_map(|branch| Some((branch.name, parts.series.wraparound_age(&branch.id)?)));
+    let mut facts = ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), notices: Vec::new() };
     // These wait for the catalog's copy in the object store, whose failure the job `catalog_upload` reports.
     let notices = async {
         let mut all = Vec::new();

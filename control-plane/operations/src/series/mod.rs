@@ -6,6 +6,7 @@
 //! - [`losses`]: what people may want back.
 //! - [`committed`]: whether such a deletion has committed.
 //! - [`hosts`]: where computes run.
+//! - [`unresponsive`]: which computes hang.
 //! - [`gauges`]: what `/metrics` tells of the catalog.
 
 pub mod collect;
@@ -15,11 +16,12 @@ mod hosts;
 mod losses;
 mod minutes;
 mod sample;
+mod unresponsive;
 
 use std::{
     collections::{HashMap, HashSet},
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use control_plane_catalog::{Branch, Endpoint, Record, Store, problem::Problem};
@@ -34,6 +36,7 @@ use self::{
     losses::{LEAST_ROWS, Usual},
     minutes::{Minutes, Seen},
     sample::{Counters, Sample},
+    unresponsive::Unresponsive,
 };
 
 pub use self::hosts::{Place, Places};
@@ -46,6 +49,8 @@ const FIRST_LOOK: SignedDuration = SignedDuration::from_mins(1);
 const LOSS_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Whoever looks at a chart has the compute asked again after this time.
 const FRESH: Duration = Duration::from_secs(5);
+/// How long a health request waits for an unresponsive compute.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last sample of a branch.
 #[derive(Clone, Copy)]
@@ -65,13 +70,14 @@ pub struct Series {
     pub places: Places,
     /// The last sample of each branch, asleep or not.
     before: Mutex<HashMap<String, Before>>,
+    unresponsive: Mutex<Unresponsive>,
 }
 
 impl Series {
     pub fn open(config: &Config, store: &Store, hosts: &Arc<Hosts>, storage: &Arc<Storage>) -> anyhow::Result<Self> {
         let (minutes, places) = (Minutes::open(&config.data_dir.join("series.sqlite"))?, Places::new(config)?);
         let (store, hosts, storage) = (store.clone(), hosts.clone(), storage.clone());
-        Ok(Self { store, hosts, storage, minutes, places, before: Mutex::default() })
+        Ok(Self { store, hosts, storage, minutes, places, before: Mutex::default(), unresponsive: Mutex::default() })
     }
 
     /// The last minutes of a branch.
@@ -87,6 +93,18 @@ impl Series {
     /// The age of a branch's oldest unfrozen transaction or multixact ID, when its compute was last sampled.
     pub fn wraparound_age(&self, branch: &str) -> Option<u64> {
         self.before.lock().get(branch)?.wraparound_age
+    }
+
+    /// The branches whose primary runs but does not respond. Each is tried again, so a past failure is not reported.
+    pub async fn unresponsive_branches(&self) -> Result<HashSet<String>, Problem> {
+        let suspected = self.unresponsive.lock().endpoints();
+        if suspected.is_empty() {
+            return Ok(suspected);
+        }
+        timeout(RETRY_TIMEOUT, self.sample(Some(suspected))).await.ok().transpose()?;
+        let confirmed = self.unresponsive.lock().endpoints();
+        let awake = self.store.with_late_copy(|tx| Endpoint::all(tx, "SELECT * FROM endpoint WHERE is_awake", []));
+        Ok(awake.await?.into_iter().filter(|one| confirmed.contains(&one.id)).map(|one| one.branch).collect())
     }
 
     /// The size of all branches, as far as it is known.
@@ -132,6 +150,8 @@ impl Series {
         // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
         let goes_on = |_: &Place| ready(only.is_some() || !self.storage.pageservers.is_in_takeover());
         let read = places.metrics(stream::iter(running).take_while(goes_on).boxed()).await;
+        let failed = read.iter().filter(|(.., text)| sample::is_down(text)).map(|(id, ..)| id).collect();
+        self.unresponsive.lock().record(is_meant, &failed, Instant::now());
         let seen = read.iter().filter_map(|(id, at, text)| {
             let Endpoint { branch, since: woken_at, .. } = awake.get(id)?;
             let (at, sample) = (*at, Sample::read(text));

@@ -65,6 +65,11 @@ impl Sample {
     }
 }
 
+/// Whether the supervisor could not connect to PostgreSQL.
+pub fn is_down(text: &str) -> bool {
+    sum(text, "pg_up", "") == Some(0.0)
+}
+
 impl Counters {
     /// What was done since then. A counter that is lower than before has begun anew.
     pub fn since(self, before: Self) -> Self {
