@@ -95,6 +95,9 @@ class Site(SingleMachine):
         for path, state in self.endpoints(project).items():
             if state != "idle" and path != self.job_endpoint:
                 self.api("POST", f"{path}/suspend")
+        # The API shows "idle" as soon as the suspension begins, and a step of the clock would make that time out.
+        directory = self.cluster.dir / "host/computes" / self.job_endpoint.rpartition("/")[2]
+        wait_until(lambda: not directory.exists(), "the job's compute has stopped")
         wait_until(lambda: self.endpoints("shop")[self.job_endpoint] == "idle", "the job's compute is suspended")
 
     def stored(self, project: str) -> Any:
