@@ -8,13 +8,14 @@ import shutil
 import tempfile
 from base64 import b64encode
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any
 
 from harness import runbooks
 from harness.cluster import PG_MAJOR, RELEASE, lsn, wait_until
 from harness.keys import Key
 from harness.simulated_clock import DAY, SimulatedClock
-from scenarios.deployments import SETTINGS, SingleMachine, sql
+from scenarios.deployments import SETTINGS, SingleMachine, answer_of, sql
 
 # Four times the default, so that each retention period contains several days with clients.
 RETENTION_DAYS = 28
@@ -76,6 +77,15 @@ class Site(SingleMachine):
     def remove(self) -> None:
         self.cluster.remove()
         shutil.rmtree(self.directory, ignore_errors=True)
+
+    def in_project(self, *args: str) -> Any:
+        """A step of the clock can time out a poll of the host. Until the next poll, resets are refused."""
+
+        def attempt() -> CompletedProcess[str] | None:
+            done = self.cluster.run("--json", *args, "-p", self.project)
+            return None if '"code":"NOT_NOW"' in done.stderr and args[:2] == ("branch", "reset") else done
+
+        return answer_of(wait_until(attempt, f"ogel {' '.join(args)} is accepted", timeout_s=10))
 
     def sql(self, query: str, branch: str = "main", project: str = "shop") -> list[tuple[Any, ...]]:
         name = f"{project}/{branch}"
