@@ -30,6 +30,7 @@ def run_day(history: History, without: list[str]) -> tuple[resources.Sample, lis
         if step.__name__ not in without:
             step(history)
     sample["daily logs kB"] = (resources.log_bytes(site) - logged) / 1024
+    resources.check_no_crash(site.cluster.dir / "logs")
     sample |= resources.measure(site)
     # All events are drawn, so that leaving one out does not change when the others happen.
     drawn = [event for event, probability in EVENTS.items() if history.calendar.random() < probability]

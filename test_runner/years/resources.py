@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from statistics import median, quantiles
@@ -53,6 +54,13 @@ def measure(site: Site) -> Sample:
 def log_bytes(site: Site) -> int:
     """Rotation bounds these logs at a size that this test does not reach, so their daily growth must level off."""
     return sum(file_sizes(site.cluster.dir / "logs"))
+
+
+def check_no_crash(logs: Path) -> None:
+    """The daemon restarts a service at once, so its clients may not notice a crash."""
+    for log in logs.glob("*.log"):
+        crash = re.search(r"(panicked at|fatal runtime error).*", log.read_text(errors="replace"))
+        assert not crash, f"{log.stem} has crashed: {crash[0]}"
 
 
 def growing(samples: dict[int, Sample]) -> list[str]:
