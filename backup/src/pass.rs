@@ -2,7 +2,10 @@
 //!
 //! The catalog is read first. So whatever it names was there before the rest was looked at, and is in the copy unless somebody has deleted it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use anyhow::ensure;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -141,11 +144,9 @@ impl<S: Safekeepers> Pass<'_, S> {
         alive: &BTreeSet<(TenantId, TimelineId)>,
         inventory: &mut Inventory,
     ) {
-        let has_vanished = outcomes
-            .iter()
-            .any(|(id, outcome)| outcome.vanished.iter().any(|timeline| alive.contains(&(*id, *timeline))));
-        // Asked again: it may have been deleted since.
-        let alive = if has_vanished { self.safekeepers.store_tails().await.alive } else { BTreeSet::new() };
+        let vanished =
+            outcomes.iter().flat_map(|(id, outcome)| outcome.vanished.iter().map(|timeline| (*id, *timeline)));
+        let alive = self.without_deleted(vanished.filter(|ids| alive.contains(ids)).collect()).await;
         for (id, Outcome { mut tenant, problems, vanished, .. }) in outcomes {
             inventory.add_problems(problems);
             for timeline in vanished.into_iter().filter(|timeline| alive.contains(&(id, *timeline))) {
@@ -167,6 +168,20 @@ impl<S: Safekeepers> Pass<'_, S> {
                 inventory.tenants.insert(id, tenant);
             }
         }
+    }
+
+    /// A deletion reaches the safekeepers after the object store, so one that is in progress looks like a loss.
+    async fn without_deleted(
+        &self,
+        mut vanished: BTreeSet<(TenantId, TimelineId)>,
+    ) -> BTreeSet<(TenantId, TimelineId)> {
+        for delay_ms in S::DELETION_DELAYS_MS {
+            if !vanished.is_empty() {
+                tokio::time::sleep(Duration::from_millis(*delay_ms)).await;
+                vanished = &vanished & &self.safekeepers.store_tails().await.alive;
+            }
+        }
+        vanished
     }
 
     /// As the copy before has it, if the second store still has all that.

@@ -85,6 +85,9 @@ impl Ends {
 
 /// Those of the cluster that is copied.
 pub trait Safekeepers {
+    /// The pause before each check whether they have deleted a timeline that the store no longer has.
+    const DELETION_DELAYS_MS: &[u64] = &[0, 200, 1000, 3000, 10_000];
+
     /// Returns when the first store has what was committed before.
     async fn store_tails(&self) -> Ends;
 }

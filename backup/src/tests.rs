@@ -111,6 +111,8 @@ struct World {
 struct Cluster(Arc<Mutex<World>>);
 
 impl Safekeepers for Cluster {
+    const DELETION_DELAYS_MS: &[u64] = &[0];
+
     async fn store_tails(&self) -> Ends {
         let world = self.0.lock();
         let tail = |(id, (.., end)): (&TimelineId, &(Manifest, LogPlace, Lsn))| Tail {
@@ -427,6 +429,24 @@ async fn what_the_first_store_has_lost_stays_in_the_next_copy_and_is_told() {
     let made = cluster.copier(&second).copy(false).await.unwrap();
     assert!(made.problems.len() == 2 && made.problems[0].contains("has lost"), "{made:?}");
     assert_eq!(restored(&second, None).await.unwrap().timelines.len(), 2);
+}
+
+#[tokio::test]
+async fn a_deletion_that_reaches_the_safekeepers_late_is_no_loss() {
+    /// Reports the deleted branch in its first three responses.
+    struct Late(Cluster, Mutex<std::ops::Range<u32>>);
+    impl Safekeepers for Late {
+        async fn store_tails(&self) -> Ends {
+            let mut ends = self.0.store_tails().await;
+            ends.alive.extend(self.1.lock().next().map(|_| (TENANT, DEV)));
+            ends
+        }
+    }
+    let (cluster, second) = (Cluster::new(), memory());
+    cluster.copier(&second).copy(false).await.unwrap();
+    cluster.0.lock().delete_branch();
+    let made = Copier::new(cluster.store(), second, Late(cluster, Mutex::new(0..3))).copy(false).await.unwrap();
+    assert_eq!((made.timelines, made.problems), (1, vec![]));
 }
 
 #[tokio::test]
