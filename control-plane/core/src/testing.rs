@@ -58,6 +58,8 @@ pub struct Machines {
     pub hanging: Mutex<BTreeSet<String>>,
     /// Computes that get a client after the host has last counted none.
     pub late_clients: Mutex<BTreeSet<String>>,
+    /// Computes whose next suspension succeeds, but gets no usable response.
+    pub lost_responses: Mutex<BTreeSet<String>>,
     /// Computes that cannot be stopped.
     pub stuck: Mutex<BTreeSet<String>>,
     /// What PostgreSQL has, by compute.
@@ -170,7 +172,8 @@ async fn host(
         ("POST", ["v1", "computes", id, "suspend"]) if !is_older => {
             let stopped = !machines.late_clients.lock().contains(*id);
             running.retain(|other, _| !stopped || other != id);
-            Ok(Json(json!({ "stopped": stopped })).into_response())
+            let response = (!machines.lost_responses.lock().remove(*id)).then(|| json!({ "stopped": stopped }));
+            Ok(Json(response).into_response())
         }
         ("DELETE", ["v1", "computes", id]) => {
             Ok(Json(json!({ "stopped": running.remove(*id).is_some() })).into_response())

@@ -259,7 +259,7 @@ pub fn of_projects(facts: &ProjectFacts) -> Vec<DiagnosticCheck> {
         finding(Failed, "compute", name, detail, &trouble.next)
     });
     let hung = facts.unresponsive.iter().map(|name| {
-        let hint = "check the storage services and the compute's log; then run `ogel compute kill` and `start`";
+        let hint = "check the storage services and the compute's log; then stop and start the compute";
         finding(Failed, "compute", name, "its compute is running, but PostgreSQL does not respond".into(), hint)
     });
     let ages = facts.wraparound_ages.iter().filter(|(_, age)| *age >= WRAPAROUND_WARNING).map(|(name, age)| {

@@ -52,7 +52,12 @@ impl Stopper {
             }
             self.want_asleep(project, id, Some(request.because.clone())).await?;
         }
-        let done = self.hosts.suspend(id, request).await;
+        let done = match self.hosts.suspend(id, request).await {
+            // The host may still be stopping the compute, under any client that is admitted now. A second request
+            // waits for the first.
+            Err(_) if !follows_host => self.hosts.suspend(id, request).await,
+            done => done,
+        };
         if !done.as_ref().is_ok_and(|done| done.stopped) {
             if !follows_host {
                 self.want_asleep(project, id, None).await?;

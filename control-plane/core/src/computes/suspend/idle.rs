@@ -218,6 +218,16 @@ mod tests {
         assert_eq!(suspend().await, (false, false), "a released host can only count its clients");
     }
 
+    #[tokio::test]
+    async fn a_lost_response_does_not_send_clients_to_a_stopping_compute() {
+        let world = World::new().await;
+        world.enter("ep").await;
+        world.core.waker.wake("ep").await.expect("it runs");
+        world.machines.lost_responses.lock().insert("ep".into());
+        SuspendIdle::new(&world.core).fall_asleep("ep", Timestamp::now(), None, true).await.expect("nothing fails");
+        assert!(!world.endpoint("ep").await.is_awake);
+    }
+
     /// A compute's sleep waits for the project's lock and for other sleepers, and a client may come meanwhile.
     #[tokio::test]
     async fn a_compute_stays_for_a_client_that_came_after_its_time() {
