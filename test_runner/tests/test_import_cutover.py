@@ -355,3 +355,26 @@ def test_a_source_behind_a_proxy_can_be_reopened(ogel: Cluster) -> None:
     (undo,) = [one for note in notes for one in note["objects"] if one.startswith("ALTER DATABASE")]
     sql(owner, undo)
     assert sql(url, f"{PAY} RETURNING balance") == [(1,)]
+
+
+@slow
+def test_differences_in_binary_values_are_found(move: Move) -> None:
+    values = {"kept": "'a'", "flipped": "'a'", "emptied": "NULL"}
+    move.sql("; ".join(f"CREATE TABLE {name} AS SELECT {value}::bytea AS body" for name, value in values.items()))
+    move.start()
+    sql(move.target, "UPDATE flipped SET body = 'b'; UPDATE emptied SET body = ''")
+    error = move.refusal()
+    assert [name for name in values if name in error] == ["flipped", "emptied"]
+
+
+@slow
+def test_a_cutover_waits_for_a_long_backlog(move: Move) -> None:
+    """The target needs 40 seconds for one transaction, and confirms nothing meanwhile."""
+    move.sql(
+        """CREATE FUNCTION delay() RETURNS bool
+                RETURN pg_sleep((current_setting('session_replication_role') = 'replica')::int) IS NOT NULL;
+            CREATE TABLE backlog (id int PRIMARY KEY CHECK (delay()))"""
+    )
+    move.start()
+    move.sql("INSERT INTO backlog SELECT generate_series(1, 40)")
+    move.complete()

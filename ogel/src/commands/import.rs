@@ -109,7 +109,8 @@ enum Verb {
         /// Do not compare the contents of the tables; the result lists them as not verified
         #[arg(long)]
         skip_checksums: bool,
-        /// Maximum rate at which each server is read for the checksums, in MB per second [default: 100]
+        /// Maximum rate at which each server is read for the checksums, in MB per second [default: the source is read
+        /// for half of the time]
         #[arg(long, value_name = "MB", conflicts_with = "skip_checksums")]
         checksum_rate: Option<u32>,
         /// Do not prompt for confirmation

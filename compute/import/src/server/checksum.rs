@@ -31,12 +31,20 @@ pub enum Scan {
     Checksum,
     /// Also reports its progress.
     ThrottledChecksum {
-        mb_per_s: u32,
+        mb_per_s: Option<u32>,
     },
 }
 
-/// For how long a scan must sleep so that it does not exceed its rate.
-fn delay(bytes: u64, mb_per_s: u32, elapsed: Duration) -> Duration {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Source,
+    Target,
+}
+
+/// For how long a scan must sleep so that it does not exceed its rate. Without a rate, it leaves the source to the
+/// application for half of the time, however slow or busy its disk is.
+fn delay(side: Side, bytes: u64, mb_per_s: Option<u32>, elapsed: Duration) -> Duration {
+    let Some(mb_per_s) = mb_per_s else { return if side == Side::Source { elapsed } else { Duration::ZERO } };
     Duration::from_secs_f64(bytes as f64 / f64::from(1 << 20) / f64::from(mb_per_s.max(1))).saturating_sub(elapsed)
 }
 
@@ -48,19 +56,19 @@ pub fn both(
     scan: Scan,
     report: &Report,
 ) -> anyhow::Result<Vec<(Sum, Sum)>> {
-    let all = |session: &mut Connection, report: Option<&Report>| -> anyhow::Result<Vec<Sum>> {
+    let all = |session: &mut Connection, side: Side| -> anyhow::Result<Vec<Sum>> {
         session.execute(UNIFORM_OUTPUT)?;
         if let Scan::ThrottledChecksum { .. } = scan {
             session.execute("SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL jit = off")?;
         }
         let read = |table: &Table| {
-            sum(session, table, scan, report).with_context(|| format!("could not read table {}", table.name))
+            sum(session, side, table, scan, report).with_context(|| format!("could not read table {}", table.name))
         };
         tables.iter().map(read).collect()
     };
     let (expected, found) = thread::scope(|scope| {
-        let expected = scope.spawn(|| all(from, None));
-        let found = all(to, Some(report));
+        let expected = scope.spawn(|| all(from, Side::Source));
+        let found = all(to, Side::Target);
         (expected.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)), found)
     });
     Ok(expected?.into_iter().zip(found?).collect())
@@ -71,7 +79,7 @@ fn row<const N: usize>(session: &mut Connection, query: &str) -> anyhow::Result<
     session.row(&format!("SAVEPOINT scan; {query}; ROLLBACK TO scan; RELEASE scan"))
 }
 
-fn sum(session: &mut Connection, table: &Table, scan: Scan, report: Option<&Report>) -> anyhow::Result<Sum> {
+fn sum(session: &mut Connection, side: Side, table: &Table, scan: Scan, report: &Report) -> anyhow::Result<Sum> {
     let relation = format!("{}::regclass", literal(&table.name));
     let (hash, conditions) = match scan {
         Scan::Count => ("0", vec![String::new()]),
@@ -97,8 +105,9 @@ fn sum(session: &mut Connection, table: &Table, scan: Scan, report: Option<&Repo
         total.hash = total.hash.wrapping_add(hash.parse()?);
         total.is_lost |= is_lost == "t";
         if let Scan::ThrottledChecksum { mb_per_s } = scan {
-            report.iter().for_each(|report| report.advance(bytes, 0));
-            thread::sleep(delay(bytes, mb_per_s, began.elapsed()));
+            // Either side may be the slower one.
+            report.advance(bytes / 2, 0);
+            thread::sleep(delay(side, bytes, mb_per_s, began.elapsed()));
         }
     }
     Ok(total)
@@ -110,7 +119,13 @@ mod tests {
 
     #[test]
     fn a_scan_sleeps_only_while_it_is_faster_than_its_rate() {
-        assert_eq!(delay(50 << 20, 100, Duration::from_millis(200)), Duration::from_millis(300));
-        assert_eq!(delay(50 << 20, 100, Duration::from_secs(1)), Duration::ZERO);
+        assert_eq!(delay(Side::Target, 50 << 20, Some(100), Duration::from_millis(200)), Duration::from_millis(300));
+        assert_eq!(delay(Side::Target, 50 << 20, Some(100), Duration::from_secs(1)), Duration::ZERO);
+    }
+
+    #[test]
+    fn by_default_only_the_source_sleeps_for_as_long_as_it_has_worked() {
+        let worked = Duration::from_millis(300);
+        assert_eq!([Side::Source, Side::Target].map(|side| delay(side, 1, None, worked)), [worked, Duration::ZERO]);
     }
 }

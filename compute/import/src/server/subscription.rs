@@ -115,7 +115,10 @@ impl Migration<'_> {
 /// Follows replication up to the source's position at the time of its creation.
 pub(super) struct Progress {
     query: String,
-    lag: u64,
+    /// For the target. A busy apply worker confirms nothing to the source, so what it has read counts as progress too.
+    unread_query: String,
+    /// The lowest sum of the two results.
+    remaining: u64,
     progressed_at: Instant,
 }
 
@@ -131,15 +134,22 @@ impl Progress {
             literal(&lsn),
             migration.target.name
         );
-        Ok(Self { query, lag: u64::MAX, progressed_at: Instant::now() })
+        let unread_query = format!(
+            "SELECT greatest({}::pg_lsn - coalesce(max(received_lsn), '0/0'), 0) FROM pg_stat_subscription
+             WHERE subname = '{}'",
+            literal(&lsn),
+            migration.target.name
+        );
+        Ok(Self { query, unread_query, remaining: u64::MAX, progressed_at: Instant::now() })
     }
 
     /// Fails if replication has stalled.
     pub fn is_complete(&mut self, migration: &mut Migration<'_>) -> anyhow::Result<bool> {
         let lag = migration.control.number(&self.query).context("could not read the replication slot")?;
         migration.report.change(|status| status.progress.lag_bytes = Some(lag));
-        if lag < self.lag {
-            (self.lag, self.progressed_at) = (lag, Instant::now());
+        let remaining = if lag == 0 { 0 } else { lag + migration.target.supervisor().number(&self.unread_query)? };
+        if remaining < self.remaining {
+            (self.remaining, self.progressed_at) = (remaining, Instant::now());
         }
         ensure!(
             self.progressed_at.elapsed() < STALL_TIMEOUT,

@@ -7,8 +7,9 @@ use crate::wire::{self, Connection};
 const BINARY_TYPES: &str = "'{bool,bytea,int2,int4,int8,float4,float8,numeric,text,varchar,bpchar,date,time,timestamp,\
     timestamptz,interval,uuid,jsonb}'::regtype[]";
 
-/// `concat` uses the type's output function, which a cast to `text` need not.
-const COLUMN_HASH: &str = r#"'hashtextextended(concat(%1$I) COLLATE "C", num_nulls(%1$I))'"#;
+/// `concat` uses the type's output function, which a cast to `text` need not. The text of `bytea` is expensive.
+const COLUMN_HASH: &str = r#"CASE atttypid WHEN 'bytea'::regtype THEN 'hash_array_extended(ARRAY[%1$I], 0)'
+    ELSE 'hashtextextended(concat(%1$I) COLLATE "C", num_nulls(%1$I))' END"#;
 /// `citext`, and the domains, arrays and composite types that contain it.
 const CITEXT_TYPES: &str = "WITH RECURSIVE loose AS (
     SELECT oid FROM pg_type WHERE typname = 'citext' UNION

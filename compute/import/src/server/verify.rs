@@ -14,7 +14,6 @@ use super::{
 };
 use crate::{sql::literal, wire::Connection};
 
-const DEFAULT_MB_PER_S: u32 = 100;
 /// Each further round compares the tables that were truncated during the previous one.
 const MAX_ROUNDS: usize = 3;
 const STILL_WRITES: &str = "hint: stop the clients that connect as a superuser or as the import's role, and any \
@@ -39,7 +38,7 @@ impl Migration<'_> {
     /// Compares the replicated tables while the source is written to. Returns those that are equal.
     pub(super) fn compare_replicated(&mut self, tables: &[Table]) -> anyhow::Result<BTreeSet<String>> {
         let wanted = &self.target.job.order.cutover;
-        let scan = Scan::ThrottledChecksum { mb_per_s: wanted.checksum_mb_per_s.unwrap_or(DEFAULT_MB_PER_S) };
+        let scan = Scan::ThrottledChecksum { mb_per_s: wanted.checksum_mb_per_s };
         let (mut equal, mut different) = (BTreeSet::new(), Vec::new());
         let mut waiting: Vec<_> =
             tables.iter().filter(|one| self.state.published.contains(&one.name)).cloned().collect();
