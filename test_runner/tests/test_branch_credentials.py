@@ -133,3 +133,13 @@ def test_a_branch_cannot_drop_the_slot_of_its_parent(cluster: Cluster) -> None:
     subscribe(dev, source, "own")
     branch("reset", "dev", "--to", datetime.now(UTC).isoformat())
     assert sql(dev, "SELECT subslotname FROM pg_subscription") == [("own",)]
+
+
+@pytest.mark.slow
+def test_the_rollback_of_an_upgrade_keeps_current_passwords(cluster: Cluster) -> None:
+    url = cluster.ogel("project", "create", "upgraded", "--pg-version", "17")["connection_string"]
+    sql(url, "CREATE ROLE app LOGIN PASSWORD 'old'")
+    cluster.ogel("upgrade", "main", "-p", "upgraded", "--yes", timeout_s=280)
+    sql(url, "ALTER ROLE app PASSWORD 'new'")
+    cluster.ogel("branch", "reset", "main", "--from", "main-pg17-1", "-p", "upgraded")
+    assert accepted(url, "app", "old", "new") == ["new"]

@@ -54,3 +54,36 @@ def test_bzip2_is_installed_before_the_source_is_read(tmp_path: Path) -> None:
     }
     done = subprocess.run([ROOT / "pgxn/pg", "prepare"], env=env, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
+
+
+def workflow_job(workflow: str, name: str) -> str:
+    text = (ROOT / f".github/workflows/{workflow}.yml").read_text()
+    return re.split(r"^  [\w-]+:$", text.partition(f"\n  {name}:\n")[2], flags=re.MULTILINE)[0]
+
+
+def test_no_cached_path_has_a_parent_directory() -> None:
+    """actions/cache ignores such a path."""
+    text = "".join(workflow.read_text() for workflow in (ROOT / ".github/workflows").iterdir())
+    paths = re.findall(r"uses: actions/cache.*?path:(.*?)key:", text, re.DOTALL)
+    assert paths and [path for path in paths if ".." in path] == []
+
+
+def test_nightly_suites_that_need_docker_install_it() -> None:
+    installs = "".join(line for line in workflow_job("nightly", "suite").splitlines() if "docker.io" in line)
+    assert [target for target in ("test-compose", "test-railway", "test-upgrade") if target not in installs] == []
+
+
+def test_nightly_suites_share_one_build() -> None:
+    build, suite = workflow_job("nightly", "build"), workflow_job("nightly", "suite")
+    saved, restored = (re.findall(r"path:.*?key: [^\n]*", job, re.DOTALL) for job in (build, suite))
+    assert saved and saved == restored and "needs: build" in suite
+
+
+def test_images_and_packages_are_started_on_both_architectures() -> None:
+    for name, start in [("images", "docker compose up"), ("packages", "test-package")]:
+        job = workflow_job("ci", name)
+        assert (set(re.findall(r"ubuntu-[\d.]+(-arm)?", job)), start in job) == ({"", "-arm"}, True), name
+
+
+def test_compose_passes_the_allowed_networks_of_imports() -> None:
+    assert "OGEL_IMPORT_NETWORKS: ${OGEL_IMPORT_NETWORKS" in (ROOT / "docker-compose.yml").read_text()

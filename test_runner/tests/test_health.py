@@ -176,6 +176,7 @@ def test_a_failing_flush_is_named_with_its_branch(make_servers: Callable[..., Se
     directory.rename(servers.dir / "moved")
     directory.write_text("not a directory")
     servers.sql("INSERT INTO t VALUES (1)")
+    wait_until(lambda: re.search("ERROR.*Not a directory", servers.log("pageserver-1")), "the cause is logged", 40)
     wait_until(lambda: ("job", "flush") in failures(servers), "the job is named", 120)
     assert any(f"{timeline['project']}/{timeline['name']}" in line for line in status(servers)["problems"])
 

@@ -188,3 +188,33 @@ def test_the_console_asks_the_same_questions_and_stores_the_same_rows(shop: Shop
     assert shop.sql("SELECT name FROM people ORDER BY name") == [("Ann",), ("Bob",), ("Carl",)]
     assert shop.has_table("unheard")
     assert not shop.has_table("cancelled")
+
+
+@pytest.mark.parametrize(
+    ("table", "content", "answer", "count"),
+    [
+        ("numbered_header", "shop,1,2,3\nNorth,10.5,11.5,12.5\n", "--header 1", 1),
+        ("no_header", "bolt,Rome,unknown\nnut,Bern,31\n", "--header none", 2),
+        ("unnamed_columns", "name,city,,\nscrew,Oslo,,\nbolt,Rome,sold,out\nnut,Bern,12,13\n", "--header 1", 3),
+        ("titled", "Population\nWorld Bank\nMillions\n\nland,2020,2021\nFrance,67,68\n", "--header 5", 1),
+        ("inches", 'id\ttitle\n1\t"Untitled\n2\tPlain\n3\tSingle 7"\n', "--quotes literal", 3),
+    ],
+    ids=["numbered header", "no header", "unnamed columns", "titles", "quotes"],
+)
+def test_a_guess_that_could_lose_rows_is_a_question(shop: Shop, table: str, content: str, answer: str, count: int):
+    refused = shop.run(content, table)
+    assert (refused.returncode, answer in refused.stderr, shop.has_table(table)) == (1, True, False)
+    shop.load(content, table, *answer.split())
+    assert shop.sql(f"SELECT count(*) FROM {table}") == [(count,)]
+
+
+def test_postgresql_stores_the_time_that_an_offset_after_gmt_means(shop: Shop):
+    shop.sql("CREATE TABLE responses (id int, at timestamptz)")
+    shop.load("id,at\n1,2026/01/15 10:00:00 AM GMT+2\n2,2026/01/15 10:00:00 AM GMT+5:30\n", "responses")
+    times = shop.sql("SELECT to_char(at AT TIME ZONE 'UTC', 'HH24:MI') FROM responses ORDER BY id")
+    assert times == [("08:00",), ("04:30",)]
+
+
+def test_a_column_with_combining_marks_can_be_selected_by_its_name(shop: Shop):
+    shop.load("ชื่อ,संख्या\nx,7\n", "marks", "--header", "1")
+    assert shop.sql("SELECT ชื่อ, संख्या FROM marks") == [("x", 7)]

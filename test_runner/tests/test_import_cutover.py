@@ -6,6 +6,7 @@ import json
 import random
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -227,22 +228,36 @@ def test_checksums_match_while_a_large_table_is_written_to(move: Move) -> None:
         assert move.complete("--checksum-rate", "20")["progress"]["checksummed_tables"] == 2
 
 
-@slow
-def test_constraints_obstruct_neither_replication_nor_the_copy(move: Move) -> None:
-    move.sql(
+# A schema, and a change during replication.
+CONSTRAINTS = {
+    "foreign key": (
         """CREATE TABLE batch (id int PRIMARY KEY); INSERT INTO batch VALUES (1);
            CREATE TABLE event (id int PRIMARY KEY, batch int REFERENCES batch) PARTITION BY RANGE (id);
            CREATE TABLE event_rest PARTITION OF event DEFAULT; INSERT INTO event VALUES (1, 1);
-           CREATE UNLOGGED TABLE draft (batch int REFERENCES batch);
-           CREATE FUNCTION tidy(t text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(t)';
+           CREATE UNLOGGED TABLE draft (batch int REFERENCES batch)""",
+        "TRUNCATE batch, event, draft; INSERT INTO batch VALUES (2)",
+    ),
+    "function": (
+        """CREATE FUNCTION tidy(t text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(t)';
            CREATE FUNCTION is_tidy(t text) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN tidy(t) = t; END';
-           CREATE TABLE tag (name text PRIMARY KEY CHECK (is_tidy(name)));
-           CREATE TABLE log (level int, body json); INSERT INTO log VALUES (-1, '{}');
+           CREATE TABLE tag (name text PRIMARY KEY CHECK (is_tidy(name)))""",
+        "INSERT INTO tag VALUES ('a')",
+    ),
+    "not valid": (
+        """CREATE TABLE log (level int, body json); INSERT INTO log VALUES (-1, '{}');
            ALTER TABLE log ADD CONSTRAINT positive CHECK (level > 0) NOT VALID;
-           COMMENT ON CONSTRAINT positive ON log IS 'for new rows'"""
-    )
+           COMMENT ON CONSTRAINT positive ON log IS 'for new rows'""",
+        "INSERT INTO log VALUES (1, '{}')",
+    ),
+}
+
+
+@slow
+@pytest.mark.parametrize(("schema", "change"), CONSTRAINTS.values(), ids=CONSTRAINTS)
+def test_constraints_obstruct_neither_replication_nor_the_copy(move: Move, schema: str, change: str) -> None:
+    move.sql(schema)
     move.start()
-    move.sql("TRUNCATE batch, event, draft; INSERT INTO batch VALUES (2); INSERT INTO tag VALUES ('a')")
+    move.sql(change)
     move.complete()
 
 
@@ -378,3 +393,141 @@ def test_a_cutover_waits_for_a_long_backlog(move: Move) -> None:
     move.start()
     move.sql("INSERT INTO backlog SELECT generate_series(1, 40)")
     move.complete()
+
+
+@slow
+def test_a_changed_password_replaces_the_old_one(move: Move) -> None:
+    move.sql(f"{ACCOUNT}; CREATE ROLE rotated LOGIN PASSWORD 'old'")
+    move.start()
+    move.sql("ALTER ROLE rotated PASSWORD 'new'")
+    move.complete()
+    assert sql(as_role(move.target, "rotated", "new"), "SELECT current_user") == [("rotated",)]
+    with pytest.raises(psycopg.OperationalError):
+        sql(as_role(move.target, "rotated", "old"), "SELECT")
+
+
+@slow
+@pytest.mark.parametrize(
+    "change",
+    [
+        f"DROP TABLE account; {ACCOUNT}; {PAY}",
+        "ALTER TABLE account ALTER balance TYPE int USING balance + 1",
+    ],
+    ids=["reloaded", "rewritten"],
+)
+def test_a_replaced_table_arrives_with_the_default_options(move: Move, change: str) -> None:
+    move.sql(ACCOUNT)
+    move.start()
+    move.sql(change)
+    assert (move.cut_over()[0], sql(move.target, "TABLE account")) == (0, [(1, 1)])
+
+
+@slow
+def test_a_subscription_of_the_source_prevents_the_cutover(move: Move) -> None:
+    move.sql(ACCOUNT)
+    move.sql(
+        f"""CREATE SUBSCRIPTION inflow CONNECTION '{move.source.url("postgres")}' PUBLICATION absent
+            WITH (connect = false); ALTER SUBSCRIPTION inflow ENABLE"""
+    )
+    try:
+        move.start()
+        assert "inflow" in move.refusal()
+        move.sql(PAY)
+    finally:
+        move.sql("SET transaction_read_only = off; ALTER SUBSCRIPTION inflow DISABLE")
+    assert move.cut_over()[1]["progress"]["state"] == "completed"
+    assert sql(move.target, "TABLE account") == [(1, 1)]
+
+
+@slow
+def test_the_owner_cannot_add_code_to_the_objects_of_the_checksums(move: Move) -> None:
+    """A superuser session writes to a table in the owner's database, so a trigger on it would run as a superuser."""
+    move.sql(ACCOUNT)
+    move.start()
+    target = move.target
+    ((gate,),) = sql(target, "SELECT subname FROM pg_subscription")
+    body = "RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO own.callers VALUES (current_user); RETURN NULL; END'"
+    sql(target, f"CREATE SCHEMA own; CREATE TABLE own.callers (name name); CREATE FUNCTION own.record() {body}")
+    trigger = f"CREATE TRIGGER own AFTER INSERT ON {gate}.snapshot EXECUTE FUNCTION own.record()"
+
+    def sessions(lock: str) -> list[tuple[Any, ...]]:
+        return list(wait_until(lambda: sql(target, f"SELECT DISTINCT pid FROM pg_locks WHERE {lock}"), lock, 30))
+
+    # The cutover first drops such a schema, but cannot see one that is not yet committed.
+    with ThreadPoolExecutor() as pool, psycopg.connect(target) as owner:
+        owner.execute(f"CREATE SCHEMA {gate}; CREATE TABLE {gate}.snapshot (lsn pg_lsn); {trigger}")
+        refusal = pool.submit(move.refusal)
+        sessions("locktype = 'transactionid' AND NOT granted")
+    refusal.result()
+
+    # The owner's lock delays the creation of the triggers, and the source's open transaction delays the snapshot.
+    sql(target, f"CREATE SCHEMA {gate}; CREATE TABLE {gate}.snapshot (lsn pg_lsn); {trigger}")
+    with ThreadPoolExecutor() as pool, psycopg.connect(move.source.conninfo(move.name)) as application:
+        application.execute(PAY)
+        with psycopg.connect(target) as owner:
+            owner.execute("LOCK account IN ROW EXCLUSIVE MODE")
+            cutover = pool.submit(move.cut_over)
+            creator = sessions("relation = 'account'::regclass AND NOT granted")
+        # Between two sessions, the owner could give the database's name to another database.
+        assert sessions("locktype = 'advisory' AND mode = 'ExclusiveLock'") == creator
+        assert sql(target, f"SELECT prosecdef FROM pg_proc WHERE pronamespace = '{gate}'::regnamespace") == [(False,)]
+        for statement in (
+            trigger,
+            f"CREATE RULE own AS ON INSERT TO {gate}.snapshot DO INSERT INTO own.callers VALUES (current_user)",
+            f"CREATE OR REPLACE FUNCTION {gate}.wait() {body}",
+            f"ALTER SCHEMA {gate} RENAME TO moved",
+            f"DROP TABLE {gate}.snapshot",
+            f"SELECT pg_terminate_backend({creator[0][0]})",
+        ):
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                sql(target, statement)
+    assert cutover.result()[1]["progress"]["checksummed_tables"] == 1
+    assert (sql(target, "TABLE own.callers"), sql(target, "TABLE account")) == ([], [(1, 1)])
+    assert sql(target, f"SELECT to_regnamespace('{gate}'), count(*) FROM pg_trigger") == [(None, 0)]
+
+
+RELOADED = "CREATE TABLE reloaded AS SELECT {} AS id"
+RELEASED_SCHEMA = f"""CREATE SCHEMA bank; CREATE TYPE bank.kind AS ENUM ('a'); {RELOADED.format(1)};
+    CREATE TABLE account (id int UNIQUE, balance int); INSERT INTO account VALUES (1, 0)"""
+# What the release e36cc6d6 records for that schema.
+RELEASED_FINGERPRINT = {
+    "table public.account": "97390ba1",
+    "index public.account_id_key": "e41a44b2",
+    "table public.reloaded": "9c50c799",
+    "table constraint account_id_key on public.account": "34967973",
+    "schema bank": "e19a5800",
+    "type bank.kind": "7e90baf2",
+    "type public.account": "d1f171b9",
+    "type public.reloaded": "d1f171b9",
+}
+
+
+def start_as_released(ogel: Cluster, url: str) -> str:
+    """Opens an import into the local project, and stores its state as e36cc6d6 does. Returns the target branch."""
+    branch = str(run_import(ogel, url, "-p", "main")[1]["branch"])
+    query = "SELECT rolname, shobj_description(oid, 'pg_authid')::json FROM pg_roles WHERE rolname ~ '^ogel_import_'"
+    ((role, state),) = ogel.sql(query, branch=branch)
+    for field in ("definitions", "roles", "storage", "mismatches", "unverified"):
+        del state[field]
+    comment = json.dumps(state | {"fingerprint": RELEASED_FINGERPRINT})
+    ogel.sql(f"COMMENT ON ROLE {role} IS $json${comment}$json$", branch=branch)
+    return branch
+
+
+@slow
+def test_an_import_that_the_last_release_opened_is_completed(move: Move) -> None:
+    move.sql(f"{RELEASED_SCHEMA}; CREATE ROLE retiree LOGIN; CREATE ROLE clerk LOGIN PASSWORD 'old'")
+    start_as_released(move.ogel, move.source.url(move.name))
+    cutover = ["cutover", "-p", "main", "--yes"]
+    move.sql("ALTER TYPE bank.kind RENAME VALUE 'a' TO 'b'")
+    status, result = run_import(move.ogel, *cutover)
+    assert (status, "bank.kind" in result["progress"]["error"]) == (1, True), result
+    move.sql(
+        f"""ALTER TYPE bank.kind RENAME VALUE 'b' TO 'a'; {PAY}; DROP TABLE reloaded; {RELOADED.format(2)};
+            ALTER ROLE retiree NOLOGIN; ALTER ROLE clerk PASSWORD 'new'"""
+    )
+    status, result = run_import(move.ogel, *cutover)
+    assert result["progress"]["state"] == "completed", result
+    assert sql(result["connection_string"], "SELECT balance, reloaded.id FROM account, reloaded") == [(1, 2)]
+    # That release recorded no roles, so their changes can only be reported.
+    assert (status, sorted(left_out(result).splitlines())) == (3, ["role clerk: password", "role retiree: attributes"])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 
@@ -98,3 +99,59 @@ def test_eviction_uploads_a_lost_layer_again_before_it_deletes_the_file(
     cluster.up()
     wait_until(lambda: counter(cluster, "layers_evicted_bytes") >= 2 << 20, "the layer is evicted")
     assert_store_has(cluster, digest)
+
+
+def compacts(cluster: Cluster) -> bool:
+    """Lets history expire, and returns whether a full compaction succeeds."""
+    expire_history(cluster)
+    try:
+        cluster.http("pageserver", f"{cluster.timeline_path()}/compact?full=true", "POST")
+    except HTTPError:
+        return False
+    return True
+
+
+def expire_history(cluster: Cluster) -> None:
+    """Needs the table `ticks`. The retention period is counted back from the last commit."""
+    end = flush(cluster)
+
+    def has_expired() -> bool:
+        cluster.sql("SELECT pg_sleep(0.5); INSERT INTO ticks DEFAULT VALUES")
+        wait_for_upload(cluster, flush(cluster))
+        return lsn(cluster.http("pageserver", f"{cluster.timeline_path()}/gc", "POST")["cutoff"]) >= end
+
+    wait_until(has_expired, "the history has expired")
+
+
+@pytest.fixture
+def corrupted(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """A timeline with levels, in which both copies of a block of the table `t` are corrupt."""
+    for name, value in {"RETENTION_S": "1", "COMPACTION_SCALE": "64", "LEVELS_FROM_MB": "0"}.items():
+        monkeypatch.setenv(f"OGEL_{name}", value)
+    cluster = make_cluster(autovacuum="off").up()
+    cluster.sql("CREATE TABLE t (v bytea); CREATE TABLE ticks (v bytea)")
+    assert compacts(cluster)
+    cluster.sql(FILL, 1000)
+    cluster.ogel("down")
+    for root in ("pageserver", "remote"):
+        flip_bit(*layer_with_row(layers_directory(cluster, root), 500))
+    return cluster.up()
+
+
+@pytest.mark.slow
+def test_the_status_names_a_compaction_that_a_corrupt_block_stops(corrupted: Cluster) -> None:
+    def has_failed() -> bool:
+        corrupted.sql("INSERT INTO ticks SELECT sha512(random()::text::bytea) FROM generate_series(1, 5000)")
+        flush(corrupted)
+        return "compaction failed" in corrupted.log("pageserver")
+
+    wait_until(has_failed, "a background job reads the block")
+    wait_until(lambda: "compaction" in str(corrupted.ogel("status")["problems"]), "the status names the job", 60)
+    assert (corrupted.run("status").returncode, counter(corrupted, "compaction_failures") > 0) == (3, True)
+
+
+@pytest.mark.slow
+def test_compaction_continues_after_the_table_with_a_corrupt_block_is_dropped(corrupted: Cluster) -> None:
+    assert not compacts(corrupted)
+    corrupted.sql("DROP TABLE t")
+    assert compacts(corrupted)

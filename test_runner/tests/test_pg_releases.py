@@ -22,3 +22,11 @@ def test_a_lagging_distribution_hides_no_release(tmp_path: Path, listed: str, up
     (tmp_path / "curl").chmod(0o755)
     env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "OGEL_CACHE_DIR": str(tmp_path / "cache")}
     assert subprocess.run([pgxn / "pg", "newer"], env=env).returncode == status
+
+
+def test_the_readme_names_each_missing_security_release() -> None:
+    releases = [line.split() for line in (ROOT / "pgxn/versions").read_text().splitlines() if not line.startswith("#")]
+    for file in ROOT.glob("pgxn/patches/*/version"):
+        newest, _, fixes, *_ = next(one for one in releases if one[0].startswith(f"{file.parent.name}."))
+        if newest != file.read_text().strip() and int(fixes):
+            assert newest in (ROOT / "README.md").read_text()

@@ -140,6 +140,8 @@ def test_doctor_reports_each_problem(backups: BackupService, make_cluster: Calla
     backups.clock_offset_s = -60
     backups.status |= {"age_s": 90_000, "is_locked": False, "troubles": ["the newest backup is too old"]}
     assert failures(cluster) == {("clock", "copier"), ("backup", "s3://backups"), ("lock", "s3://backups")}
+    # Object Lock permits delete markers, so the hint must name the permission to deny.
+    assert ["s3:DeleteObject" in check["hint"] for check in doctor(cluster)[1] if check["check"] == "lock"] == [True]
     for service in ("proxy", "control-plane"):
         cluster.chaos("kill", service)
         assert ("service", service) in failures(cluster)

@@ -447,3 +447,61 @@ def test_an_excluded_table_hides_neither_large_objects_nor_the_schema(shop: Proj
     xid = commit(db, "DROP POLICY nobody ON files; DELETE FROM files; DELETE FROM versions")
     status, report = run(shop, "undo", xid, "--exclude-table", "versions")
     assert (status, len(report["warnings"]), rows(db, "files")) == (0, 1, [(0,)])
+
+
+@pytest.mark.slow
+def test_a_merge_adds_no_table_to_a_publication(module_cluster: Cluster) -> None:
+    project = Project(module_cluster.up(), "publisher")
+    module_cluster.ogel("project", "publish", project.name)
+    with project.connect() as db:
+        db.execute("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION everything FOR ALL TABLES")
+        before = rows(db, "pg_publication_tables")
+        with project.branch("dev") as branch:
+            branch.execute("INSERT INTO t VALUES (1)")
+        project.merge("dev")
+        assert (rows(db, "pg_publication_tables"), rows(db, "t")) == (before, [(1,)])
+
+
+@pytest.mark.slow
+def test_a_key_that_both_sides_changed_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE seats (id int PRIMARY KEY, guest text); INSERT INTO seats VALUES (1, 'Ann')")
+    with shop.branch("reseated") as branch:
+        branch.execute("UPDATE seats SET id = 2")
+    db.execute("UPDATE seats SET id = 3")
+    assert (run(shop, "branch", "merge", "reseated")[0], rows(db, "seats")) == (3, [(3, "Ann")])
+
+
+# An accident, a later migration, and the rows after the undo. The table begins with the row (1, 5).
+MIGRATIONS = {
+    "changed_default": ("DELETE FROM {0}", ["ALTER TABLE {0} ADD a int DEFAULT 7, ALTER a SET DEFAULT 8"], (1, 5, 7)),
+    "dropped_default": (
+        "DELETE FROM {0}",
+        ["ALTER TABLE {0} ADD a int NOT NULL DEFAULT 7", "ALTER TABLE {0} ALTER a DROP DEFAULT"],
+        (1, 5, 7),
+    ),
+    "reused_name": ("DELETE FROM {0}", ["ALTER TABLE {0} RENAME n TO m", "ALTER TABLE {0} ADD n int"], (1, 5, None)),
+    "packed": ("INSERT INTO {0} VALUES (2, 0)", ["ALTER TABLE {0} ADD a int DEFAULT 7", "VACUUM FULL {0}"], (1, 5, 7)),
+    "unrelated_enum": ("DELETE FROM {0}", ["ALTER TYPE {0}_label RENAME VALUE 'a' TO 'b'"], (1, 5)),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("table", MIGRATIONS)
+def test_an_undo_follows_each_migration_by_itself(shop: Project, db: psycopg.Connection, table: str) -> None:
+    accident, migration, expected = MIGRATIONS[table]
+    db.execute(f"""CREATE TYPE {table}_label AS ENUM ('a'); CREATE TABLE {table} (id int PRIMARY KEY, n int);
+        INSERT INTO {table} VALUES (1, 5)""")
+    xid = commit(db, accident.format(table))
+    for statement in migration:
+        db.execute(statement.format(table))
+    assert (shop.undo(xid)["outcome"], rows(db, table)) == ("applied", [expected])
+
+
+@pytest.mark.slow
+def test_an_open_insert_does_not_block_an_undo(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE visits (id serial PRIMARY KEY); INSERT INTO visits DEFAULT VALUES")
+    xid = commit(db, "DELETE FROM visits")
+    with db.transaction():
+        db.execute("INSERT INTO visits DEFAULT VALUES")
+        shop.undo(xid)
+    assert rows(db, "visits") == [(1,), (2,)]

@@ -1,0 +1,56 @@
+"""A dropped table leaves the object store once nothing can read it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from harness.cluster import Cluster, wait_until
+from test_layer_integrity import FILL, compacts, expire_history, flush, wait_for_upload
+
+pytestmark = pytest.mark.slow
+ROWS = 150_000
+TABLE_BYTES = 64 * ROWS
+
+
+def layer_bytes(cluster: Cluster) -> int:
+    return int(cluster.http("pageserver", cluster.timeline_path())["layers"]["file_bytes"])
+
+
+def test_deleting_a_snapshot_frees_the_table_that_it_retained(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OGEL_RETENTION_S", "1")
+    cluster = make_cluster(autovacuum="off").up()
+    cluster.sql("CREATE TABLE t (v bytea); CREATE TABLE ticks ()")
+    cluster.sql(FILL, ROWS)
+    cluster.ogel("snapshot", "create", "careful")
+    cluster.sql("DROP TABLE t")
+    assert compacts(cluster)
+    assert layer_bytes(cluster) > TABLE_BYTES
+    cluster.ogel("snapshot", "delete", "careful", "--for-good", "--yes")
+    expire_history(cluster)
+    wait_until(lambda: layer_bytes(cluster) < TABLE_BYTES, "the table is freed", 60)
+
+
+def test_a_dropped_table_is_freed_while_a_few_rows_are_updated(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OGEL_RETENTION_S", "20")
+    monkeypatch.setenv("OGEL_LEVELS_FROM_MB", "0")
+    cluster = make_cluster(autovacuum="off").up()
+    cluster.sql("CREATE TABLE t (v bytea); CREATE TABLE ticks ()")
+    cluster.sql("CREATE TABLE heartbeat AS SELECT ''::bytea AS v FROM generate_series(1, 100)")
+    cluster.sql(FILL, ROWS)
+    assert compacts(cluster)
+    assert layer_bytes(cluster) > TABLE_BYTES
+    cluster.sql("DROP TABLE t")
+
+    def is_freed() -> bool:
+        cluster.sql("UPDATE heartbeat SET v = sha512(random()::text::bytea); SELECT pg_sleep(0.2)")
+        wait_for_upload(cluster, flush(cluster))
+        cluster.http("pageserver", f"{cluster.timeline_path()}/gc", "POST")
+        return layer_bytes(cluster) < TABLE_BYTES
+
+    wait_until(is_freed, "the table is freed", 80)
