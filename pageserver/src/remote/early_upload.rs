@@ -34,10 +34,9 @@ impl EarlyUpload<'_> {
 
 impl Drop for EarlyUpload<'_> {
     fn drop(&mut self) {
-        let (store, keys) = (self.store.store().clone(), std::mem::take(&mut self.keys));
+        let keys = std::mem::take(&mut self.keys);
         if !keys.is_empty() {
-            // The next generation removes what this leaves.
-            self.store.runtime().spawn(async move { _ = store.delete_all(keys).await });
+            self.store.discard(keys);
         }
     }
 }

@@ -12,6 +12,7 @@
 //! - [`wal_floor`]: which archived WAL may go. Pure.
 //! - [`encryption`]: which objects are still to be encrypted.
 //! - `layer_upload`: verifies layer files when they are uploaded. `missing_layers`: local files without an object.
+//! - `deletion`: retries of failed deletions.
 //! - `orphans`: layers that earlier generations left.
 //!
 //! Nothing here overwrites an object. A process that was taken over may go on writing for a while: its objects bear its
@@ -20,6 +21,7 @@
 pub mod at_rest;
 pub mod check;
 pub mod claim;
+mod deletion;
 mod differential;
 mod early_upload;
 pub mod encryption;

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{
-    AttachError, CorruptLayer, Fenced, LayerUploadError, TenantStore,
+    AttachError, CorruptLayer, Fenced, LayerUploadError, TenantStore, deletion,
     differential::RecentEdits,
     layer_upload::upload_layer,
     layout::{self, LogPlace},
@@ -32,7 +32,7 @@ use crate::{
     failpoints,
     layer::{desc::LayerName, stored::StoredLayer},
     manifest::{Edit, Manifest, TimelineState},
-    pageserver::health::{LAYER_DELETION, Subject, UPLOAD},
+    pageserver::health::{Subject, UPLOAD},
 };
 
 /// Layers of one timeline that are uploaded at once.
@@ -41,9 +41,8 @@ const PARALLEL_UPLOADS: usize = 4;
 const MAX_BATCH: usize = 32;
 /// A WAL prefix is shorter than a segment, which has at most 1 GiB.
 const MAX_CREATION_FILE_BYTES: u64 = 1 << 30;
-/// How often, and how long, the readers of a layer that is no longer needed are waited for.
+/// How often a layer that is no longer needed is checked for readers.
 const READERS_POLL: Duration = Duration::from_millis(200);
-const READERS_PATIENCE: Duration = Duration::from_secs(3600);
 const BACK_OFF: Backoff = Backoff::from_millis(500, 30_000);
 
 /// Why something will never be durable.
@@ -212,11 +211,7 @@ impl TimelineStore {
         tokio::spawn(async move {
             let _searching = searching;
             tenant.store.rush().give_way().await;
-            let result = orphans::clear(&tenant, &first_base).await;
-            LAYER_DELETION.report(Subject(tenant.tenant, timeline), &result);
-            if let Err(error) = result {
-                tracing::warn!(%timeline, %error, "could not delete orphaned layers; retrying at the next start");
-            }
+            deletion::retry(&tenant, timeline, || orphans::clear(&tenant, &first_base)).await;
         });
         Ok(Some((this, manifest)))
     }
@@ -326,6 +321,13 @@ impl TimelineStore {
             }
         };
         tokio::task::block_in_place(|| self.0.runtime.block_on(get))
+    }
+
+    /// Deletes, in the background, objects that no edit names.
+    pub(super) fn discard(&self, keys: Vec<String>) {
+        let (tenant, timeline) = (self.0.tenant.clone(), self.0.timeline);
+        let delete = async move { deletion::retry(&tenant, timeline, || tenant.store.delete_all(keys.clone())).await };
+        self.0.runtime.spawn(delete);
     }
 
     /// Name of a layer's object.
@@ -536,22 +538,15 @@ async fn delete_unread(tenant: Arc<TenantStore>, timeline: TimelineId, gone: Vec
     if let Some(time) = gone.iter().filter_map(|gone| gone.not_before).max() {
         tokio::time::sleep_until(time.into()).await;
     }
-    let mut tick = tokio::time::interval(READERS_POLL);
-    let patience = tokio::time::Instant::now() + READERS_PATIENCE;
-    while gone.iter().any(|gone| gone.readers.strong_count() > 0) && tokio::time::Instant::now() < patience {
-        tick.tick().await;
+    while gone.iter().any(|gone| gone.readers.strong_count() > 0) {
+        tokio::time::sleep(READERS_POLL).await;
     }
     if tenant.fenced().is_some() {
         return;
     }
-    let unread = gone.into_iter().filter(|gone| gone.readers.strong_count() == 0);
-    let (store, unread) = (&tenant.store, unread.map(|gone| layout::layer(tenant.tenant, timeline, gone.name)));
+    let keys: Vec<_> = gone.iter().map(|gone| layout::layer(tenant.tenant, timeline, gone.name)).collect();
     failpoints::reach(failpoints::LAYERS_BEFORE_DELETION);
-    let result = store.delete_all(unread).await;
-    LAYER_DELETION.report(Subject(tenant.tenant, timeline), &result);
-    if let Err(error) = result {
-        tracing::warn!(%error, "could not delete obsolete layers from the object store; retrying at the next start");
-    }
+    deletion::retry(&tenant, timeline, || tenant.store.delete_all(keys.clone())).await;
     failpoints::reach(failpoints::LAYERS_DELETED);
 }
 

@@ -90,11 +90,24 @@ fn a_timeline_with_a_queued_edit_is_not_at_rest() {
 
 #[test]
 fn orphans_are_deleted_although_compaction_replaces_an_inherited_layer_meanwhile() {
-    let (world, orphan) = World::with_unlisted_layer();
-    world.timelines[0].store().upload_early(&orphan, &|| false).keep();
-    let slow = world.remote.with_faults_for_tests(Faults::new(|operation, key| {
+    deletes_an_orphan_and_a_replaced_layer(Faults::new(|operation, key| {
         (operation == "list" && key.contains("/layers")).then_some(Fault::Delay(Duration::from_millis(200)))
     }));
+}
+
+#[test]
+fn a_failed_deletion_is_repeated_without_a_restart() {
+    let refused = parking_lot::Mutex::new(std::collections::HashSet::new());
+    deletes_an_orphan_and_a_replaced_layer(Faults::new(move |operation, key| {
+        let is_layer_deletion = operation == "delete" && key.contains("/layers");
+        (is_layer_deletion && refused.lock().insert(key.to_owned())).then_some(Fault::Denied)
+    }));
+}
+
+fn deletes_an_orphan_and_a_replaced_layer(faults: Arc<Faults>) {
+    let (world, orphan) = World::with_unlisted_layer();
+    world.timelines[0].store().upload_early(&orphan, &|| false).keep();
+    let slow = world.remote.with_faults_for_tests(faults);
     world.runtime.block_on(async {
         let tenant = TenantStore::attach(&slow, TENANT, FIRST_OWNER, Insistence::IfOurs).await.unwrap();
         let (store, manifest) = TimelineStore::open(&tenant, timeline_id(0)).await.unwrap().unwrap();
