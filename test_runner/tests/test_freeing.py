@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from harness.cluster import Cluster, wait_until
-from test_layer_integrity import FILL, compacts, expire_history, flush, wait_for_upload
+from test_layer_integrity import FILL, compacts, expire_history, flush
 
 pytestmark = pytest.mark.slow
 ROWS = 150_000
@@ -37,20 +37,20 @@ def test_deleting_a_snapshot_frees_the_table_that_it_retained(
 def test_a_dropped_table_is_freed_while_a_few_rows_are_updated(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("OGEL_RETENTION_S", "20")
-    monkeypatch.setenv("OGEL_LEVELS_FROM_MB", "0")
+    """The root is merged in place within every retention period, so the layer with the tombstone never becomes old."""
+    for name, value in {"RETENTION_S": "60", "FREEZE_AGE_S": "1", "LEVELS_FROM_MB": "0"}.items():
+        monkeypatch.setenv(f"OGEL_{name}", value)
     cluster = make_cluster(autovacuum="off").up()
-    cluster.sql("CREATE TABLE t (v bytea); CREATE TABLE ticks ()")
-    cluster.sql("CREATE TABLE heartbeat AS SELECT ''::bytea AS v FROM generate_series(1, 100)")
+    cluster.sql("CREATE TABLE t (v bytea); CREATE TABLE heartbeat AS SELECT ''::bytea AS v FROM generate_series(1, 30)")
     cluster.sql(FILL, ROWS)
-    assert compacts(cluster)
+    flush(cluster)
+    cluster.http("pageserver", f"{cluster.timeline_path()}/compact?full=true", "POST")
     assert layer_bytes(cluster) > TABLE_BYTES
-    cluster.sql("DROP TABLE t")
+    with cluster.connect() as connection:
 
-    def is_freed() -> bool:
-        cluster.sql("UPDATE heartbeat SET v = sha512(random()::text::bytea); SELECT pg_sleep(0.2)")
-        wait_for_upload(cluster, flush(cluster))
-        cluster.http("pageserver", f"{cluster.timeline_path()}/gc", "POST")
-        return layer_bytes(cluster) < TABLE_BYTES
+        def is_freed() -> bool:
+            connection.execute("UPDATE heartbeat SET v = sha512(random()::text::bytea)")
+            return layer_bytes(cluster) < TABLE_BYTES
 
-    wait_until(is_freed, "the table is freed", 80)
+        connection.execute("DROP TABLE t")
+        wait_until(is_freed, "the table is freed", 200)

@@ -276,16 +276,16 @@ def test_a_second_import_does_not_copy_the_fence(move: Move) -> None:
     move.start()
     move.complete()
     url = move.source.url(move.name)
-    run_import(move.ogel, url, "-p", "abandoned")
-    assert run_import(move.ogel, "abort", "-p", "abandoned")[0] == 0
-    with pytest.raises(psycopg.OperationalError):
-        sql(move.url("app"), "SELECT")
     run_import(move.ogel, url, "-p", "second")
     status, result = run_import(move.ogel, "cutover", "-p", "second", "--yes")
     assert status == 0, result
     sql(result["connection_string"], PAY)
     limit = "SELECT datconnlimit FROM pg_database WHERE datname = current_database()"
     assert sql(result["connection_string"], limit) == [(7,)]
+    run_import(move.ogel, url, "-p", "abandoned")
+    assert run_import(move.ogel, "abort", "-p", "abandoned")[0] == 0
+    with pytest.raises(psycopg.OperationalError):
+        sql(move.url("app"), "SELECT")
 
 
 @slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Callable
@@ -34,10 +35,11 @@ def test_a_new_operator_key_is_accepted_only_after_rewrap(
     cluster.sql("CREATE TABLE t AS SELECT 7 AS a")
     (old_fingerprint,) = encryption_status(cluster)["fingerprints"]
     monkeypatch.setenv("OGEL_OLD_KEY", old)
-    assert cluster.run("encryption", "rewrap").returncode == 2, "both variables name the same key"
+    with_equal_keys = cluster.run("encryption", "rewrap")
     monkeypatch.setenv("OGEL_KEY", new_key(tmp_path / "new.key"))
     cluster.ogel("encryption", "enable")
     assert cluster.run("encryption", "rotate").returncode == 2
+    assert with_equal_keys.returncode == 2
     assert cluster.ogel("encryption", "rewrap")["verified"] == 2
 
     # Each operator key now lacks one key.
@@ -79,11 +81,11 @@ def test_after_rewrap_neither_store_needs_the_old_kms_key_version(
     (tmp_path / "current").write_text("2")
     with monkeypatch.context() as patch:
         patch.setenv("OGEL_SECOND_REMOTE", f"file://{tmp_path}/unmounted")
-        assert cluster.run("encryption", "rewrap").returncode == 2
-    assert cluster.ogel("encryption", "rewrap")["is_repository_rewrapped"]
-    assert cluster.ogel("encryption", "rewrap", "--remove-old")["removed"] == 4
+        unmounted = cluster.run("encryption", "rewrap")
+    rewrapped, cleaned = cluster.ogel("encryption", "rewrap"), cluster.ogel("encryption", "rewrap", "--remove-old")
     (tmp_path / "version-1").unlink()
     assert (read_from_store(cluster), encryption_status(cluster)["fingerprints"]) == (digest, fingerprints)
+    assert (unmounted.returncode, rewrapped["is_repository_rewrapped"], cleaned["removed"]) == (2, True, 4)
     assert cluster.ogel("store", "scrub")["good"]
     burn(cluster)
 
@@ -105,12 +107,14 @@ def test_an_erased_key_that_returns_is_reported_and_never_backed_up(
     shutil.copytree(keys, tmp_path / "keys")
     cluster.ogel("project", "delete", "shop", "--for-good", "--yes")
     wait_until(lambda: cluster.run("encryption", "erase", shop, "--yes").returncode == 0, "it is erased")
-    assert cluster.ogel("store", "scrub")["good"] and not list(keys.glob("*"))
+    scrub = cluster.run("--json", "store", "scrub")
+    assert not list(keys.glob("*"))
 
     # As a safekeeper of an earlier release can do.
     shutil.copytree(tmp_path / "keys", keys, dirs_exist_ok=True)
     cluster.ogel("store", "copy")
     assert (list(second.glob(f"tenants/{shop}/keys/*")), cluster.run("encryption", "status").returncode) == ([], 1)
+    assert (scrub.returncode, json.loads(scrub.stdout)["good"]) == (0, True)
     assert cluster.ogel("encryption", "erase", shop, "--yes")["erased"]
     assert encryption_status(cluster)["is_complete"]
     assert "remote" not in cluster.ogel("destroy", "--yes")["left"]
@@ -124,10 +128,11 @@ def test_a_key_that_no_object_uses_may_be_lost(make_cluster: MakeCluster, second
     with_key = cluster.ogel("store", "copy")["began_at"]
     (first_key,) = (cluster.dir / "remote").glob("tenants/*/keys/00000001-*")
     first_key.unlink()
-    assert cluster.ogel("store", "copy")["problems"] == []
+    without_key = cluster.run("--json", "store", "copy")
     burn(cluster)
 
     (second / first_key.relative_to(cluster.dir / "remote")).unlink()
     restored = make_cluster()
     (problem,) = restore_partly(restored, f"file://{second}", "--port=0", f"--at={with_key}")["problems"]
     assert first_key.name in problem and restored.sql(DIGEST) == digest
+    assert (without_key.returncode, json.loads(without_key.stdout)["problems"]) == (0, [])

@@ -481,7 +481,7 @@ MIGRATIONS = {
     ),
     "reused_name": ("DELETE FROM {0}", ["ALTER TABLE {0} RENAME n TO m", "ALTER TABLE {0} ADD n int"], (1, 5, None)),
     "packed": ("INSERT INTO {0} VALUES (2, 0)", ["ALTER TABLE {0} ADD a int DEFAULT 7", "VACUUM FULL {0}"], (1, 5, 7)),
-    "unrelated_enum": ("DELETE FROM {0}", ["ALTER TYPE {0}_label RENAME VALUE 'a' TO 'b'"], (1, 5)),
+    "renamed_column": ("UPDATE {0} SET n = 0", ["ALTER TABLE {0} RENAME id TO number"], (1, 5)),
 }
 
 
@@ -489,8 +489,7 @@ MIGRATIONS = {
 @pytest.mark.parametrize("table", MIGRATIONS)
 def test_an_undo_follows_each_migration_by_itself(shop: Project, db: psycopg.Connection, table: str) -> None:
     accident, migration, expected = MIGRATIONS[table]
-    db.execute(f"""CREATE TYPE {table}_label AS ENUM ('a'); CREATE TABLE {table} (id int PRIMARY KEY, n int);
-        INSERT INTO {table} VALUES (1, 5)""")
+    db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, n int); INSERT INTO {table} VALUES (1, 5)")
     xid = commit(db, accident.format(table))
     for statement in migration:
         db.execute(statement.format(table))
