@@ -1,10 +1,12 @@
-"""Fixtures: a cluster for a test or a file, removed afterwards; its logs are shown when a test has failed."""
+"""Fixtures: a project or a cluster, removed afterwards. A failed test shows the logs of the clusters."""
 
 from __future__ import annotations
 
+import itertools
 import os
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +19,16 @@ if Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[1] /
     os.environ.setdefault("OGEL_PROFILE", "checked")
 
 from harness import skips  # noqa: E402
-from harness.cluster import ALIVE, RELEASE, Cluster  # noqa: E402
+from harness.cluster import ALIVE, NO_CACHES, RELEASE, Cluster  # noqa: E402
+from harness.project import MakeProject, Project, project_cluster  # noqa: E402
 from harness.servers import Servers  # noqa: E402
 
 # Tests run side by side (`-n`): each worker's clusters have ports of their own, below those that the system hands out.
 if worker := os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw"):
     first = 12000 + int(worker) * 1500
     os.environ["OGEL_PORT_RANGE"] = f"{first}-{first + 1499}"
+
+PROJECT_NAMES = (f"project{number}" for number in itertools.count(1))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -54,6 +59,39 @@ def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> 
     if nextitem is not None and nextitem.path == item.path and place(nextitem) < place(item):
         return item.ihook.pytest_runtest_protocol(item=item, nextitem=None)
     return None
+
+
+@pytest.fixture(scope="session")
+def shared_cluster() -> Iterator[Cluster]:
+    """The cluster of a worker's projects. Tests must not stop or reconfigure its services."""
+    with project_cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def make_project(shared_cluster: Cluster) -> Iterator[MakeProject]:
+    """Creates projects with the given PostgreSQL settings."""
+    with ExitStack() as cleanup:
+
+        def make(**settings: str) -> Project:
+            project = Project(shared_cluster, next(PROJECT_NAMES), settings)
+            cleanup.callback(project.remove)
+            return project
+
+        yield make
+
+
+@pytest.fixture
+def project(make_project: MakeProject) -> Project:
+    """The default fixture: a new project with default settings."""
+    return make_project()
+
+
+@pytest.fixture
+def make_isolated_project() -> Iterator[MakeProject]:
+    """Creates each project in a new cluster, for tests that stop services or set their environment variables."""
+    with ExitStack() as cleanup:
+        yield lambda **settings: Project(cleanup.enter_context(project_cluster()), "shop", settings)
 
 
 @pytest.fixture
@@ -93,7 +131,7 @@ def short_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
     """A running cluster whose compute keeps next to nothing in memory, so that pages really travel."""
-    return make_cluster(shared_buffers="1MB", **{"ogel.file_cache_size": "0"}).up()
+    return make_cluster(**NO_CACHES).up()
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from typing import Callable
 
 import psycopg
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Database, wait_until
 
 OPENING_BALANCE = 1000
 
@@ -64,7 +64,7 @@ class Bank:
     - a client's transfers have rising transaction ids, and so have any two of which one was acknowledged before the other began.
     """
 
-    def __init__(self, cluster: Cluster, seed: int, clients: int = 3, accounts: int = 100, urls: Callable[[], list[str]] | None = None):
+    def __init__(self, cluster: Database, seed: int, clients: int = 3, accounts: int = 100, urls: Callable[[], list[str]] | None = None):
         self.cluster = cluster
         self.accounts = accounts
         self.clients = [Client(name) for name in range(1, clients + 1)]

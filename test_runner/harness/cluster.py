@@ -14,6 +14,7 @@ import time
 import urllib.error
 import urllib.request
 import weakref
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -31,6 +32,8 @@ PG_MAJORS = sorted((int(folder.name) for folder in (ROOT / "pgxn/patches").iterd
 PG_MAJOR = int(os.environ.get("OGEL_PG_MAJOR") or PG_MAJORS[0])
 # For a cluster that is compared with a compute: computes have no page checksums, and from 18 on initdb turns them on.
 NO_CHECKSUMS = ["--no-data-checksums"] if PG_MAJOR >= 18 else []
+# A compute with these settings reads almost every page from the pageserver.
+NO_CACHES = {"shared_buffers": "1MB", "ogel.file_cache_size": "0"}
 
 # Those whose logs a failed test shows.
 ALIVE: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -114,6 +117,11 @@ def row(connection: psycopg.Connection, query: str, *params: Any) -> tuple[Any, 
     return found
 
 
+def backend_pid(connection: psycopg.Connection) -> int:
+    """Through the proxy, `connection.info.backend_pid` is not the ID of a process."""
+    return int(row(connection, "SELECT pg_backend_pid()")[0])
+
+
 def lsn(text: str) -> int:
     """A position in the WAL, from PostgreSQL's notation."""
     high, low = text.split("/")
@@ -136,28 +144,20 @@ def pg_bin(name: str, major: int = PG_MAJOR) -> str:
     return str(Path(pg_manifest(major)["patched"]) / "bin" / name)
 
 
-class Cluster:
-    """One cluster. `settings` are PostgreSQL settings of its computes."""
+class Database(ABC):
+    """SQL and commands on the branches of a project: the local project of a `Cluster`, or a `Project`."""
 
-    def __init__(self, settings: dict[str, str] | None = None):
-        # Not pytest's tmp_path: PostgreSQL's own user must be able to pass through all folders above.
-        self.dir = Path(tempfile.mkdtemp(prefix="ogel-test-"))
-        self.dir.chmod(0o755)
-        self.settings = settings or {}
-        self.prefix: list[str] = []
-        self.programs = RELEASE
-        ALIVE.add(self)
-
+    @abstractmethod
     def run(self, *args: str, timeout_s: float = 120) -> subprocess.CompletedProcess[str]:
-        """Runs `ogel` and returns what it printed, whatever its exit code."""
-        env = dict(os.environ)
-        env["OGEL_PG_SETTINGS"] = " ".join(f"{name}={value}" for name, value in self.settings.items())
-        if not self.exists():
-            env.setdefault("OGEL_PG_VERSION", str(PG_MAJOR))
-        command = [*self.prefix, str(self.programs / "ogel"), "--dir", str(self.dir), *args]
-        return subprocess.run(
-            command, env=env, capture_output=True, text=True, timeout=timeout_s, stdin=subprocess.DEVNULL
-        )
+        """Runs `ogel` and returns what it printed, whatever its exit status."""
+
+    @abstractmethod
+    def url(self, branch: str = "main") -> str:
+        """Connection string of a branch, for any libpq program."""
+
+    @abstractmethod
+    def compute_dir(self) -> Path:
+        """The directory of the compute of the branch main."""
 
     def ogel(self, *args: str, timeout_s: float = 120) -> Any:
         """Runs `ogel --json`, demands success, returns its answer."""
@@ -165,6 +165,46 @@ class Cluster:
         if done.returncode not in (0, 3):
             raise OgelError(f"ogel {' '.join(args)}: exit {done.returncode}\n{error_text(done.stderr)}{done.stdout}")
         return json.loads(done.stdout)
+
+    def connect(self, branch: str = "main", **options: Any) -> psycopg.Connection:
+        options.setdefault("autocommit", True)
+        options.setdefault("connect_timeout", 10)
+        return psycopg.connect(self.url(branch), **options)
+
+    def sql(self, query: str, *params: Any, branch: str = "main") -> list[tuple]:
+        """One statement on a connection of its own; its rows."""
+        with self.connect(branch) as connection:
+            cursor = connection.execute(query, params or None)
+            return cursor.fetchall() if cursor.description else []
+
+    def restart_compute(self, how: str = "stop", branch: str = "main") -> None:
+        """`how` is "stop" for a clean shutdown, or "kill" for a crash."""
+        self.ogel("compute", how, branch)
+        self.ogel("compute", "start", branch)
+
+
+class Cluster(Database):
+    """One cluster. `settings` are PostgreSQL settings of its local project; `ogel` runs with `environment`."""
+
+    def __init__(self, settings: dict[str, str] | None = None, environment: dict[str, str] | None = None):
+        # Not pytest's tmp_path: PostgreSQL's own user must be able to pass through all folders above.
+        self.dir = Path(tempfile.mkdtemp(prefix="ogel-test-"))
+        self.dir.chmod(0o755)
+        self.settings = settings or {}
+        self.environment = environment or {}
+        self.prefix: list[str] = []
+        self.programs = RELEASE
+        ALIVE.add(self)
+
+    def run(self, *args: str, timeout_s: float = 120, project: str | None = None) -> subprocess.CompletedProcess[str]:
+        env = os.environ | self.environment | ({"OGEL_PROJECT": project} if project else {})
+        env["OGEL_PG_SETTINGS"] = " ".join(f"{name}={value}" for name, value in self.settings.items())
+        if not self.exists():
+            env.setdefault("OGEL_PG_VERSION", str(PG_MAJOR))
+        command = [*self.prefix, str(self.programs / "ogel"), "--dir", str(self.dir), *args]
+        return subprocess.run(
+            command, env=env, capture_output=True, text=True, timeout=timeout_s, stdin=subprocess.DEVNULL
+        )
 
     def up(self, *args: str) -> Cluster:
         """Starts it on a free SQL port."""
@@ -184,20 +224,11 @@ class Cluster:
         return json.loads((self.dir / "ogel.json").read_text())
 
     def url(self, branch: str = "main", **options: str) -> str:
-        """Connection string of a branch, for any libpq program."""
         query = "&".join(f"{name}={value}" for name, value in options.items())
         return self.ogel("url", branch)["connection_string"] + (f"?{query}" if query else "")
 
-    def connect(self, branch: str = "main", **options: Any) -> psycopg.Connection:
-        options.setdefault("autocommit", True)
-        options.setdefault("connect_timeout", 10)
-        return psycopg.connect(self.url(branch), **options)
-
-    def sql(self, query: str, *params: Any, branch: str = "main") -> list[tuple]:
-        """One statement on a connection of its own; its rows."""
-        with self.connect(branch) as connection:
-            cursor = connection.execute(query, params or None)
-            return cursor.fetchall() if cursor.description else []
+    def compute_dir(self) -> Path:
+        return self.dir / "compute-main"
 
     def node(self, name: str) -> dict[str, Any]:
         """A node as `ogel status` shows it."""
@@ -216,6 +247,8 @@ class Cluster:
         request = urllib.request.Request(
             f"http://127.0.0.1:{port}{path}", data=body, method=method, headers={"content-type": content_type}
         )
+        if name.startswith(("pageserver", "safekeeper")) and (token := self.dir / "auth/admin.token").exists():
+            request.add_header("authorization", f"Bearer {token.read_text().strip()}")
         with urllib.request.urlopen(request, timeout=30) as response:
             data = response.read()
         return json.loads(data) if "json" in response.headers.get("content-type", "") else data
@@ -257,23 +290,21 @@ class Cluster:
         shutil.rmtree(self.dir, ignore_errors=True)
 
 
-def pgbench(
-    cluster: Cluster, *args: str, check: bool = True, timeout_s: float = 280
-) -> subprocess.CompletedProcess[str]:
+def pgbench(db: Database, *args: str, check: bool = True, timeout_s: float = 280) -> subprocess.CompletedProcess[str]:
     """Runs pgbench on branch main."""
-    command = [pg_bin("pgbench"), *args, cluster.url()]
+    command = [pg_bin("pgbench"), *args, db.url()]
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s)
     if check:
         assert done.returncode == 0, done.stderr[-4000:] + done.stdout[-2000:]
     return done
 
 
-def pgbench_invariants(cluster: Cluster) -> int:
+def pgbench_invariants(db: Database) -> int:
     """TPC-B's books balance. Returns the number of history rows."""
     query = """
         SELECT (SELECT sum(abalance) FROM pgbench_accounts), (SELECT sum(tbalance) FROM pgbench_tellers),
                (SELECT sum(bbalance) FROM pgbench_branches), (SELECT coalesce(sum(delta), 0) FROM pgbench_history),
                (SELECT count(*) FROM pgbench_history)"""
-    accounts, tellers, branches, history, rows = cluster.sql(query)[0]
+    accounts, tellers, branches, history, rows = db.sql(query)[0]
     assert accounts == tellers == branches == history, (accounts, tellers, branches, history)
     return rows

@@ -94,9 +94,10 @@ class Recorder:
 class PendingCommit:
     """One statement on a connection of its own, in a thread, because its commit is expected to wait for the quorum."""
 
-    def __init__(self, connection: psycopg.Connection, statement: str):
+    def __init__(self, connection: psycopg.Connection, statement: str, pid: int | None = None):
+        """A connection through the proxy needs the `pid` of its backend."""
         self.outcome: str | None = None
-        self.pid = connection.info.backend_pid
+        self.pid = pid or connection.info.backend_pid
         self._thread = threading.Thread(target=self._run, args=(connection, statement), daemon=True)
         self._thread.start()
 

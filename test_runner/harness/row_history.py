@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import subprocess
 import urllib.request
 from typing import Any
 
 import psycopg
 
-from harness.api import Api
+from harness import project
 from harness.cluster import PG_MAJOR, Cluster, row
 
 SETTINGS = {"max_prepared_transactions": "10", "autovacuum": "off"}
@@ -23,31 +22,19 @@ class Failed(Exception):
         self.code, self.message = code, message
 
 
-class Project:
+class Project(project.Project):
     def __init__(self, cluster: Cluster, name: str, pg_version: int = PG_MAJOR):
-        self.cluster, self.api, self.name = cluster, Api(cluster), name
-        project = {"name": name, "pg_version": pg_version, "default_endpoint_settings": {"pg_settings": SETTINGS}}
-        self.id: str = self.api.ask("POST", "/projects", {"project": project})["project"]["id"]
-        self.urls: dict[str, str] = {}
+        super().__init__(cluster, name, SETTINGS, pg_version)
 
-    def run(self, *args: str) -> subprocess.CompletedProcess[str]:
-        return self.cluster.run(*args, "-p", self.name, timeout_s=3600)
+    def ogel(self, *args: str, timeout_s: float = 3600) -> Any:
+        return super().ogel(*args, timeout_s=timeout_s)
 
-    def ogel(self, *args: str) -> Any:
-        return self.cluster.ogel(*args, "-p", self.name, timeout_s=3600)
-
-    def url(self, branch: str = "main") -> str:
-        if branch not in self.urls:
-            self.urls[branch] = self.ogel("url", branch)["connection_string"]
-        return self.urls[branch]
-
-    def connect(self, branch: str = "main") -> psycopg.Connection:
-        return psycopg.connect(self.url(branch), autocommit=True, prepare_threshold=None)
+    def connect(self, branch: str = "main", **options: Any) -> psycopg.Connection:
+        return super().connect(branch, prepare_threshold=None, **options)
 
     def branch(self, name: str, *options: str) -> psycopg.Connection:
         """Creates a branch, and connects to it."""
         self.ogel("branch", "create", name, *options)
-        self.urls.pop(name, None)
         return self.connect(name)
 
     def lines(self, branch: str, route: str, body: dict[str, Any]) -> list[dict[str, Any]]:

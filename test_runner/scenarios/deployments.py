@@ -17,6 +17,7 @@ import psycopg
 
 from harness.cluster import RELEASE, Cluster, OgelError, freeze, wait_until
 from harness.keys import Key
+from harness.levels import DEEP_TREE
 from harness.servers import Servers
 
 Completed = subprocess.CompletedProcess[str]
@@ -158,7 +159,7 @@ class SingleMachine(Deployment):
 
     def __init__(self) -> None:
         super().__init__()
-        self.cluster = Cluster()
+        self.cluster = Cluster(environment=DEEP_TREE)
         self.passwords_key = self.cluster.dir / "passwords.key"
 
     def start(self, major: int) -> None:
@@ -230,7 +231,7 @@ class SeparateServices(Deployment):
 
     def __init__(self) -> None:
         super().__init__()
-        self.cluster = Servers(env={"control-plane": {"OGEL_MAIN_SLEEPS_AFTER_S": "1"}})
+        self.cluster = Servers(env={"pageserver": DEEP_TREE, "control-plane": {"OGEL_MAIN_SLEEPS_AFTER_S": "1"}})
         self.passwords_key = self.cluster.keys / "control-plane/passwords.key"
 
     def start(self, major: int) -> None:

@@ -8,6 +8,7 @@ from random import Random
 
 import scenarios.operations  # noqa: F401 (registers the operations)
 from harness.cluster import PG_MAJOR, PG_MAJORS
+from harness.levels import check_levels
 from scenarios.checks import SCHEMA, check_catalog
 from scenarios.deployments import DEPLOYMENTS
 from scenarios.operations.data import check_slot, write_to
@@ -63,6 +64,9 @@ def set_up(scenario: Scenario, names: list[str]) -> None:
         if setup:
             setup(scenario)
     write_to(scenario, main)
+    deployment = scenario.deployment
+    timelines = {one["name"]: one["timeline"] for one in deployment.in_project("branch", "list")["branches"]}
+    check_levels(deployment.cluster, timelines[main.name], deployment.pageservers)
 
 
 def step(scenario: Scenario, names: list[str], log: Callable[[str], None]) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import Cluster, wait_until
+from harness.project import MakeProject
 
 FILL = "CREATE TABLE big AS SELECT sha512(int4send(i)) || sha512(int4send(-i)) AS v FROM generate_series(1, 230000) i"
 
@@ -81,22 +82,22 @@ def test_a_table_that_is_dropped_after_resets_leaves_the_store(
 
 @pytest.mark.slow
 def test_a_diff_does_not_omit_the_changes_of_an_absorbed_ancestor(
-    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+    make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
 ):
     for name, value in {"OGEL_RETENTION_S": "1", "OGEL_FREEZE_AGE_S": "2", "OGEL_KEEP_WAL": "true"}.items():
         monkeypatch.setenv(name, value)
-    cluster = make_cluster().up()
-    cluster.sql("CREATE TABLE t (a int PRIMARY KEY); CREATE TABLE ticks (a int)")
-    cluster.ogel("branch", "create", "dev")
-    cluster.ogel("compute", "start", "dev")
-    cluster.sql("INSERT INTO t VALUES (1)", branch="dev")
-    ((lsn,),) = cluster.sql("SELECT pg_current_wal_flush_lsn()::text", branch="dev")
-    cluster.ogel("branch", "reset", "dev", "--to", lsn, "--keep", "no")
+    project = make_isolated_project()
+    project.sql("CREATE TABLE t (a int PRIMARY KEY); CREATE TABLE ticks (a int)")
+    project.ogel("branch", "create", "dev")
+    project.ogel("compute", "start", "dev")
+    project.sql("INSERT INTO t VALUES (1)", branch="dev")
+    ((lsn,),) = project.sql("SELECT pg_current_wal_flush_lsn()::text", branch="dev")
+    project.ogel("branch", "reset", "dev", "--to", lsn, "--keep", "no")
 
     def has_absorbed() -> bool:
-        cluster.sql("INSERT INTO ticks VALUES (0)", branch="dev")
-        return "absorbed a deleted ancestor" in cluster.log("pageserver")
+        project.sql("INSERT INTO ticks VALUES (0)", branch="dev")
+        return "absorbed a deleted ancestor" in project.cluster.log("pageserver")
 
     wait_until(has_absorbed, "the ancestor is absorbed")
-    done = cluster.run("--json", "diff", "main", "dev")
+    done = project.run("--json", "diff", "main", "dev")
     assert done.returncode == 1 or "public.t" in {table["table"] for table in json.loads(done.stdout)["tables"]}

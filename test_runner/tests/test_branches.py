@@ -11,13 +11,14 @@ import psycopg
 import pytest
 
 from harness.api import Api
-from harness.cluster import Cluster, OgelError, wait_until
+from harness.cluster import NO_CACHES, Cluster, Database, OgelError, wait_until
+from harness.project import MakeProject, Project
 
 
-def create(cluster: Cluster, name: str, *args: str) -> dict:
+def create(db: Database, name: str, *args: str) -> dict:
     """A branch with a running compute."""
-    made = cluster.ogel("branch", "create", name, *args)
-    cluster.ogel("compute", "start", name)
+    made = db.ogel("branch", "create", name, *args)
+    db.ogel("compute", "start", name)
     return made
 
 
@@ -39,9 +40,9 @@ class Model:
     def __init__(self, branch: str, rows: dict[int, int]):
         self.branch, self.rows = branch, dict(rows)
 
-    def work(self, cluster: Cluster, seed: int, steps: int) -> None:
+    def work(self, project: Project, seed: int, steps: int) -> None:
         chance = random.Random(seed)
-        with cluster.connect(self.branch, autocommit=False) as connection:
+        with project.connect(self.branch, autocommit=False) as connection:
             for _ in range(steps):
                 rows = dict(self.rows)
                 for _ in range(chance.randrange(1, 30)):
@@ -60,26 +61,25 @@ class Model:
                     connection.commit()
                     self.rows = rows
 
-    def check(self, cluster: Cluster) -> None:
-        assert dict(cluster.sql("SELECT k, v FROM t", branch=self.branch)) == self.rows, self.branch
+    def check(self, project: Project) -> None:
+        assert dict(project.sql("SELECT k, v FROM t", branch=self.branch)) == self.rows, self.branch
 
 
 class Housekeeping(threading.Thread):
     """Gives up all history that nobody needs and merges every layer, on every timeline, all the time."""
 
-    def __init__(self, cluster: Cluster):
+    def __init__(self, project: Project):
         super().__init__(daemon=True)
-        self.cluster, self.merges, self.cutoffs, self.done = cluster, 0, set(), threading.Event()
+        self.project, self.merges, self.cutoffs, self.done = project, 0, set(), threading.Event()
 
     def run(self) -> None:
         while not self.done.wait(0.05):
-            config = self.cluster.config()
-            for branch in config["branches"]:
-                path = f"/v1/tenant/{config['tenant']}/timeline/{branch['timeline']}"
+            for branch in self.project.api.catalog(f"SELECT name FROM branch WHERE project = '{self.project.id}'"):
+                path = self.project.timeline_path(branch)
                 try:
-                    self.cluster.http("pageserver", f"{path}/checkpoint", "POST")
-                    self.cutoffs.add(self.cluster.http("pageserver", f"{path}/gc", "POST")["cutoff"])
-                    self.merges += self.cluster.http("pageserver", f"{path}/compact?full=true", "POST")["merges"]
+                    self.project.cluster.http("pageserver", f"{path}/checkpoint", "POST")
+                    self.cutoffs.add(self.project.cluster.http("pageserver", f"{path}/gc", "POST")["cutoff"])
+                    self.merges += self.project.cluster.http("pageserver", f"{path}/compact?full=true", "POST")["merges"]
                 except OSError:  # killed, or busy with its start
                     continue
 
@@ -89,75 +89,79 @@ class Housekeeping(threading.Thread):
         assert self.merges > 10 and len(self.cutoffs) > 10, (self.merges, self.cutoffs)
 
 
-def test_three_levels_written_at_once_while_parents_lose_history(make_cluster, monkeypatch):
+def test_three_levels_written_at_once_while_parents_lose_history(make_isolated_project: MakeProject, monkeypatch):
     seed = random.randrange(1 << 30)
     print("seed", seed)
     monkeypatch.setenv("OGEL_RETENTION_S", "0")
-    cluster = make_cluster(shared_buffers="1MB", **{"ogel.file_cache_size": "0"}).up()
-    housekeeping = Housekeeping(cluster)
+    project = make_isolated_project(**NO_CACHES)
+    housekeeping = Housekeeping(project)
     housekeeping.start()
-    cluster.sql("CREATE TABLE t (k int PRIMARY KEY, v int, pad text)")
+    project.sql("CREATE TABLE t (k int PRIMARY KEY, v int, pad text)")
     main = Model("main", {})
-    main.work(cluster, seed, 60)
-    create(cluster, "dev")
+    main.work(project, seed, 60)
+    create(project, "dev")
     dev = Model("dev", main.rows)
-    dev.check(cluster)
-    dev.work(cluster, seed + 1, 20)
-    made = create(cluster, "deep", "--from", "dev")
-    assert made["ancestor"]["timeline"] == next(b["timeline"] for b in cluster.config()["branches"] if b["name"] == "dev")
+    dev.check(project)
+    dev.work(project, seed + 1, 20)
+    made = create(project, "deep", "--from", "dev")
+    assert made["ancestor"]["timeline"] == project.timeline("dev")
     deep = Model("deep", dev.rows)
     models = [main, dev, deep]
     for round_ in range(3):
-        threads = [threading.Thread(target=model.work, args=(cluster, seed + 10 * round_ + at, 25)) for at, model in enumerate(models)]
+        threads = [threading.Thread(target=model.work, args=(project, seed + 10 * round_ + at, 25)) for at, model in enumerate(models)]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
         for model in models:
-            model.check(cluster)
-        victim = ["compute-dev", "pageserver", "compute-deep"][round_]
-        cluster.chaos("kill", victim)
-        cluster.chaos("resume", victim)
+            model.check(project)
+        victim = ["dev", "pageserver", "deep"][round_]
+        if victim == "pageserver":
+            project.cluster.chaos("kill", victim)
+            project.cluster.chaos("resume", victim)
+        else:
+            project.restart_compute("kill", victim)
         for model in models:
-            wait_until(lambda: answers(cluster, model.branch), f"{model.branch} serves again")
-            model.check(cluster)
+            wait_until(lambda: answers(project, model.branch), f"{model.branch} serves again")
+            model.check(project)
     housekeeping.stop()
-    branches = {branch["name"]: branch for branch in cluster.ogel("branch", "list")["branches"]}
+    branches = {branch["name"]: branch for branch in project.ogel("branch", "list")["branches"]}
     assert (branches["dev"]["parent"], branches["deep"]["parent"], branches["main"]["parent"]) == ("main", "dev", None)
     assert {branch["compute"] for branch in branches.values()} == {"running"}
-    cluster.ogel("down")
-    cluster.up()
+    project.cluster.ogel("down")
+    project.cluster.up()
     for name in ("dev", "deep"):
-        cluster.ogel("compute", "start", name)
+        project.ogel("compute", "start", name)
     for model in models:
-        model.check(cluster)
+        model.check(project)
 
 
-def answers(cluster: Cluster, branch: str) -> bool:
+def answers(project: Project, branch: str) -> bool:
     try:
-        return cluster.sql("SELECT 1", branch=branch) == [(1,)]
+        return project.sql("SELECT 1", branch=branch) == [(1,)]
     except psycopg.Error:
         return False
 
 
-def test_a_branch_at_the_head_sees_the_last_commit(cluster: Cluster):
+def test_a_branch_at_the_head_sees_the_last_commit(make_project: MakeProject):
     """H25, also while the pageserver lags behind."""
-    cluster.sql("CREATE TABLE t (a int)")
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE t (a int)")
     for number in range(3):
-        with cluster.connect() as connection:
+        with project.connect() as connection:
             connection.execute("INSERT INTO t SELECT generate_series(1, 20000)")
             connection.execute("INSERT INTO t VALUES (%s)", [-number])
-            cluster.ogel("branch", "create", f"b{number}")
-        cluster.ogel("compute", "start", f"b{number}")
-        assert cluster.sql("SELECT count(*) FROM t WHERE a = %s AND a <= 0", -number, branch=f"b{number}") == [(1,)]
-        assert cluster.sql("SELECT count(*) FROM t WHERE a > 0", branch=f"b{number}") == [(20000 * (number + 1),)]
+            project.ogel("branch", "create", f"b{number}")
+        project.ogel("compute", "start", f"b{number}")
+        assert project.sql("SELECT count(*) FROM t WHERE a = %s AND a <= 0", -number, branch=f"b{number}") == [(1,)]
+        assert project.sql("SELECT count(*) FROM t WHERE a > 0", branch=f"b{number}") == [(20000 * (number + 1),)]
 
 
-def times_of_a_workload(cluster: Cluster, commits: int) -> list[tuple[datetime, int]]:
+def times_of_a_workload(project: Project, commits: int) -> list[tuple[datetime, int]]:
     """(a moment at which no commit was under way, how many rows were committed by then)"""
     noted = []
-    cluster.sql("CREATE TABLE noted (n int)")
-    with cluster.connect() as connection:
+    project.sql("CREATE TABLE noted (n int)")
+    with project.connect() as connection:
         for number in range(commits):
             connection.execute("INSERT INTO noted VALUES (%s)", [number])
             noted.append((datetime.now(timezone.utc), number + 1))
@@ -168,22 +172,24 @@ def times_of_a_workload(cluster: Cluster, commits: int) -> list[tuple[datetime, 
     return noted
 
 
-def check_times(cluster: Cluster, count: int) -> None:
-    noted = times_of_a_workload(cluster, 300)
+def check_times(project: Project, count: int) -> None:
+    noted = times_of_a_workload(project, 300)
     for at, rows in random.sample(noted, count):
         name = f"at-{rows}"
-        create(cluster, name, "--at", at.isoformat())
-        assert cluster.sql("SELECT count(*), max(n) FROM noted", branch=name) == [(rows, rows - 1)], at
-        cluster.ogel("branch", "delete", name)
+        create(project, name, "--at", at.isoformat())
+        assert project.sql("SELECT count(*), max(n) FROM noted", branch=name) == [(rows, rows - 1)], at
+        project.ogel("branch", "delete", name)
 
 
-def test_a_branch_at_each_time_has_what_was_committed_by_then(cluster: Cluster):
-    check_times(cluster, 8)
+def test_a_branch_at_each_time_has_what_was_committed_by_then(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    check_times(project, 8)
 
 
 @pytest.mark.heavy
-def test_fifty_random_times(cluster: Cluster):
-    check_times(cluster, 50)
+def test_fifty_random_times(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    check_times(project, 50)
 
 
 def test_a_look_into_the_past_leaves_nothing(cluster: Cluster):
@@ -239,27 +245,27 @@ def test_what_is_refused(cluster: Cluster):
 
 
 @pytest.mark.slow
-def test_reset_keeps_the_old_state(cluster: Cluster):
-    cluster.sql("CREATE TABLE t (a int)")
-    create(cluster, "dev")
-    cluster.sql("INSERT INTO t VALUES (1)", branch="dev")
-    cluster.sql("INSERT INTO t VALUES (100)")
-    kept = cluster.ogel("branch", "reset", "dev")["kept_as"]
-    assert cluster.sql("SELECT a FROM t", branch="dev") == [(100,)]
-    cluster.ogel("compute", "start", kept)
-    assert cluster.sql("SELECT a FROM t", branch=kept) == [(1,)]
-    cluster.ogel("branch", "rename", kept, "old")
-    assert cluster.sql("SELECT a FROM t", branch="old") == [(1,)]
+def test_reset_keeps_the_old_state(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE t (a int)")
+    create(project, "dev")
+    project.sql("INSERT INTO t VALUES (1)", branch="dev")
+    project.sql("INSERT INTO t VALUES (100)")
+    kept = project.ogel("branch", "reset", "dev")["kept_as"]
+    assert project.sql("SELECT a FROM t", branch="dev") == [(100,)]
+    project.ogel("compute", "start", kept)
+    assert project.sql("SELECT a FROM t", branch=kept) == [(1,)]
+    project.ogel("branch", "rename", kept, "old")
+    assert project.sql("SELECT a FROM t", branch="old") == [(1,)]
 
     # Restore: main goes back to before a mistake.
-    lsn = cluster.sql("SELECT pg_current_wal_lsn()::text")[0][0]
-    cluster.sql("DROP TABLE t")
-    cluster.ogel("branch", "reset", "main", "--to", lsn)
-    assert cluster.sql("SELECT a FROM t") == [(100,)]
-    cluster.sql("INSERT INTO t VALUES (101)")
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
-    assert sorted(cluster.sql("SELECT a FROM t")) == [(100,), (101,)]
+    lsn = project.sql("SELECT pg_current_wal_lsn()::text")[0][0]
+    project.sql("DROP TABLE t")
+    project.ogel("branch", "reset", "main", "--to", lsn)
+    assert project.sql("SELECT a FROM t") == [(100,)]
+    project.sql("INSERT INTO t VALUES (101)")
+    project.restart_compute("kill")
+    assert sorted(project.sql("SELECT a FROM t")) == [(100,), (101,)]
 
 
 @pytest.mark.slow
@@ -280,15 +286,16 @@ def test_names_of_git_branches(cluster: Cluster):
 
 
 @pytest.mark.slow
-def test_programs_of_postgresql_on_a_branch(cluster: Cluster):
+def test_programs_of_postgresql_on_a_branch(make_project: MakeProject):
     """`ogel exec` starts the branch, finds the build's pg_dump before the system's, and tells it where to connect."""
-    cluster.sql("CREATE TABLE precious AS SELECT generate_series(1, 3) AS a")
-    cluster.ogel("branch", "create", "dev")
-    dump = cluster.run("exec", "dev", "pg_dump", "--data-only", "-t", "precious")
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE precious AS SELECT generate_series(1, 3) AS a")
+    project.ogel("branch", "create", "dev")
+    dump = project.run("exec", "dev", "pg_dump", "--data-only", "-t", "precious")
     assert dump.returncode == 0 and "\n1\n2\n3\n" in dump.stdout, dump.stderr
-    assert cluster.run("exec", "dev", "--", "sh", "-c", "psql -Atc 'SELECT count(*) FROM precious'; exit 7").stdout == "3\n"
-    assert cluster.run("exec", "dev", "--", "sh", "-c", "exit 7").returncode == 7
-    assert "could not run no-such-program" in cluster.run("exec", "dev", "no-such-program").stderr
+    assert project.run("exec", "dev", "--", "sh", "-c", "psql -Atc 'SELECT count(*) FROM precious'; exit 7").stdout == "3\n"
+    assert project.run("exec", "dev", "--", "sh", "-c", "exit 7").returncode == 7
+    assert "could not run no-such-program" in project.run("exec", "dev", "no-such-program").stderr
 
 
 def test_check_of_the_object_store(cluster: Cluster):

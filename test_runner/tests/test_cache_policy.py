@@ -6,15 +6,16 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.cluster import Cluster, process_status, row, wait_until
+from harness.cluster import Cluster, backend_pid, process_status, row, wait_until
 from harness.other_sessions import undisturbed, vacuum
+from harness.project import MakeProject
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_full_cache_admits_a_page_at_its_second_miss(make_cluster: Callable[..., Cluster]):
+def test_a_full_cache_admits_a_page_at_its_second_miss(make_project: MakeProject):
     caches = {"ogel.file_cache_size": "4MB", "ogel.file_cache_max_size": "4MB", "ogel.readahead": "0"}
-    with make_cluster(shared_buffers="1MB", autovacuum="off", **caches).up().connect() as connection:
+    with make_project(shared_buffers="1MB", autovacuum="off", **caches).connect() as connection:
         connection.execute("""CREATE EXTENSION ogel;
             CREATE TABLE t WITH (fillfactor = 10) AS SELECT repeat('x', 900) FROM generate_series(1, 3000)""")
         vacuum(connection, "FREEZE t")
@@ -39,12 +40,12 @@ def test_a_full_cache_admits_a_page_at_its_second_miss(make_cluster: Callable[..
     assert third[0] < 100, third
 
 
-def test_an_empty_part_of_the_cache_takes_no_memory(make_cluster: Callable[..., Cluster]):
+def test_an_empty_part_of_the_cache_takes_no_memory(make_project: MakeProject):
     """DROP DATABASE searches the whole index of the cache, which has 290 MB here."""
-    with make_cluster(shared_buffers="1MB", **{"ogel.file_cache_size": "32GB"}).up().connect() as connection:
+    with make_project(shared_buffers="1MB", **{"ogel.file_cache_size": "32GB"}).connect() as connection:
         connection.execute("CREATE DATABASE d")
         connection.execute("DROP DATABASE d")
-        assert int(process_status(connection.info.backend_pid)["RssShmem"].split()[0]) < 64 << 10
+        assert int(process_status(backend_pid(connection))["RssShmem"].split()[0]) < 64 << 10
 
 
 def test_the_default_file_cache_follows_the_free_disk_space(make_cluster: Callable[..., Cluster]):

@@ -16,11 +16,19 @@ from harness.bank import Bank
 from harness.chaos import Chaos, seed_from_environment
 from harness.cluster import RELEASE, Cluster, lsn, wait_until
 from harness.exported import assert_same_dump, export
+from harness.levels import DEEP_TREE, check_levels
 from harness.namespaces import SpreadCluster
+from harness.project import Project
 from harness.recorder import PendingCommit, Recorder
 from harness.second_compute import SecondCompute
 
 pytestmark = pytest.mark.chaos
+
+
+@pytest.fixture(autouse=True)
+def scaled_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in DEEP_TREE.items():
+        monkeypatch.setenv(name, value)
 
 
 @pytest.mark.parametrize("tampering, says", [
@@ -34,10 +42,10 @@ pytestmark = pytest.mark.chaos
     ("UPDATE account SET balance = balance + 1 WHERE id = 7", "sum up"),
     ("UPDATE account SET balance = balance + CASE id WHEN 7 THEN 1 ELSE -1 END WHERE id IN (7, 8)", "differ from the ledger"),
 ])
-def test_the_checker_finds(bank_at_rest: tuple[Cluster, Bank], tampering: str, says: str):
+def test_the_checker_finds(bank_at_rest: tuple[Project, Bank], tampering: str, says: str):
     """A checker that cannot fail proves nothing."""
-    cluster, bank = bank_at_rest
-    with cluster.connect(autocommit=False) as connection:
+    project, bank = bank_at_rest
+    with project.connect(autocommit=False) as connection:
         connection.execute(tampering)
         with pytest.raises(AssertionError, match=says):
             bank.check(connection, everything=True)
@@ -46,10 +54,12 @@ def test_the_checker_finds(bank_at_rest: tuple[Cluster, Bank], tampering: str, s
 
 
 @pytest.fixture(scope="module")
-def bank_at_rest(module_cluster: Cluster):
-    bank = Bank(module_cluster.up(), seed=1, clients=2).create().start()
+def bank_at_rest(shared_cluster: Cluster):
+    project = Project(shared_cluster, "bank")
+    bank = Bank(project, seed=1, clients=2).create().start()
     bank.wait_for_commits(100)
-    return module_cluster, bank.stop()
+    yield project, bank.stop()
+    project.remove()
 
 
 def run_chaos(cluster: Cluster, rounds: int, under_load: Callable[[], object] = lambda: None) -> Bank:
@@ -69,6 +79,7 @@ def run_chaos(cluster: Cluster, rounds: int, under_load: Callable[[], object] = 
         print(f"round {number}: {', '.join(faults)}; {bank.acknowledged()} acknowledged, {entries} entries checked", flush=True)
     recorder.stop().check()
     bank.stop().check(everything=True)
+    check_levels(cluster)
     assert bank.acknowledged() > rounds * 20 and recorder.count() > rounds * 10
     return bank
 

@@ -14,17 +14,18 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, has_ended, process_status, wait_until
+from harness.project import MakeProject
 
 
-def test_a_start_touches_little_of_its_shared_memory(make_cluster: Callable[..., Cluster]) -> None:
+def test_a_start_touches_little_of_its_shared_memory(make_project: MakeProject) -> None:
     """Large tables and buffers come when they are needed: each page touched before costs the start microseconds."""
-    cluster = make_cluster(
+    project = make_project(
         shared_buffers="16MB",
         wal_buffers="64MB",
         max_locks_per_transaction="1024",
         **{"ogel.lwlsn_cache_size": "1000000", "ogel.relsize_cache_size": "1000000"},
-    ).up()
-    (pid_file,) = cluster.dir.glob("compute-main/lives/*/pgdata/postmaster.pid")
+    )
+    (pid_file,) = project.compute_dir().glob("lives/*/pgdata/postmaster.pid")
     pid = pid_file.read_text().split()[0]
     with open(f"/proc/{pid}/status") as status:
         found = re.search(r"RssShmem:\s+(\d+) kB", status.read())
@@ -49,34 +50,32 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
     assert single_questions("--pg-setting", "ogel.hot_pages=0") > 80
 
 
-def test_the_database_that_was_used_is_ready_before_its_first_client(make_cluster: Callable[..., Cluster]) -> None:
+def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:
     """Its catalogs are described in the file that spares each connection most of its work."""
-    cluster = make_cluster().up()
-    cluster.sql("CREATE DATABASE shop")
-    with psycopg.connect(cluster.url(), dbname="shop") as client:
+    project = make_project()
+    project.sql("CREATE DATABASE shop")
+    with psycopg.connect(project.url(), dbname="shop") as client:
         client.execute("CREATE TABLE t AS SELECT generate_series(1, 100000) AS a")
     # The supervisor looks into all databases soon after a start, but for such a one.
-    cluster.sql("ALTER DATABASE shop IS_TEMPLATE true")
-    ((shop,),) = cluster.sql("SELECT oid FROM pg_database WHERE datname = 'shop'")
-    cluster.ogel("compute", "stop", "main")
-    cluster.ogel("compute", "start", "main")
-    described = f"compute-main/lives/*/pgdata/base/{shop}/pg_internal.init"
-    wait_until(lambda: any(cluster.dir.glob(described)), "the catalogs of shop are described", 20)
+    project.sql("ALTER DATABASE shop IS_TEMPLATE true")
+    ((shop,),) = project.sql("SELECT oid FROM pg_database WHERE datname = 'shop'")
+    project.restart_compute("stop")
+    described = f"lives/*/pgdata/base/{shop}/pg_internal.init"
+    wait_until(lambda: any(project.compute_dir().glob(described)), "the catalogs of shop are described", 20)
 
 
 @pytest.mark.slow
-def test_postgres_waits_for_wal_that_comes_long_after_its_start(make_cluster: Callable[..., Cluster]) -> None:
+def test_postgres_waits_for_wal_that_comes_long_after_its_start(make_project: MakeProject) -> None:
     """The segments that a slot needs take longer than all that Postgres can do without them."""
-    cluster = make_cluster(wal_level="logical").up()
-    cluster.sql("CREATE TABLE t (a int)")
-    cluster.sql("SELECT pg_create_logical_replication_slot('behind', 'test_decoding')")
-    cluster.sql("INSERT INTO t VALUES (7)")
-    cluster.sql(
+    project = make_project(wal_level="logical")
+    project.sql("CREATE TABLE t (a int)")
+    project.sql("SELECT pg_create_logical_replication_slot('behind', 'test_decoding')")
+    project.sql("INSERT INTO t VALUES (7)")
+    project.sql(
         "SELECT count(pg_logical_emit_message(false, 'filler', repeat('x', 1 << 20))) FROM generate_series(1, 100)"
     )
-    cluster.ogel("compute", "stop", "main")
-    cluster.ogel("compute", "start", "main")
-    changes = cluster.sql("SELECT data FROM pg_logical_slot_get_changes('behind', NULL, NULL) WHERE data LIKE 'table%'")
+    project.restart_compute("stop")
+    changes = project.sql("SELECT data FROM pg_logical_slot_get_changes('behind', NULL, NULL) WHERE data LIKE 'table%'")
     assert changes == [("table public.t: INSERT: a[integer]:7",)]
 
 

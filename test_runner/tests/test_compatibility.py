@@ -10,8 +10,9 @@ from typing import Callable, Iterator
 import psycopg
 import pytest
 
-from harness.cluster import RELEASE, ROOT, Cluster, OgelError, free_port, lsn, pg_bin, pg_manifest, wait_until
+from harness.cluster import NO_CACHES, RELEASE, ROOT, Cluster, OgelError, free_port, lsn, pg_bin, pg_manifest, wait_until
 from harness.postgres_user import run_user, unprivileged
+from harness.project import MakeProject
 from harness.recorder import PendingCommit
 from suites import regress_variant, tap_suites
 
@@ -54,11 +55,6 @@ def connect(server: Cluster | int) -> psycopg.Connection:
 def rows(server: Cluster | int, query: str) -> list[tuple]:
     with connect(server) as connection:
         return connection.execute(query).fetchall()
-
-
-def restart(cluster: Cluster, how: str = "stop") -> None:
-    cluster.ogel("compute", how, "main")
-    cluster.ogel("compute", "start", "main")
 
 
 def section(title: str) -> str:
@@ -149,7 +145,7 @@ def test_a_setting_that_would_forget_itself_is_refused(make_cluster: Callable[..
     with pytest.raises(psycopg.Error, match="(?s)not allowed in this environment.*compute start --pg-setting"):
         cluster.sql("ALTER SYSTEM SET work_mem = '8MB'")
     cluster.sql("ALTER DATABASE postgres SET work_mem = '8MB'")
-    restart(cluster, "kill")
+    cluster.restart_compute("kill")
     assert cluster.sql("SHOW work_mem") == [("8MB",)]
     cluster.ogel("down")
     cluster.settings["allow_alter_system"] = "on"
@@ -157,7 +153,7 @@ def test_a_setting_that_would_forget_itself_is_refused(make_cluster: Callable[..
     cluster.sql("ALTER SYSTEM SET log_min_messages = 'error'")
     cluster.sql("SELECT pg_reload_conf()")
     wait_until(lambda: cluster.sql("SHOW log_min_messages") == [("error",)], "it holds")
-    restart(cluster)
+    cluster.restart_compute()
     assert cluster.sql("SHOW log_min_messages") == [("warning",)]
 
 
@@ -268,7 +264,7 @@ def test_files_go_with_the_compute(make_cluster: Callable[..., Cluster]):
     there = "SELECT name FROM pg_ls_dir('.') name WHERE name IN ('autoprewarm.blocks', 'copied', 'program', 'exported')"
     assert len(cluster.sql(there)) == 4
     (Path(folder) / "postgresql.conf").write_text("work_mem = '1GB'\n")
-    restart(cluster, "kill")
+    cluster.restart_compute("kill")
     assert cluster.sql(there) == []
     assert cluster.sql("SHOW work_mem") == [("4MB",)], "postgresql.conf is written anew"
 
@@ -415,16 +411,17 @@ def test_functions_that_look_at_files(ours: Cluster):
     assert "LOG:  remarkable" in ours.run("logs", "postgres-main").stdout
 
 
-def test_what_tells_of_the_server_and_what_of_the_branch(cluster: Cluster):
+def test_what_tells_of_the_server_and_what_of_the_branch(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
     identity = "SELECT system_identifier FROM pg_control_system()"
     started = "SELECT pg_postmaster_start_time()"
     walfile = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8), timeline_id FROM pg_control_checkpoint()"
-    before = cluster.sql(identity), cluster.sql(started)
+    before = project.sql(identity), project.sql(started)
     for how in ("kill", "stop"):
-        restart(cluster, how)
-        assert cluster.sql(identity) == before[0]
-        assert cluster.sql(started) > before[1]
-        assert cluster.sql(walfile) == [("00000001", 1)]
+        project.restart_compute(how)
+        assert project.sql(identity) == before[0]
+        assert project.sql(started) > before[1]
+        assert project.sql(walfile) == [("00000001", 1)]
 
 
 def test_wal_has_no_page_images_because_of_a_checkpoint(ours: Cluster, stock: int):
@@ -448,24 +445,26 @@ def test_wal_has_no_page_images_because_of_a_checkpoint(ours: Cluster, stock: in
     assert their_length < our_length <= their_length + 8
 
 
-def test_a_stop_does_not_count_its_checkpoint(cluster: Cluster):
-    cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 20000) AS a")
-    cluster.sql("CHECKPOINT")
+def test_a_stop_does_not_count_its_checkpoint(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE t AS SELECT generate_series(1, 20000) AS a")
+    project.sql("CHECKPOINT")
     count = "SELECT num_timed + num_requested, buffers_written > 0 FROM pg_stat_checkpointer"
-    wait_until(lambda: cluster.sql(count)[0][1], "pages that were let go are counted")
-    before = cluster.sql(count)
-    restart(cluster)
-    assert cluster.sql(count) == before
+    wait_until(lambda: project.sql(count)[0][1], "pages that were let go are counted")
+    before = project.sql(count)
+    project.restart_compute()
+    assert project.sql(count) == before
 
 
-def test_reads_count_wherever_pages_come_from(cluster: Cluster):
-    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 10000) i")
-    with cluster.connect() as connection:
+def test_reads_count_wherever_pages_come_from(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 10000) i")
+    with project.connect() as connection:
         connection.execute("SELECT count(*) FROM t")
         connection.execute("SELECT pg_stat_force_next_flush()")
-    blocks = cluster.sql("SELECT pg_relation_size('t') / 8192")[0][0] * 0.9  # the last ones were still in memory
-    assert cluster.sql("SELECT heap_blks_read FROM pg_statio_user_tables WHERE relname = 't'")[0][0] >= blocks
-    assert cluster.sql("SELECT sum(reads) FROM pg_stat_io WHERE object = 'relation'")[0][0] >= blocks
+    blocks = project.sql("SELECT pg_relation_size('t') / 8192")[0][0] * 0.9  # the last ones were still in memory
+    assert project.sql("SELECT heap_blks_read FROM pg_statio_user_tables WHERE relname = 't'")[0][0] >= blocks
+    assert project.sql("SELECT sum(reads) FROM pg_stat_io WHERE object = 'relation'")[0][0] >= blocks
 
 
 # --- state beyond table pages ----------------------------------------------
@@ -478,7 +477,7 @@ def test_the_state_keeper_is_a_worker_that_must_be_allowed(make_cluster: Callabl
         connection.execute("SELECT pg_stat_force_next_flush()")
     inserted = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'"
     assert cluster.sql(inserted) == [(100,)]
-    restart(cluster)
+    cluster.restart_compute()
     assert cluster.sql(inserted) == [(0,)]
     cluster.ogel("down")
     del cluster.settings["max_worker_processes"]
@@ -516,14 +515,14 @@ def test_saved_state_shows_in_the_wal_and_to_no_subscriber(make_cluster: Callabl
     assert "mine" in decoded and "ogel-file:" not in decoded
 
 
-def test_a_branch_has_its_parents_subscriptions(make_cluster: Callable[..., Cluster]):
-    cluster = make_cluster(wal_level="logical").up()
-    cluster.sql("CREATE SUBSCRIPTION on_now CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p WITH (connect = false)")
-    cluster.sql("CREATE SUBSCRIPTION off_now CONNECTION 'host=127.0.0.1 port=1' PUBLICATION p WITH (connect = false)")
-    cluster.sql("ALTER SUBSCRIPTION on_now ENABLE")
-    cluster.ogel("branch", "create", "other")
-    cluster.ogel("compute", "start", "other")
-    assert cluster.sql("SELECT subname, subenabled FROM pg_subscription ORDER BY 1", branch="other") == [("off_now", False), ("on_now", False)]
+def test_a_branch_has_its_parents_subscriptions(make_project: MakeProject):
+    project = make_project(wal_level="logical")
+    project.sql("CREATE SUBSCRIPTION on_now CONNECTION 'host=127.0.0.1 port=1 password=unused' PUBLICATION p WITH (connect = false)")
+    project.sql("CREATE SUBSCRIPTION off_now CONNECTION 'host=127.0.0.1 port=1 password=unused' PUBLICATION p WITH (connect = false)")
+    project.sql("ALTER SUBSCRIPTION on_now ENABLE")
+    project.ogel("branch", "create", "other")
+    project.ogel("compute", "start", "other")
+    assert project.sql("SELECT subname, subenabled FROM pg_subscription ORDER BY 1", branch="other") == [("off_now", False), ("on_now", False)]
 
 
 # --- the page itself -------------------------------------------------------

@@ -12,8 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, pgbench, pgbench_invariants, process_status, row, wait_until
+from harness.cluster import NO_CACHES, Cluster, pgbench, pgbench_invariants, process_status, row, wait_until
 from harness.page_proxy import Cut, PageProxy, crc32c, error_response
+from harness.project import MakeProject
 
 ROWS = 20000
 SUM = "SELECT count(*), sum(i) FROM t"
@@ -216,15 +217,16 @@ def test_connections_are_cut_under_load(cluster: Cluster):
 
 
 @pytest.mark.slow
-def test_pageserver_restarts_under_load(cluster: Cluster):
-    pgbench(cluster, "-i", "-s", "2", "-q")
+def test_pageserver_restarts_under_load(make_isolated_project: MakeProject):
+    project = make_isolated_project(**NO_CACHES)
+    pgbench(project, "-i", "-s", "2", "-q")
     with ThreadPoolExecutor() as pool:
-        load = pool.submit(pgbench, cluster, "-c", "4", "-T", "8")
+        load = pool.submit(pgbench, project, "-c", "4", "-T", "8")
         for _ in range(3):
-            cluster.chaos("kill", "pageserver")
-            cluster.chaos("resume", "pageserver")
+            project.cluster.chaos("kill", "pageserver")
+            project.cluster.chaos("resume", "pageserver")
         load.result()
-    assert pgbench_invariants(cluster) > 0
+    assert pgbench_invariants(project) > 0
 
 
 WAITS = {

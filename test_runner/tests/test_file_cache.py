@@ -9,30 +9,37 @@ from typing import Callable
 
 import pytest
 
-from harness.cluster import Cluster, pgbench, pgbench_invariants, wait_until
-
-STATS = """CREATE FUNCTION ogel_file_cache(OUT size_bytes int8, OUT used_bytes int8, OUT hits int8, OUT misses int8,
-    OUT writes int8, OUT evictions int8, OUT bad_checksums int8, OUT io_errors int8)
-    AS 'ogel', 'ogel_file_cache' LANGUAGE C STRICT"""
+from harness.cluster import Cluster, Database, pgbench, pgbench_invariants, wait_until
+from harness.project import MakeProject, Project
 
 # Every new session reads the catalog, the supervisor's beside the test's own. In a full cache these pages and the tables' push
 # one another out: so many are fetched while all is well.
 CATALOG = 400
 
 
-def start(make_cluster: Callable[..., Cluster], max_mb: int = 64, **settings: str) -> Cluster:
-    sizes = {"ogel.file_cache_max_size": f"{max_mb}MB", "ogel.file_cache_size": f"{max_mb}MB"}
-    cluster = make_cluster(shared_buffers="1MB", autovacuum="off", **sizes, **settings).up()
-    cluster.sql(STATS)
+def with_cache(max_mb: int) -> dict[str, str]:
+    return {"shared_buffers": "1MB", "autovacuum": "off", "ogel.file_cache_max_size": f"{max_mb}MB", "ogel.file_cache_size": f"{max_mb}MB"}
+
+
+def start(make_project: MakeProject, max_mb: int = 64, **settings: str) -> Project:
+    project = make_project(**with_cache(max_mb), **settings)
+    project.sql("CREATE EXTENSION ogel")
+    return project
+
+
+def start_local(make_cluster: Callable[..., Cluster], max_mb: int = 64, **settings: str) -> Cluster:
+    """For tests that need a superuser, the compute's HTTP port, or the catalogs of only one database."""
+    cluster = make_cluster(**with_cache(max_mb), **settings).up()
+    cluster.sql("CREATE EXTENSION ogel")
     return cluster
 
 
-def stats(cluster: Cluster) -> dict[str, int]:
-    return cluster.sql("SELECT to_jsonb(s) FROM ogel_file_cache() s")[0][0]
+def stats(db: Database) -> dict[str, int]:
+    return db.sql("SELECT to_jsonb(s) FROM ogel.file_cache_counts() s")[0][0]
 
 
-def cache_file(cluster: Cluster) -> Path:
-    return next((cluster.dir / "compute-main").rglob("ogel_file_cache"))
+def cache_file(db: Database) -> Path:
+    return next(db.compute_dir().rglob("ogel_file_cache"))
 
 
 def pages_served(cluster: Cluster) -> int:
@@ -40,21 +47,21 @@ def pages_served(cluster: Cluster) -> int:
     return sum(int(float(line.split()[-1])) for line in text.splitlines() if line.startswith("pageserver_pages_served_total"))
 
 
-def test_pages_come_from_the_local_file(make_cluster):
-    cluster = start(make_cluster)
-    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 40000) i")
-    cluster.sql("SELECT sum(i) FROM t")
-    before, served = stats(cluster), pages_served(cluster)
-    assert cluster.sql("SELECT sum(i), count(*) FROM t") == [(800020000, 40000)]
-    after = stats(cluster)
+def test_pages_come_from_the_local_file(make_project: MakeProject):
+    project = start(make_project)
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 40000) i")
+    project.sql("SELECT sum(i) FROM t")
+    before, served = stats(project), pages_served(project.cluster)
+    assert project.sql("SELECT sum(i), count(*) FROM t") == [(800020000, 40000)]
+    after = stats(project)
     assert after["hits"] - before["hits"] > 2000, (before, after)
-    assert pages_served(cluster) - served < CATALOG
+    assert pages_served(project.cluster) - served < CATALOG
     assert after["bad_checksums"] == after["io_errors"] == 0
 
 
 def test_random_reads_leave_few_holes_in_the_file(make_cluster):
     """Each hole costs an extent. A cache of 6 GB with a hole every few pages takes minutes to delete."""
-    cluster = start(make_cluster, **{"ogel.hot_pages": "0"})
+    cluster = start_local(make_cluster, **{"ogel.hot_pages": "0"})
     cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 24000) i")
     cluster.ogel("compute", "stop", "main")
     cluster.ogel("compute", "start", "main")
@@ -70,7 +77,7 @@ def test_random_reads_leave_few_holes_in_the_file(make_cluster):
 @pytest.mark.slow
 def test_a_table_that_fits_just_so_is_kept_whole(make_cluster):
     """Blocks scattered over the cache would miss half of their places: 900 of 1,800 pages in each scan."""
-    cluster = start(make_cluster, max_mb=64, max_parallel_workers_per_gather="0")
+    cluster = start_local(make_cluster, max_mb=64, max_parallel_workers_per_gather="0")
     cluster.http("compute-main", "/v1/file_cache", "PUT", json.dumps({"size_mb": 16}).encode(), "application/json")
     wait_until(lambda: stats(cluster)["size_bytes"] == 16 << 20, "the cache has 16 MB")
     cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 14500) i")
@@ -83,27 +90,27 @@ def test_a_table_that_fits_just_so_is_kept_whole(make_cluster):
 
 
 @pytest.mark.slow
-def test_a_large_scan_takes_only_free_places(make_cluster):
+def test_a_large_scan_takes_only_free_places(make_project: MakeProject):
     """A sequential scan of more than the cache holds pushes nothing out, and what fits of it is of use to the next one."""
-    cluster = start(make_cluster, max_mb=16, max_parallel_workers_per_gather="0")
-    cluster.sql("CREATE TABLE large AS SELECT i, repeat('l', 900) AS filler FROM generate_series(1, 40000) i")
-    cluster.sql("CREATE TABLE small AS SELECT i, repeat('s', 900) AS filler FROM generate_series(1, 8000) i")
-    cluster.sql("VACUUM (FREEZE) large, small")
+    project = start(make_project, max_mb=16, max_parallel_workers_per_gather="0")
+    project.sql("CREATE TABLE large AS SELECT i, repeat('l', 900) AS filler FROM generate_series(1, 40000) i")
+    project.sql("CREATE TABLE small AS SELECT i, repeat('s', 900) AS filler FROM generate_series(1, 8000) i")
+    project.sql("VACUUM (FREEZE) large, small")
     for table in ("small", "large"):
-        cluster.sql(f"SELECT count(*) FROM {table}")
-    before = stats(cluster)
+        project.sql(f"SELECT count(*) FROM {table}")
+    before = stats(project)
     for _ in range(3):
-        assert cluster.sql("SELECT count(*) FROM large") == [(40000,)]
-    after = stats(cluster)
+        assert project.sql("SELECT count(*) FROM large") == [(40000,)]
+    after = stats(project)
     assert after["evictions"] - before["evictions"] < 500, (before, after)
-    served = pages_served(cluster)
-    assert cluster.sql("SELECT count(*) FROM small") == [(8000,)]
-    assert pages_served(cluster) - served < CATALOG, "it is still there"
+    served = pages_served(project.cluster)
+    assert project.sql("SELECT count(*) FROM small") == [(8000,)]
+    assert pages_served(project.cluster) - served < CATALOG, "it is still there"
 
 
 def test_every_change_is_followed(make_cluster):
     """Pages are changed, truncated, dropped and named anew, with next to no buffers and a cache that evicts (H13)."""
-    cluster = start(make_cluster, max_mb=16)
+    cluster = start_local(make_cluster, max_mb=16)
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     failures: list[str] = []
@@ -153,45 +160,44 @@ def test_every_change_is_followed(make_cluster):
 
 
 @pytest.mark.slow
-def test_a_dropped_database_leaves_nothing(make_cluster):
-    cluster = start(make_cluster)
-    cluster.sql("CREATE DATABASE d")
-    used = stats(cluster)["used_bytes"]
-    cluster.sql("DROP DATABASE d")
-    assert stats(cluster)["used_bytes"] < used - (4 << 20)
+def test_a_dropped_database_leaves_nothing(make_project: MakeProject):
+    project = start(make_project)
+    project.sql("CREATE DATABASE d")
+    used = stats(project)["used_bytes"]
+    project.sql("DROP DATABASE d")
+    assert stats(project)["used_bytes"] < used - (4 << 20)
 
 
 @pytest.mark.slow
-def test_a_disk_that_lies(make_cluster):
-    cluster = start(make_cluster)
-    pgbench(cluster, "-i", "-s", "2", "-q")
-    pgbench(cluster, "-c", "4", "-T", "3")
-    cluster.sql("SELECT sum(abalance) FROM pgbench_accounts")
-    path = cache_file(cluster)
+def test_a_disk_that_lies(make_project: MakeProject):
+    project = start(make_project)
+    pgbench(project, "-i", "-s", "2", "-q")
+    pgbench(project, "-c", "4", "-T", "3")
+    project.sql("SELECT sum(abalance) FROM pgbench_accounts")
+    path = cache_file(project)
     with path.open("r+b") as file:
         for offset in range(0, path.stat().st_size, 8192):
             file.seek(offset + 4000)
             file.write(b"\xde\xad")
-    rows = pgbench_invariants(cluster)
-    seen = stats(cluster)
+    rows = pgbench_invariants(project)
+    seen = stats(project)
     assert seen["bad_checksums"] > 100, seen
-    pgbench(cluster, "-n", "-c", "4", "-T", "3")
-    assert pgbench_invariants(cluster) > rows
+    pgbench(project, "-n", "-c", "4", "-T", "3")
+    assert pgbench_invariants(project) > rows
 
 
-def test_damage_in_the_middle_of_a_run(make_cluster):
+def test_damage_in_the_middle_of_a_run(make_project: MakeProject):
     """Pages that lie one behind the other are read at once: of those that are damaged, and of no others, the pageserver is asked."""
     settings = {"autovacuum": "off", "ogel.readahead": "0", "max_parallel_workers_per_gather": "0", "bgwriter_lru_maxpages": "0"}
-    cluster = make_cluster(shared_buffers="1MB", **settings, **{"ogel.file_cache_max_size": "64MB", "ogel.file_cache_size": "64MB"}).up()
-    cluster.sql(STATS)
-    cluster.sql("CREATE EXTENSION ogel")
-    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 16000) i")
-    cluster.sql("VACUUM (FREEZE) t")
+    project = make_project(shared_buffers="1MB", **settings, **{"ogel.file_cache_max_size": "64MB", "ogel.file_cache_size": "64MB"})
+    project.sql("CREATE EXTENSION ogel")
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 16000) i")
+    project.sql("VACUUM (FREEZE) t")
     right = [(16000, 8000 * 16001)]
     for _ in range(2):
-        assert cluster.sql("SELECT count(*), sum(i) FROM t") == right
+        assert project.sql("SELECT count(*), sum(i) FROM t") == right
     damaged = 0
-    path = cache_file(cluster)
+    path = cache_file(project)
     with path.open("r+b") as file:
         for block in range(5, path.stat().st_size // 8192, 16):
             file.seek(block * 8192 + 8000)
@@ -200,15 +206,15 @@ def test_damage_in_the_middle_of_a_run(make_cluster):
                 file.write(b"\xde\xad")
                 damaged += 1
     assert damaged > 100
-    before = stats(cluster)
-    with cluster.connect() as session:
+    before = stats(project)
+    with project.connect() as session:
         # The session's own count: the supervisor's sessions fetch catalog pages at any time.
         own_pages = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
         fetched = -session.execute(own_pages).fetchone()[0]
         for _ in range(3):
             assert session.execute("SELECT count(*), sum(i) FROM t").fetchall() == right
         fetched += session.execute(own_pages).fetchone()[0]
-    after = stats(cluster)
+    after = stats(project)
     found = after["bad_checksums"] - before["bad_checksums"]
     assert damaged - 16 <= found <= damaged, (damaged, found)
     assert found <= fetched < found + 50, "only they are fetched anew, and only once"
@@ -217,21 +223,21 @@ def test_damage_in_the_middle_of_a_run(make_cluster):
 
 
 @pytest.mark.slow
-def test_a_cache_of_fewer_blocks_than_a_read(make_cluster):
+def test_a_cache_of_fewer_blocks_than_a_read(make_project: MakeProject):
     """Blocks of one read share sets then."""
-    cluster = start(make_cluster, max_mb=1)
-    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 4000) i")
+    project = start(make_project, max_mb=1)
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 4000) i")
     for step in range(1, 4):
-        cluster.sql("UPDATE t SET i = i + 1 WHERE i % 3 = 0")
-        cluster.sql("SELECT count(*) FROM t")
-    assert cluster.sql("SELECT count(*) FROM t") == [(4000,)]
-    seen = stats(cluster)
+        project.sql("UPDATE t SET i = i + 1 WHERE i % 3 = 0")
+        project.sql("SELECT count(*) FROM t")
+    assert project.sql("SELECT count(*) FROM t") == [(4000,)]
+    seen = stats(project)
     assert seen["bad_checksums"] == seen["io_errors"] == 0, seen
 
 
 @pytest.mark.slow
 def test_resized_while_running(make_cluster):
-    cluster = start(make_cluster)
+    cluster = start_local(make_cluster)
     cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 30000) i")
     cluster.sql("SELECT sum(i) FROM t")
     assert stats(cluster)["used_bytes"] > 20 << 20
@@ -256,18 +262,18 @@ def test_resized_while_running(make_cluster):
     assert stats(cluster)["hits"] > before + 2000
 
 
-def test_a_size_below_one_step_is_one_step(make_cluster):
+def test_a_size_below_one_step_is_one_step(make_project: MakeProject):
     settings = {"ogel.file_cache_max_size": "1GB", "ogel.file_cache_size": "20MB"}
-    cluster = make_cluster(shared_buffers="1MB", **settings).up()
-    cluster.sql(STATS)
-    assert stats(cluster)["size_bytes"] == 64 << 20
+    project = make_project(shared_buffers="1MB", **settings)
+    project.sql("CREATE EXTENSION ogel")
+    assert stats(project)["size_bytes"] == 64 << 20
 
 
 @pytest.mark.slow
 def test_parallel_workers_leave_the_size_alone(make_cluster):
     """They begin with the default and then take their leader's settings, which are those of the beginning of its statement."""
     settings = {"parallel_setup_cost": "0", "parallel_tuple_cost": "0", "min_parallel_table_scan_size": "0"}
-    cluster = start(make_cluster, max_mb=64, **settings)
+    cluster = start_local(make_cluster, max_mb=64, **settings)
     cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 20000) i")
     with cluster.connect() as holder, ThreadPoolExecutor() as pool:
         holder.execute("SELECT pg_advisory_lock(7)")

@@ -7,7 +7,8 @@ from collections.abc import Callable
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, lsn, wait_until
+from harness.cluster import NO_CACHES, Cluster, backend_pid, lsn, wait_until
+from harness.project import MakeProject
 from harness.recorder import PendingCommit, Recorder
 from harness.second_compute import SecondCompute
 
@@ -48,9 +49,11 @@ def end_log_at(cluster: Cluster, page_remainder: int) -> int:
 
 
 @pytest.mark.parametrize("remainder", [0, 8, 16, 24, 64, 112])
-def test_h14_start_checkpoint_at_page_ends(cluster: Cluster, remainder: int):
+def test_h14_start_checkpoint_at_page_ends(module_cluster: Cluster, remainder: int):
     """The start checkpoint record begins behind a page header, or crosses a page, according to where the log ends."""
-    cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    module_cluster.settings = NO_CACHES
+    cluster = module_cluster.up()
+    cluster.sql("DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
     end = end_log_at(cluster, remainder)
     committed_up_to(cluster, end)
     cluster.ogel("compute", "kill", "main")
@@ -77,17 +80,17 @@ def test_h7_h14_start_at_a_segment_boundary(cluster: Cluster):
     assert cluster.sql("SELECT count(*) FROM t") == [(100,)]
 
 
-def test_h14_transaction_ids_are_never_reused(cluster: Cluster):
+def test_h14_transaction_ids_are_never_reused(make_project: MakeProject):
     """Subtransactions of a killed compute count: an id that is handed out twice makes rows of two transactions one."""
-    cluster.sql("CREATE TABLE t (a int)")
-    with cluster.connect() as connection:
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE TABLE t (a int)")
+    with project.connect() as connection:
         connection.execute("""DO $$ BEGIN FOR i IN 1..300 LOOP
             BEGIN INSERT INTO t VALUES (i); EXCEPTION WHEN division_by_zero THEN NULL; END; END LOOP; END $$""")
         highest = max(int(row[0]) for row in connection.execute("SELECT xmin::text FROM t").fetchall())
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
-    assert int(cluster.sql("SELECT pg_current_xact_id()::text")[0][0]) > highest
-    assert cluster.sql("SELECT count(*) FROM t") == [(300,)]
+    project.restart_compute("kill")
+    assert int(project.sql("SELECT pg_current_xact_id()::text")[0][0]) > highest
+    assert project.sql("SELECT count(*) FROM t") == [(300,)]
 
 
 def test_h12_reads_never_wait_for_a_page_header(cluster: Cluster):
@@ -119,25 +122,27 @@ def test_h15_wal_readers_see_only_what_the_quorum_has(make_cluster):
 
 
 @pytest.mark.parametrize("level", ["local", "remote_write", "on"])
-def test_h16_no_setting_acknowledges_without_a_quorum(cluster: Cluster, level: str):
-    cluster.sql("CREATE TABLE t (a int)")
-    connection = cluster.connect()
+def test_h16_no_setting_acknowledges_without_a_quorum(make_isolated_project: MakeProject, level: str):
+    project = make_isolated_project(**NO_CACHES)
+    project.sql("CREATE TABLE t (a int)")
+    connection = project.connect()
     connection.execute(f"SET synchronous_commit = {level}")
-    reader = cluster.connect()
-    cluster.chaos("kill", "safekeeper-1")
-    cluster.chaos("kill", "safekeeper-2")
-    pending = PendingCommit(connection, "INSERT INTO t VALUES (1)").wait_until_it_waits(reader)
+    reader, pid = project.connect(), backend_pid(connection)
+    project.cluster.chaos("kill", "safekeeper-1")
+    project.cluster.chaos("kill", "safekeeper-2")
+    pending = PendingCommit(connection, "INSERT INTO t VALUES (1)", pid).wait_until_it_waits(reader)
     assert pending.outcome is None
-    cluster.chaos("resume", "safekeeper-1")
+    project.cluster.chaos("resume", "safekeeper-1")
     assert pending.join(60) == "acknowledged"
-    assert cluster.sql("SELECT count(*) FROM t") == [(1,)]
+    assert project.sql("SELECT count(*) FROM t") == [(1,)]
 
 
-def test_h16_a_user_s_standby_cannot_stand_in_for_the_quorum(cluster: Cluster):
+def test_h16_a_user_s_standby_cannot_stand_in_for_the_quorum(make_project: MakeProject):
     """Only the walsender that holds the supervisor's slot is the synchronous standby, whatever name another one takes."""
-    rows = cluster.sql("SELECT application_name, sync_state FROM pg_stat_replication")
+    project = make_project(**NO_CACHES)
+    rows = project.sql("SELECT application_name, sync_state FROM pg_stat_replication")
     assert rows == [("ogel", "sync")], rows
-    assert cluster.sql("SELECT slot_name, temporary, active FROM pg_replication_slots") == [("ogel", False, True)]
+    assert project.sql("SELECT slot_name, temporary, active FROM pg_replication_slots") == [("ogel", False, True)]
 
 
 def test_h9_safety_settings_cannot_be_overridden(cluster: Cluster):
@@ -185,11 +190,11 @@ def test_h3_h8_committed_wal_is_the_same_on_every_safekeeper(cluster: Cluster):
     assert cluster.sql("SELECT count(*) FROM t") == [(6000,)]
 
 
-def test_h11_scans_with_readahead_never_see_old_pages(make_cluster):
+def test_h11_scans_with_readahead_never_see_old_pages(make_project: MakeProject):
     """Pages change between being asked for ahead of a scan and being used by it; a stale one would break the bank's balance."""
-    cluster = make_cluster(shared_buffers="1MB").up()
-    cluster.sql("CREATE TABLE bank (id int PRIMARY KEY, balance bigint, pad text)")
-    cluster.sql("INSERT INTO bank SELECT i, 1000, repeat('x', 400) FROM generate_series(1, 8000) i")
+    project = make_project(shared_buffers="1MB")
+    project.sql("CREATE TABLE bank (id int PRIMARY KEY, balance bigint, pad text)")
+    project.sql("INSERT INTO bank SELECT i, 1000, repeat('x', 400) FROM generate_series(1, 8000) i")
     stop = threading.Event()
     problems: list[str] = []
     transfers = 0
@@ -197,7 +202,7 @@ def test_h11_scans_with_readahead_never_see_old_pages(make_cluster):
     def transfer(seed: int) -> None:
         nonlocal transfers
         dice = random.Random(seed)
-        with cluster.connect() as connection:
+        with project.connect() as connection:
             while not stop.is_set():
                 one, other = sorted(dice.sample(range(1, 8001), 2))
                 query = "UPDATE bank SET balance = balance + CASE id WHEN %s THEN 7 ELSE -7 END WHERE id IN (%s, %s)"
@@ -208,7 +213,7 @@ def test_h11_scans_with_readahead_never_see_old_pages(make_cluster):
                     pass
 
     def scan() -> None:
-        with cluster.connect() as connection:
+        with project.connect() as connection:
             scans = 0
             while scans < 25 or transfers < 500:
                 scans += 1

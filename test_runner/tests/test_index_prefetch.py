@@ -1,11 +1,9 @@
 """What is known of one index scan is not taken for the next."""
 
-from collections.abc import Callable
-
 import psycopg
 import pytest
 
-from harness.cluster import Cluster
+from harness.project import MakeProject
 
 ROWS = 60000
 
@@ -17,18 +15,17 @@ def issued(connection: psycopg.Connection) -> int:
 
 
 @pytest.mark.slow
-def test_a_scan_that_stopped_early_says_nothing_of_the_next(make_cluster: Callable[..., Cluster]):
+def test_a_scan_that_stopped_early_says_nothing_of_the_next(make_project: MakeProject):
     """While pages are in memory, nobody looks ahead for some rows. The next scan at the same address may need it."""
     settings = {"ogel.file_cache_size": "0", "ogel.hot_pages": "0", "autovacuum": "off"}
-    cluster = make_cluster(max_parallel_workers_per_gather="0", **settings).up()
-    cluster.sql("CREATE EXTENSION ogel")
+    project = make_project(max_parallel_workers_per_gather="0", **settings)
+    project.sql("CREATE EXTENSION ogel")
     # Neighbours in the index are strangers in the heap.
-    cluster.sql(f"""CREATE TABLE t AS SELECT (i::bigint * 7919 % {ROWS})::int AS r, repeat('x', 300) AS filler
+    project.sql(f"""CREATE TABLE t AS SELECT (i::bigint * 7919 % {ROWS})::int AS r, repeat('x', 300) AS filler
         FROM generate_series(1, {ROWS}) i""")
-    cluster.sql("CREATE INDEX ON t (r)")
-    cluster.ogel("compute", "stop", "main")
-    cluster.ogel("compute", "start", "main")
-    with cluster.connect() as connection:
+    project.sql("CREATE INDEX ON t (r)")
+    project.restart_compute("stop")
+    with project.connect() as connection:
         for setting in ("enable_seqscan = off", "enable_bitmapscan = off", "plan_cache_mode = force_generic_plan"):
             connection.execute(f"SET {setting}")
         connection.execute("PREPARE scan(int, int) AS SELECT length(filler) FROM t WHERE r >= $1 ORDER BY r LIMIT $2")

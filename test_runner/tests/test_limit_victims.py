@@ -9,6 +9,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, row, wait_until
+from harness.project import MakeProject
 
 pytestmark = pytest.mark.slow
 HOLD_64_MB = """
@@ -26,10 +27,10 @@ def sqlstate(url: str, statement: str) -> str | None:
 
 
 def test_shared_buffers_do_not_make_a_session_the_largest(
-    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+    make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OGEL_MEMORY_LIMIT_MB", "400")
-    url = make_cluster().up("--no-compute").ogel("project", "create", "shop")["connection_string"]
+    url = make_isolated_project().url()
     with psycopg.connect(url, autocommit=True) as small:
         small.execute("CREATE TABLE wide (id int, pad text) WITH (fillfactor = 10)")
         small.execute("INSERT INTO wide SELECT i, repeat('x', 500) FROM generate_series(1, 16000) i")

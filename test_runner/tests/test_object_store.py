@@ -8,6 +8,7 @@ import pytest
 
 from harness.cluster import Cluster, lsn, pg_bin, pgbench, pgbench_invariants, wait_until
 from harness.ministack import Ministack
+from harness.project import MakeProject, Project
 
 
 @pytest.fixture
@@ -19,8 +20,8 @@ def s3(monkeypatch):
     server.stop()
 
 
-def remote_consistent(cluster: Cluster) -> int:
-    return lsn(cluster.http("pageserver", cluster.timeline_path())["remote_consistent_lsn"])
+def remote_consistent(project: Project) -> int:
+    return lsn(project.cluster.http("pageserver", project.timeline_path())["remote_consistent_lsn"])
 
 
 def test_lost_pageserver_disk_under_load(s3, make_cluster):
@@ -86,16 +87,16 @@ def test_the_time_to_come_back_does_not_grow_with_the_database(s3, make_cluster)
 
 
 @pytest.mark.slow
-def test_clean_restart_keeps_everything_in_the_store(s3, make_cluster):
-    cluster = make_cluster().up()
-    cluster.sql("CREATE TABLE kept AS SELECT generate_series(1, 10000) AS id")
-    written = lsn(cluster.sql("SELECT pg_current_wal_flush_lsn()")[0][0])
+def test_clean_restart_keeps_everything_in_the_store(s3, make_isolated_project: MakeProject):
+    project = make_isolated_project()
+    project.sql("CREATE TABLE kept AS SELECT generate_series(1, 10000) AS id")
+    written = lsn(project.sql("SELECT pg_current_wal_flush_lsn()")[0][0])
     # What the pageserver has not taken in is not its to upload: the safekeepers have that.
-    wait_until(lambda: lsn(cluster.http("pageserver", cluster.timeline_path())["last_record_lsn"]) >= written, "the pageserver has the table")
-    cluster.ogel("down")
-    cluster.up()
-    assert cluster.sql("SELECT count(*), sum(id) FROM kept") == [(10_000, 50_005_000)]
-    assert remote_consistent(cluster) >= written, "the stop uploaded what was in memory"
+    wait_until(lambda: lsn(project.cluster.http("pageserver", project.timeline_path())["last_record_lsn"]) >= written, "the pageserver has the table")
+    project.cluster.ogel("down")
+    project.cluster.up()
+    assert project.sql("SELECT count(*), sum(id) FROM kept") == [(10_000, 50_005_000)]
+    assert remote_consistent(project) >= written, "the stop uploaded what was in memory"
 
 
 @pytest.mark.slow

@@ -2,74 +2,77 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-import psycopg
 import pytest
 
-from harness.cluster import Cluster, lsn, wait_until
+from harness.cluster import NO_CACHES, Cluster, Database, backend_pid, lsn, wait_until
+from harness.project import MakeProject, Project
 
 VIEWS = ("page_requests", "page_request_latency", "file_cache", "prefetch", "waiting", "waits", "processes", "safekeepers", "lsn")
 
 
-def row(cluster: Cluster, view: str, where: str = "true") -> dict:
-    return cluster.sql(f"SELECT to_jsonb(v) FROM ogel.{view} v WHERE {where}")[0][0]
+def row(db: Database, view: str, where: str = "true") -> dict:
+    return db.sql(f"SELECT to_jsonb(v) FROM ogel.{view} v WHERE {where}")[0][0]
 
 
 @pytest.fixture
-def watched(cluster: Cluster) -> Cluster:
-    cluster.sql("CREATE EXTENSION ogel")
-    return cluster
+def watched(make_project: MakeProject) -> Project:
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE EXTENSION ogel")
+    return project
 
 
-def test_views_are_there_for_everybody(watched: Cluster):
+def test_views_are_there_for_everybody(watched: Project):
     """CREATE EXTENSION is all it takes, also for the owner of a database who is no superuser."""
-    watched.sql("CREATE ROLE owner LOGIN")
+    watched.sql("CREATE ROLE owner; GRANT owner TO CURRENT_USER")
     watched.sql("CREATE DATABASE d OWNER owner")
-    url = watched.url().replace("/postgres", "/d") + "?user=owner"
-    with psycopg.connect(url, user="owner", dbname="d", autocommit=True) as connection:
+    with watched.connect(dbname="d") as connection:
+        connection.execute("SET ROLE owner")
         connection.execute("CREATE EXTENSION ogel")
         for view in VIEWS:
             connection.execute(f"SELECT * FROM ogel.{view}").fetchall()
         assert connection.execute("SELECT count(*) FROM ogel.page_requests WHERE kind = 'page read' AND requests > 0").fetchone() == (1,)
 
 
-def test_page_requests_add_up(watched: Cluster):
-    watched.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 30000) i")
-    before = {kind: row(watched, "page_requests", f"kind = '{kind}'") for kind in ("page read", "prefetch", "relation size")}
-    ahead = row(watched, "prefetch")
-    with watched.connect() as connection:
+def test_page_requests_add_up(cluster: Cluster):
+    """Backends must exit with their clients, so this uses a direct port."""
+    cluster.sql("CREATE EXTENSION ogel")
+    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 30000) i")
+    before = {kind: row(cluster, "page_requests", f"kind = '{kind}'") for kind in ("page read", "prefetch", "relation size")}
+    ahead = row(cluster, "prefetch")
+    with cluster.connect() as connection:
         pid = connection.info.backend_pid
         connection.execute("SET max_parallel_workers_per_gather = 0")
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (30000,)
         own = connection.execute("SELECT to_jsonb(p) FROM ogel.processes p WHERE pid = %s", (pid,)).fetchone()[0]
-    blocks = watched.sql("SELECT pg_relation_size('t') / 8192")[0][0]
+    blocks = cluster.sql("SELECT pg_relation_size('t') / 8192")[0][0]
     assert own["pages"] >= blocks * 0.9 and own["prefetched"] > blocks * 0.8, (own, blocks)
-    after = {kind: row(watched, "page_requests", f"kind = '{kind}'") for kind in before}
+    after = {kind: row(cluster, "page_requests", f"kind = '{kind}'") for kind in before}
     assert after["prefetch"]["pages"] - before["prefetch"]["pages"] >= own["prefetched"]
     reads = after["page read"]
     assert 0 < reads["p50_ms"] <= reads["p99_ms"] and reads["max_ms"] * 2 >= reads["p99_ms"], reads
     # Other processes may be reading.
-    wait_until(lambda: row(watched, "page_requests", "kind = 'page read'")["unanswered"] == 0, "all requests are answered")
+    wait_until(lambda: row(cluster, "page_requests", "kind = 'page read'")["unanswered"] == 0, "all requests are answered")
 
     def settled() -> dict | None:
-        prefetch = row(watched, "prefetch")
+        prefetch = row(cluster, "prefetch")
         return prefetch if prefetch["held"] == 0 else None
 
     # The server's own sessions prefetch, too, and hold pages for a moment.
     then = wait_until(settled, "the sessions are gone, nothing is held")
     assert then["used"] - ahead["used"] > blocks * 0.8
     assert then["issued"] == then["used"] + then["stale"] + then["unused"] + then["failed"] + then["held"]
-    answers = watched.sql("SELECT sum(answers) FROM ogel.page_request_latency WHERE kind = 'page read'")[0][0]
+    answers = cluster.sql("SELECT sum(answers) FROM ogel.page_request_latency WHERE kind = 'page read'")[0][0]
     assert answers >= reads["requests"]
 
 
 @pytest.mark.slow
-def test_explain_shows_remote_reads(watched: Cluster):
-    watched.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 30000) i")
-    watched.sql("ANALYZE t")
-    blocks = watched.sql("SELECT pg_relation_size('t') / 8192")[0][0]
+def test_explain_shows_remote_reads(make_project: MakeProject):
+    project = make_project(**NO_CACHES, track_io_timing="on")
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 30000) i")
+    project.sql("ANALYZE t")
+    blocks = project.sql("SELECT pg_relation_size('t') / 8192")[0][0]
     for workers in (0, 2):
-        with watched.connect() as connection:
-            connection.execute("SET track_io_timing = on")
+        with project.connect() as connection:
             connection.execute(f"SET max_parallel_workers_per_gather = {workers}")
             connection.execute("SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0; SET min_parallel_table_scan_size = 0")
             plan = [line for (line,) in connection.execute("EXPLAIN (ANALYZE, BUFFERS) SELECT count(*) FROM t")]
@@ -81,13 +84,13 @@ def test_explain_shows_remote_reads(watched: Cluster):
         assert int(fields["remote"]) >= blocks * 0.9 and int(fields["prefetched"]) > blocks * 0.5, text
         # Processes of a parallel scan of a small table take single blocks in turn: how many go together depends on who runs when.
         assert 0 < int(fields["requests"]) < blocks / (2 if workers else 4), text
-    with watched.connect() as connection:
+    with project.connect() as connection:
         plan = connection.execute("EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT count(*) FROM t").fetchone()[0]
     assert plan[0]["Plan"]["Shared Read Blocks"] > 0 and set(plan[0]) == {"Plan", "Planning", "Planning Time", "Triggers", "Execution Time"}
 
 
 @pytest.mark.slow
-def test_the_wal_step_by_step(watched: Cluster):
+def test_the_wal_step_by_step(watched: Project):
     watched.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS a")
 
     def settled():
@@ -107,12 +110,13 @@ def test_the_wal_step_by_step(watched: Cluster):
     assert [node for node, _ in nodes] == [1, 2, 3]
 
 
-def test_who_waits_for_whom(make_cluster):
+def test_who_waits_for_whom(make_isolated_project: MakeProject):
     # The catalog stays in memory, so that somebody can look while storage is away; the table does not fit.
-    cluster = make_cluster(shared_buffers="16MB", **{"ogel.file_cache_size": "0"}).up()
-    cluster.sql("CREATE EXTENSION ogel")
-    cluster.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 30000) i")
-    watcher, reader, writer = cluster.connect(), cluster.connect(), cluster.connect()
+    project = make_isolated_project(shared_buffers="16MB", **{"ogel.file_cache_size": "0"})
+    project.sql("CREATE EXTENSION ogel")
+    project.sql("CREATE TABLE t AS SELECT i, repeat('x', 900) AS filler FROM generate_series(1, 30000) i")
+    watcher, reader, writer = project.connect(), project.connect(), project.connect()
+    reader_pid, writer_pid = backend_pid(reader), backend_pid(writer)
 
     def watch(query: str):
         return watcher.execute(query).fetchall()
@@ -126,21 +130,21 @@ def test_who_waits_for_whom(make_cluster):
     with ThreadPoolExecutor() as pool:
         try:
             for name in ("safekeeper-2", "safekeeper-3"):
-                cluster.chaos("stop", name)
+                project.cluster.chaos("stop", name)
             commit = pool.submit(writer.execute, "INSERT INTO t VALUES (0)")
-            wait_until(lambda: watch(look.format(writer.info.backend_pid)) == [("SyncRep", "safekeepers")], "the commit waits", 20)
+            wait_until(lambda: watch(look.format(writer_pid)) == [("SyncRep", "safekeepers")], "the commit waits", 20)
             assert "1 commits wait for a quorum of safekeepers" in watch(said)[0][0]
         finally:
             for name in ("safekeeper-2", "safekeeper-3"):
-                cluster.chaos("resume", name)
+                project.cluster.chaos("resume", name)
         commit.result(60)
         try:
-            cluster.chaos("stop", "pageserver")
+            project.cluster.chaos("stop", "pageserver")
             read = pool.submit(lambda: reader.execute("SELECT count(*) FROM t").fetchall())
-            wait_until(lambda: [("pageserver")] == [row[1] for row in watch(look.format(reader.info.backend_pid))], "the read waits", 20)
+            wait_until(lambda: [("pageserver")] == [row[1] for row in watch(look.format(reader_pid))], "the read waits", 20)
             assert "wait for the pageserver" in watch(said)[0][0]
         finally:
-            cluster.chaos("resume", "pageserver")
+            project.cluster.chaos("resume", "pageserver")
         assert read.result(60) == [(30002,)]
     waits = "SELECT sum(waits) > 0, max(waiting_now) FROM ogel.waits WHERE waits_for = 'pageserver'"
     wait_until(lambda: watch(waits) == [(True, 0)], "nobody waits any more", 20)

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from harness.cluster import Cluster, pg_bin, pgbench, pgbench_invariants, wait_until
+from harness.cluster import NO_CACHES, Cluster, pg_bin, pgbench, pgbench_invariants, wait_until
+from harness.project import MakeProject, Project
 from harness.recorder import PendingCommit, Recorder
 
 
@@ -26,9 +27,9 @@ def test_pgbench_and_a_killed_compute(cluster: Cluster):
     recorder.check()
 
 
-def run_in_background(cluster: Cluster) -> subprocess.Popen:
+def run_in_background(project: Project) -> subprocess.Popen:
     """Until `finish`."""
-    command = [pg_bin("pgbench"), "-c", "4", "-j", "2", "-T", "600", cluster.url()]
+    command = [pg_bin("pgbench"), "-c", "4", "-j", "2", "-T", "600", project.url()]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
@@ -40,39 +41,41 @@ def finish(bench: subprocess.Popen) -> None:
     assert "number of failed transactions: 0 " in out, out
 
 
-def history(cluster: Cluster) -> int:
-    return cluster.sql("SELECT count(*) FROM pgbench_history")[0][0]
+def history(project: Project) -> int:
+    return project.sql("SELECT count(*) FROM pgbench_history")[0][0]
 
 
-def test_one_safekeeper_dies_unnoticed(cluster: Cluster):
-    pgbench(cluster, "-i", "-s", "2", "-q")
-    bench = run_in_background(cluster)
-    wait_until(lambda: history(cluster) > 50, "pgbench runs")
-    cluster.chaos("kill", "safekeeper-2")
-    before = history(cluster)
-    wait_until(lambda: history(cluster) > before + 50, "commits go on with two safekeepers")
-    cluster.chaos("resume", "safekeeper-2")
+def test_one_safekeeper_dies_unnoticed(make_isolated_project: MakeProject):
+    project = make_isolated_project(**NO_CACHES)
+    pgbench(project, "-i", "-s", "2", "-q")
+    bench = run_in_background(project)
+    wait_until(lambda: history(project) > 50, "pgbench runs")
+    project.cluster.chaos("kill", "safekeeper-2")
+    before = history(project)
+    wait_until(lambda: history(project) > before + 50, "commits go on with two safekeepers")
+    project.cluster.chaos("resume", "safekeeper-2")
     finish(bench)
-    pgbench_invariants(cluster)
+    pgbench_invariants(project)
 
-    path = cluster.timeline_path()
+    path = project.timeline_path()
     def caught_up() -> bool:
-        positions = [cluster.http(f"safekeeper-{n}", path)["flush_lsn"] for n in (1, 2, 3)]
+        positions = [project.cluster.http(f"safekeeper-{n}", path)["flush_lsn"] for n in (1, 2, 3)]
         return positions[0] == positions[1] == positions[2]
     wait_until(caught_up, "the safekeeper that was away has the same WAL again")
 
 
 @pytest.mark.slow
-def test_pageserver_restarts_unnoticed(cluster: Cluster):
-    pgbench(cluster, "-i", "-s", "2", "-q")
-    bench = run_in_background(cluster)
-    wait_until(lambda: history(cluster) > 50, "pgbench runs")
-    cluster.chaos("kill", "pageserver")
-    cluster.chaos("resume", "pageserver")
-    before = history(cluster)
-    wait_until(lambda: history(cluster) > before + 50, "clients go on after the pageserver's restart")
+def test_pageserver_restarts_unnoticed(make_isolated_project: MakeProject):
+    project = make_isolated_project(**NO_CACHES)
+    pgbench(project, "-i", "-s", "2", "-q")
+    bench = run_in_background(project)
+    wait_until(lambda: history(project) > 50, "pgbench runs")
+    project.cluster.chaos("kill", "pageserver")
+    project.cluster.chaos("resume", "pageserver")
+    before = history(project)
+    wait_until(lambda: history(project) > before + 50, "clients go on after the pageserver's restart")
     finish(bench)
-    pgbench_invariants(cluster)
+    pgbench_invariants(project)
 
 
 @pytest.mark.slow

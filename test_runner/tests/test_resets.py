@@ -11,79 +11,81 @@ from pathlib import Path
 import pytest
 
 from harness.api import Api
-from harness.cluster import Cluster
+from harness.cluster import NO_CACHES, Cluster, Database
 from harness.old_layout import old_config, remove_catalog
 from harness.preload import preloaded
+from harness.project import MakeProject
 
 
-def now(cluster: Cluster) -> str:
+def now(db: Database) -> str:
     """A moment after all that was committed, and before all that comes."""
     then = datetime.now(timezone.utc).isoformat()
-    cluster.sql("SELECT pg_sleep(0.001)")
+    db.sql("SELECT pg_sleep(0.001)")
     return then
 
 
-def values(cluster: Cluster, branch: str = "main") -> list[int]:
-    return [row[0] for row in cluster.sql("SELECT a FROM t ORDER BY a", branch=branch)]
+def values(db: Database, branch: str = "main") -> list[int]:
+    return [row[0] for row in db.sql("SELECT a FROM t ORDER BY a", branch=branch)]
 
 
-@pytest.fixture
-def two_rows(cluster: Cluster) -> tuple[Cluster, str, str]:
+def two_rows(db: Database) -> tuple[str, str]:
     """A table with a row 1, a moment, a row 2, another moment, and a row 3."""
-    cluster.sql("CREATE TABLE t (a int)")
-    cluster.sql("INSERT INTO t VALUES (1)")
-    first = now(cluster)
-    cluster.sql("INSERT INTO t VALUES (2)")
-    second = now(cluster)
-    cluster.sql("INSERT INTO t VALUES (3)")
-    return cluster, first, second
+    db.sql("CREATE TABLE t (a int)")
+    db.sql("INSERT INTO t VALUES (1)")
+    first = now(db)
+    db.sql("INSERT INTO t VALUES (2)")
+    second = now(db)
+    db.sql("INSERT INTO t VALUES (3)")
+    return first, second
 
 
-def test_a_reset_that_went_too_far_is_corrected_and_undone(two_rows):
-    cluster, first, second = two_rows
-    too_far = cluster.ogel("branch", "reset", "main", "--to", first)
-    assert values(cluster) == [1]
+def test_a_reset_that_went_too_far_is_corrected_and_undone(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    first, second = two_rows(project)
+    too_far = project.ogel("branch", "reset", "main", "--to", first)
+    assert values(project) == [1]
     newest = datetime.fromisoformat(too_far["newest_commit"])
     assert newest < datetime.fromisoformat(first) < newest + timedelta(minutes=1), "the answer tells what is in"
-    cluster.sql("INSERT INTO t VALUES (10)")
-    third = now(cluster)
+    project.sql("INSERT INTO t VALUES (10)")
+    third = now(project)
     # The moment lies in the state that was put aside; --at is the same as --to.
-    corrected = cluster.ogel("branch", "reset", "main", "--at", second)
-    assert values(cluster) == [1, 2] and corrected["from"] == too_far["kept_as"]
-    assert [values_at(cluster, at) for at in (first, second, third)] == ["1", "1 2", "1 10"], "what main was at each moment"
-    cluster.ogel("branch", "create", "then", "--at", third)
-    cluster.ogel("compute", "start", "then")
-    assert values(cluster, "then") == [1, 10]
+    corrected = project.ogel("branch", "reset", "main", "--at", second)
+    assert values(project) == [1, 2] and corrected["from"] == too_far["kept_as"]
+    assert [values_at(project, at) for at in (first, second, third)] == ["1", "1 2", "1 10"], "what main was at each moment"
+    project.ogel("branch", "create", "then", "--at", third)
+    project.ogel("compute", "start", "then")
+    assert values(project, "then") == [1, 10]
     # What the answer says undoes it, and the first one too.
-    cluster.ogel(*shlex.split(corrected["undo"])[1:])
-    assert values(cluster) == [1, 10]
-    cluster.ogel(*shlex.split(too_far["undo"])[1:])
-    assert values(cluster) == [1, 2, 3]
+    project.ogel(*shlex.split(corrected["undo"])[1:])
+    assert values(project) == [1, 10]
+    project.ogel(*shlex.split(too_far["undo"])[1:])
+    assert values(project) == [1, 2, 3]
 
 
-def values_at(cluster: Cluster, at: str) -> str:
-    done = cluster.run("psql", "main", "--at", at, "--", "-Atc", "SELECT string_agg(a::text, ' ' ORDER BY a) FROM t")
+def values_at(db: Database, at: str) -> str:
+    done = db.run("psql", "main", "--at", at, "--", "-Atc", "SELECT string_agg(a::text, ' ' ORDER BY a) FROM t")
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 
 
 @pytest.mark.slow
-def test_branches_of_a_branch_that_was_reset_follow_it(two_rows):
-    cluster, first, _ = two_rows
-    cluster.ogel("branch", "create", "dev")
-    cluster.ogel("branch", "reset", "main", "--to", first)
-    cluster.sql("INSERT INTO t VALUES (10)")
-    assert cluster.ogel("branch", "reset", "dev")["from"] == "main"
-    cluster.ogel("compute", "start", "dev")
-    assert values(cluster, "dev") == [1, 10]
-    branches = {branch["name"]: branch for branch in cluster.ogel("branch", "list")["branches"]}
+def test_branches_of_a_branch_that_was_reset_follow_it(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    first, _ = two_rows(project)
+    project.ogel("branch", "create", "dev")
+    project.ogel("branch", "reset", "main", "--to", first)
+    project.sql("INSERT INTO t VALUES (10)")
+    assert project.ogel("branch", "reset", "dev")["from"] == "main"
+    project.ogel("compute", "start", "dev")
+    assert values(project, "dev") == [1, 10]
+    branches = {branch["name"]: branch for branch in project.ogel("branch", "list")["branches"]}
     assert (branches["dev"]["resets_to"], branches["main-before-1"]["kept_from"]) == ("main", "main")
     assert branches["main"]["first_moment"] < first < branches["main"]["made_at"] < branches["dev"]["made_at"]
 
 
-def test_a_cluster_that_was_reset_by_an_early_version(two_rows):
+def test_a_cluster_that_was_reset_by_an_early_version(cluster: Cluster):
     """Its file does not tell which state was put aside for which branch."""
-    cluster, first, _ = two_rows
+    first, _ = two_rows(cluster)
     cluster.ogel("branch", "create", "dev")
     old_parent = next(branch["parent"] for branch in cluster.config()["branches"] if branch["name"] == "dev")
     cluster.ogel("branch", "reset", "main", "--to", first)
@@ -102,9 +104,9 @@ def test_a_cluster_that_was_reset_by_an_early_version(two_rows):
 
 
 @pytest.mark.slow
-def test_a_state_that_was_put_aside_can_be_deleted(two_rows):
+def test_a_state_that_was_put_aside_can_be_deleted(cluster: Cluster):
     """Its data stays as long as others read through it."""
-    cluster, first, _ = two_rows
+    first, _ = two_rows(cluster)
     cluster.ogel("branch", "create", "dev")
     cluster.ogel("compute", "start", "dev")
     cluster.sql("INSERT INTO t VALUES (4)", branch="dev")

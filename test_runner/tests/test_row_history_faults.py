@@ -22,6 +22,7 @@ import pytest
 from harness.aged_template import XIDS_PER_SEGMENT, AgedTemplate
 from harness.api import Api
 from harness.cluster import PG_MAJORS, Cluster, lsn, pg_bin, pgbench, pgbench_invariants, row, wait_until
+from harness.project import MakeProject
 from harness.row_history import Project, commit, position, rows
 from test_restore import store_pages
 
@@ -50,34 +51,36 @@ def test_r5_wal_that_a_restore_filled_in_requires_a_full_comparison(
 
 
 @pytest.mark.slow
-def test_a_merge_is_refused_if_its_base_is_lost(make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_merge_is_refused_if_its_base_is_lost(
+    make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The base of one branch expires, and a reset of the parent discards that of the other."""
     monkeypatch.setenv("OGEL_RETENTION_S", "0")
-    cluster = make_cluster().up()
+    project = make_isolated_project()
 
     def check_refusal(branch: str) -> None:
-        before = cluster.sql("TABLE t")
-        refused = cluster.run("branch", "merge", branch, "--yes")
+        before = project.sql("TABLE t")
+        refused = project.run("branch", "merge", branch, "--yes")
         assert (refused.returncode, "base of this merge" in refused.stderr) == (1, True), refused.stderr
-        assert cluster.sql("TABLE t") == before
+        assert project.sql("TABLE t") == before
 
-    cluster.sql("CREATE TABLE t (id int)")
-    timeline = cluster.ogel("branch", "create", "expired")["timeline"]
-    cluster.sql("INSERT INTO t VALUES (1)", branch="expired")
-    merged = cluster.ogel("branch", "merge", "expired", "--yes")["source_lsn"]
-    path = f"/v1/tenant/{cluster.config()['tenant']}/timeline/{timeline}"
+    project.sql("CREATE TABLE t (id int)")
+    project.ogel("branch", "create", "expired")
+    project.sql("INSERT INTO t VALUES (1)", branch="expired")
+    merged = project.ogel("branch", "merge", "expired", "--yes")["source_lsn"]
+    path = project.timeline_path("expired")
 
     def expire() -> bool:
-        cluster.sql("INSERT INTO t VALUES (2)", branch="expired")
-        cluster.http("pageserver", f"{path}/checkpoint", "POST")
-        return lsn(cluster.http("pageserver", f"{path}/gc", "POST")["cutoff"]) > lsn(merged)
+        project.sql("INSERT INTO t VALUES (2)", branch="expired")
+        project.cluster.http("pageserver", f"{path}/checkpoint", "POST")
+        return lsn(project.cluster.http("pageserver", f"{path}/gc", "POST")["cutoff"]) > lsn(merged)
 
     wait_until(expire, "the last merge is before the retained history")
     check_refusal("expired")
 
-    cluster.ogel("branch", "create", "later")
-    cluster.sql("INSERT INTO t VALUES (3)", branch="later")
-    cluster.ogel("branch", "reset", "main", "--from", "expired")
+    project.ogel("branch", "create", "later")
+    project.sql("INSERT INTO t VALUES (3)", branch="later")
+    project.ogel("branch", "reset", "main", "--from", "expired")
     check_refusal("later")
 
 

@@ -8,16 +8,12 @@ from typing import Callable, Iterator
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import NO_CACHES, Cluster, wait_until
 from harness.other_sessions import vacuum
+from harness.project import MakeProject
 from twin.servers import Stock
 
 HOWS = ("stop", "kill")
-
-
-def restart(cluster: Cluster, how: str) -> None:
-    cluster.ogel("compute", how, "main")
-    cluster.ogel("compute", "start", "main")
 
 
 def wal_position(cluster: Cluster) -> str:
@@ -37,24 +33,25 @@ def wait_for_save(cluster: Cluster, since: str) -> None:
     wait_until(saved, "statistics and free space are saved")
 
 
-def test_sequences_go_on_after_a_stop(cluster: Cluster):
+def test_sequences_go_on_after_a_stop(make_project: MakeProject):
     """Without gaps after a stop, as stock; after a kill with a gap of at most the 32 values that its WAL claims in advance, as stock after a crash."""
-    cluster.sql("CREATE SEQUENCE resident; CREATE SEQUENCE evicted INCREMENT 5; CREATE TABLE filler AS SELECT repeat('x', 700) FROM generate_series(1, 20000)")
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE SEQUENCE resident; CREATE SEQUENCE evicted INCREMENT 5; CREATE TABLE filler AS SELECT repeat('x', 700) FROM generate_series(1, 20000)")
     for _ in range(7):
-        cluster.sql("SELECT nextval('evicted')")
-    cluster.sql("SELECT count(*) FROM filler")  # 20 times shared_buffers
-    cluster.sql("CHECKPOINT")
+        project.sql("SELECT nextval('evicted')")
+    project.sql("SELECT count(*) FROM filler")  # 20 times shared_buffers
+    project.sql("CHECKPOINT")
     for _ in range(4):
-        cluster.sql("SELECT nextval('resident')")
-    restart(cluster, "stop")
-    assert cluster.sql("SELECT last_value, is_called FROM evicted") == [(31, True)]
-    assert cluster.sql("SELECT last_value, is_called, log_cnt FROM resident") == [(4, True, 0)]
-    assert cluster.sql("SELECT nextval('evicted'), nextval('resident')") == [(36, 5)]
-    restart(cluster, "kill")
-    evicted, resident = cluster.sql("SELECT nextval('evicted'), nextval('resident')")[0]
+        project.sql("SELECT nextval('resident')")
+    project.restart_compute("stop")
+    assert project.sql("SELECT last_value, is_called FROM evicted") == [(31, True)]
+    assert project.sql("SELECT last_value, is_called, log_cnt FROM resident") == [(4, True, 0)]
+    assert project.sql("SELECT nextval('evicted'), nextval('resident')") == [(36, 5)]
+    project.restart_compute("kill")
+    evicted, resident = project.sql("SELECT nextval('evicted'), nextval('resident')")[0]
     assert 36 < evicted <= 36 + 33 * 5 and 5 < resident <= 5 + 33, "never a value twice"
-    restart(cluster, "stop")
-    assert cluster.sql("SELECT nextval('evicted'), nextval('resident')") == [(evicted + 5, resident + 1)]
+    project.restart_compute("stop")
+    assert project.sql("SELECT nextval('evicted'), nextval('resident')") == [(evicted + 5, resident + 1)]
 
 
 def test_what_a_checkpoint_logged_can_be_read_at_once(cluster: Cluster):
@@ -81,11 +78,11 @@ def test_free_space_is_known_after_a_start(make_cluster: Callable[..., Cluster],
     size = cluster.sql("SELECT pg_relation_size('t')")
     if how == "kill":
         wait_for_save(cluster, since)
-    restart(cluster, how)
+    cluster.restart_compute(how)
     cluster.sql("INSERT INTO t SELECT i, repeat('y', 200) FROM generate_series(1, 19000) i")
     assert cluster.sql("SELECT pg_relation_size('t')") == size
     cluster.sql("DROP TABLE t")
-    restart(cluster, how)
+    cluster.restart_compute(how)
 
 
 @pytest.mark.parametrize("how", HOWS)
@@ -104,7 +101,7 @@ def test_statistics_are_kept(make_cluster: Callable[..., Cluster], how: str):
     assert before[0][:3] == (1000, 3000, 1000)
     if how == "kill":
         wait_for_save(cluster, wal_position(cluster))
-    restart(cluster, how)
+    cluster.restart_compute(how)
     assert cluster.sql(query) == before
     if how == "stop":  # stock, too, writes the file of pg_stat_statements only when it is stopped
         remarkable = "SELECT calls FROM pg_stat_statements WHERE query LIKE '%remarkable%' AND query NOT LIKE '%pg_stat_statements%'"
@@ -123,14 +120,13 @@ def test_the_supervisors_queries_are_not_among_the_users(make_cluster: Callable[
 
 
 @pytest.mark.slow
-def test_autovacuum_takes_up_what_an_earlier_compute_left(make_cluster: Callable[..., Cluster]):
-    cluster = make_cluster(autovacuum="off").up()
-    cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 3000) AS a")
-    cluster.sql("DELETE FROM t")
-    cluster.ogel("down")
-    cluster.settings.update(autovacuum="on", autovacuum_naptime="1s")
-    cluster.up()
-    wait_until(lambda: cluster.sql("SELECT autovacuum_count > 0 FROM pg_stat_user_tables WHERE relname = 't'") == [(True,)], "autovacuum comes")
+def test_autovacuum_takes_up_what_an_earlier_compute_left(make_project: MakeProject):
+    project = make_project(autovacuum="off")
+    project.sql("CREATE TABLE t AS SELECT generate_series(1, 3000) AS a")
+    project.sql("DELETE FROM t")
+    project.ogel("compute", "stop", "main")
+    project.ogel("compute", "start", "main", "--pg-setting=autovacuum=on", "--pg-setting=autovacuum_naptime=1s")
+    wait_until(lambda: project.sql("SELECT autovacuum_count > 0 FROM pg_stat_user_tables WHERE relname = 't'") == [(True,)], "autovacuum comes")
 
 
 @pytest.mark.slow
@@ -142,7 +138,7 @@ def test_the_first_client_after_a_start_decodes_what_was_committed(make_cluster:
     cluster.sql("INSERT INTO t VALUES (1), (2)")
     inserts = "SELECT count(*) FROM pg_logical_slot_peek_changes('s', NULL, NULL) WHERE data ~ 'INSERT'"
     for how in HOWS * 3:
-        restart(cluster, how)
+        cluster.restart_compute(how)
         assert cluster.sql(inserts) == [(2,)], f"after a {how}"
 
 
@@ -163,17 +159,17 @@ def test_slots_and_positions(make_cluster: Callable[..., Cluster]):
         return [row[0].split("[integer]:")[1] for row in rows if "INSERT" in row[0]]
 
     cluster.sql("INSERT INTO t VALUES (1), (2)")
-    restart(cluster, "stop")
+    cluster.restart_compute("stop")
     cluster.sql("INSERT INTO t VALUES (3)")
     assert changes() == ["1", "2", "3"], "from before and after the stop, nothing of ours among them"
-    restart(cluster, "stop")
+    cluster.restart_compute("stop")
     assert changes() == [], "a stop saves how far the consumer is"
     cluster.sql("INSERT INTO t VALUES (4)")
-    restart(cluster, "kill")
+    cluster.restart_compute("kill")
     cluster.sql("INSERT INTO t VALUES (5)")
     assert changes()[-2:] == ["4", "5"], "after a kill, as after a crash of stock, a consumer may get again what it had"
     cluster.sql("SELECT pg_drop_replication_slot('s'), pg_drop_replication_slot('p')")
-    restart(cluster, "kill")
+    cluster.restart_compute("kill")
     assert cluster.sql(names) == []
 
 
@@ -266,7 +262,7 @@ def test_a_slot_starts_over_amid_running_transactions(make_cluster: Callable[...
     cluster.sql("BEGIN; ALTER TABLE t ADD b int DEFAULT 7; INSERT INTO t VALUES (20); COMMIT")
     cluster.sql("VACUUM FULL pg_class")
     cluster.sql("INSERT INTO t VALUES (21)")
-    restart(cluster, "kill")
+    cluster.restart_compute("kill")
     cluster.sql("INSERT INTO t VALUES (22)")
     got = " ".join(row[0] for row in cluster.sql(take))
     assert "using saved snapshot" in (cluster.dir / "compute-main" / "postgres.log").read_text().split("ready to accept connections")[-1]
@@ -319,27 +315,26 @@ class Inserter:
         assert not self._thread.is_alive()
 
 
-def test_a_stock_subscriber_misses_nothing_and_gets_nothing_twice(make_cluster: Callable[..., Cluster], stock: Stock):
-    cluster = make_cluster(wal_level="logical", shared_buffers="1MB").up()
-    cluster.sql("CREATE TABLE t (id int PRIMARY KEY, position bigint); CREATE SEQUENCE positions; CREATE PUBLICATION pub FOR TABLE t")
+def test_a_stock_subscriber_misses_nothing_and_gets_nothing_twice(make_project: MakeProject, stock: Stock):
+    project = make_project(wal_level="logical", shared_buffers="1MB")
+    project.sql("CREATE TABLE t (id int PRIMARY KEY, position bigint); CREATE SEQUENCE positions; CREATE PUBLICATION pub FOR TABLE t")
     there = psycopg.connect(stock.conninfo("postgres"), autocommit=True)
     # No unique index: a change that came twice would be there twice.
     there.execute("CREATE TABLE t (id int, position bigint)")
-    port = cluster.config()["branches"][0]["sql_port"]
-    there.execute(f"CREATE SUBSCRIPTION sub CONNECTION 'host=127.0.0.1 port={port} user=postgres dbname=postgres' PUBLICATION pub")
-    writer = Inserter(cluster.connect)
+    there.execute(f"CREATE SUBSCRIPTION sub CONNECTION '{project.url()}' PUBLICATION pub")
+    writer = Inserter(project.connect)
     for how in ("kill", "stop", "kill", "stop"):
         writer.more()
-        restart(cluster, how)
+        project.restart_compute(how)
     writer.more()
     writer.stop()
-    ours = cluster.sql("SELECT id, position FROM t ORDER BY id")
+    ours = project.sql("SELECT id, position FROM t ORDER BY id")
     assert set(writer.acknowledged) <= {row[0] for row in ours}
     theirs = lambda: there.execute("SELECT id, position FROM t ORDER BY id").fetchall()  # noqa: E731
     wait_until(lambda: len(theirs()) >= len(ours), "the subscriber has all rows", timeout_s=90)
     assert theirs() == ours
     there.execute("DROP SUBSCRIPTION sub")
-    assert cluster.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'sub'") == [(0,)]
+    assert project.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'sub'") == [(0,)]
 
 
 def test_our_subscriber_misses_nothing_and_gets_nothing_twice(make_cluster: Callable[..., Cluster], stock: Stock):
@@ -357,7 +352,7 @@ def test_our_subscriber_misses_nothing_and_gets_nothing_twice(make_cluster: Call
     for how in ("kill", "stop", "kill"):
         before = cluster.sql("SELECT count(*) FROM t")[0][0]
         wait_until(lambda: cluster.sql("SELECT count(*) FROM t")[0][0] > before + 50, "changes arrive")
-        restart(cluster, how)
+        cluster.restart_compute(how)
     writer.more()
     writer.stop()
     with psycopg.connect(stock.conninfo("postgres"), autocommit=True) as there:
@@ -367,13 +362,13 @@ def test_our_subscriber_misses_nothing_and_gets_nothing_twice(make_cluster: Call
     assert ours() == theirs
 
 
-def test_a_branch_has_its_parents_statistics_and_not_its_slots(make_cluster: Callable[..., Cluster]):
-    cluster = make_cluster(wal_level="logical").up()
-    cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
-    cluster.sql("SELECT pg_create_logical_replication_slot('s', 'test_decoding')")
-    restart(cluster, "stop")
-    cluster.ogel("branch", "create", "other")
-    cluster.ogel("compute", "start", "other")
-    assert cluster.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 's'", branch="other") == [(0,)]
-    assert cluster.sql("SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'", branch="other") == [(100,)]
-    assert cluster.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 's'") == [(1,)]
+def test_a_branch_has_its_parents_statistics_and_not_its_slots(make_project: MakeProject):
+    project = make_project(wal_level="logical")
+    project.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    project.sql("SELECT pg_create_logical_replication_slot('s', 'test_decoding')")
+    project.restart_compute("stop")
+    project.ogel("branch", "create", "other")
+    project.ogel("compute", "start", "other")
+    assert project.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 's'", branch="other") == [(0,)]
+    assert project.sql("SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 't'", branch="other") == [(100,)]
+    assert project.sql("SELECT count(*) FROM pg_replication_slots WHERE slot_name = 's'") == [(1,)]

@@ -10,6 +10,7 @@ import pytest
 from harness.cluster import Cluster, freeze, wait_until
 from harness.consumers import Publisher, Recvlogical
 from harness.major_upgrade import OLD, upgrade
+from harness.project import Project
 
 SEQUENCES = """CREATE UNLOGGED SEQUENCE used; CREATE UNLOGGED SEQUENCE unused; CREATE UNLOGGED SEQUENCE moved;
     CREATE UNLOGGED SEQUENCE dropped; CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY);
@@ -24,11 +25,10 @@ def cluster(module_cluster: Cluster) -> Cluster:
     return module_cluster.up("--pg-setting=wal_level=logical")
 
 
-def test_unlogged_sequences_survive_a_clean_stop(cluster: Cluster) -> None:
-    cluster.sql(SEQUENCES)
-    cluster.ogel("compute", "stop", "main")
-    cluster.ogel("compute", "start", "main")
-    assert cluster.sql(NEXT) == [(2, 1, 50, 8)]
+def test_unlogged_sequences_survive_a_clean_stop(project: Project) -> None:
+    project.sql(SEQUENCES)
+    project.restart_compute("stop")
+    assert project.sql(NEXT) == [(2, 1, 50, 8)]
 
 
 @pytest.mark.slow

@@ -11,23 +11,25 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from harness.cluster import ROOT, RELEASE, Cluster, pg_bin
+from harness.cluster import NO_CACHES, RELEASE, ROOT, Cluster, pg_bin
+from harness.project import MakeProject, Project
 
 
-def permanent_relation_files(cluster: Cluster) -> list[str]:
+def permanent_relation_files(project: Project) -> list[str]:
     """Relation files on the compute's disk that are neither temporary (t<n>_<n>) nor of an unlogged relation."""
     found = []
-    for base in list(cluster.dir.glob("compute-main/**/base")) + list(cluster.dir.glob("compute-main/**/global")):
+    for base in list(project.compute_dir().glob("**/base")) + list(project.compute_dir().glob("**/global")):
         for path in base.rglob("*"):
             if path.is_file() and path.name[0].isdigit():
                 found.append(path)
-    unlogged = {row[0] for row in cluster.sql("SELECT pg_relation_filenode(oid)::text FROM pg_class WHERE relpersistence = 'u'")}
+    unlogged = {row[0] for row in project.sql("SELECT pg_relation_filenode(oid)::text FROM pg_class WHERE relpersistence = 'u'")}
     return [str(path) for path in found if path.name.split("_")[0].split(".")[0] not in unlogged]
 
 
 @pytest.mark.slow
-def test_tables_larger_than_all_caches(cluster: Cluster):
-    with cluster.connect() as connection:
+def test_tables_larger_than_all_caches(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    with project.connect() as connection:
         connection.execute("CREATE TABLE t (id int PRIMARY KEY, grp int, pad text)")
         connection.execute("INSERT INTO t SELECT i, i % 100, repeat(md5(i::text), 8) FROM generate_series(1, 100000) i")
         connection.execute("CREATE INDEX t_grp ON t (grp)")
@@ -46,7 +48,7 @@ def test_tables_larger_than_all_caches(cluster: Cluster):
         connection.execute("CREATE UNLOGGED TABLE u AS SELECT 1 AS a")
         connection.execute("CREATE TEMP TABLE tmp AS SELECT 1 AS a")
         connection.execute("CHECKPOINT")
-        assert permanent_relation_files(cluster) == []
+        assert permanent_relation_files(project) == []
 
 
 def test_data_survives_stop_kill_and_down(cluster: Cluster):
@@ -64,15 +66,15 @@ def test_data_survives_stop_kill_and_down(cluster: Cluster):
         assert cluster.sql(check) == [(20000, 20000)]
 
 
-def test_unlogged_tables_are_empty_after_a_restart(cluster: Cluster):
+def test_unlogged_tables_are_empty_after_a_restart(make_project: MakeProject):
     """H19: the init forks come with the basebackup."""
-    cluster.sql("CREATE UNLOGGED TABLE u (a int PRIMARY KEY)")
-    cluster.sql("INSERT INTO u SELECT generate_series(1, 1000)")
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
-    assert cluster.sql("SELECT count(*) FROM u") == [(0,)]
-    cluster.sql("INSERT INTO u VALUES (1)")
-    assert cluster.sql("SELECT a FROM u WHERE a = 1") == [(1,)]
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE UNLOGGED TABLE u (a int PRIMARY KEY)")
+    project.sql("INSERT INTO u SELECT generate_series(1, 1000)")
+    project.restart_compute("kill")
+    assert project.sql("SELECT count(*) FROM u") == [(0,)]
+    project.sql("INSERT INTO u VALUES (1)")
+    assert project.sql("SELECT a FROM u WHERE a = 1") == [(1,)]
 
 
 def test_indexes_of_unlogged_tables_can_be_used_after_a_crash(cluster: Cluster):
@@ -97,41 +99,38 @@ def test_indexes_of_unlogged_tables_can_be_used_after_a_crash(cluster: Cluster):
                 assert connection.execute(f"SELECT a FROM u WHERE {condition}").fetchall() == [(700,)], (change, condition)
 
 
-def test_prepared_transactions_survive(cluster: Cluster):
-    cluster.ogel("down")
-    cluster.settings["max_prepared_transactions"] = "5"
-    cluster.up()
-    cluster.sql("CREATE TABLE p (a int)")
-    with cluster.connect() as connection:
+def test_prepared_transactions_survive(make_project: MakeProject):
+    project = make_project(**NO_CACHES, max_prepared_transactions="5")
+    project.sql("CREATE TABLE p (a int)")
+    with project.connect() as connection:
         connection.execute("BEGIN")
         connection.execute("INSERT INTO p VALUES (1)")
         connection.execute("PREPARE TRANSACTION 'one'")
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
-    assert cluster.sql("SELECT gid FROM pg_prepared_xacts") == [("one",)]
-    cluster.sql("COMMIT PREPARED 'one'")
-    assert cluster.sql("SELECT a FROM p") == [(1,)]
+    project.restart_compute("kill")
+    assert project.sql("SELECT gid FROM pg_prepared_xacts") == [("one",)]
+    project.sql("COMMIT PREPARED 'one'")
+    assert project.sql("SELECT a FROM p") == [(1,)]
 
 
 @pytest.mark.slow
-def test_databases_are_created_and_dropped(cluster: Cluster):
-    cluster.sql("CREATE DATABASE other")
-    other = cluster.url()[: -len("postgres")] + "other"
+def test_databases_are_created_and_dropped(make_project: MakeProject):
+    project = make_project(**NO_CACHES)
+    project.sql("CREATE DATABASE other")
+    other = project.url().removesuffix(project.name) + "other"
     subprocess.run([pg_bin("psql"), other, "-qc", "CREATE TABLE x AS SELECT 7 AS a"], check=True)
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
+    project.restart_compute("kill")
     done = subprocess.run([pg_bin("psql"), other, "-Atc", "SELECT a FROM x"], check=True, capture_output=True, text=True)
     assert done.stdout.strip() == "7"
-    assert cluster.sql("SELECT pg_database_size('other') > 5000000") == [(True,)]
-    cluster.sql("DROP DATABASE other")
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
-    assert cluster.sql("SELECT count(*) FROM pg_database WHERE datname = 'other'") == [(0,)]
+    assert project.sql("SELECT pg_database_size('other') > 5000000") == [(True,)]
+    project.sql("DROP DATABASE other")
+    project.restart_compute("kill")
+    assert project.sql("SELECT count(*) FROM pg_database WHERE datname = 'other'") == [(0,)]
 
 
-def test_own_rows_stay_visible_while_pages_travel(cluster: Cluster):
+def test_own_rows_stay_visible_while_pages_travel(make_project: MakeProject):
     """A page rebuilt from WAL in the middle of a transaction knows each row's command id."""
-    with cluster.connect(autocommit=False) as connection:
+    project = make_project(**NO_CACHES)
+    with project.connect(autocommit=False) as connection:
         connection.execute("CREATE TABLE c (a int, pad text)")
         connection.execute("INSERT INTO c SELECT i, repeat('x', 500) FROM generate_series(1, 20000) i")
         connection.execute("DECLARE cur CURSOR FOR SELECT count(*) FROM c")

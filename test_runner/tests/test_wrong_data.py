@@ -8,8 +8,9 @@ from typing import Any, Callable, Iterator
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import NO_CACHES, Cluster, Database, wait_until
 from harness.other_sessions import wait_for_older_snapshots
+from harness.project import MakeProject
 
 BY_INDEX = "SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off"
 
@@ -46,8 +47,8 @@ def value(connection: psycopg.Connection, query: str, *params: Any) -> Any:
     return row[0]
 
 
-def database(cluster: Cluster, name: str, branch: str = "main") -> psycopg.Connection:
-    return cluster.connect(branch, dbname=name)
+def database(db: Database, name: str, branch: str = "main") -> psycopg.Connection:
+    return db.connect(branch, dbname=name)
 
 
 def test_a_cancelled_split_leaves_no_page_that_vacuum_stumbles_over(roomy: Cluster):
@@ -151,24 +152,25 @@ def test_vacuum_follows_a_page_that_splits_under_it(roomy: Cluster, background: 
         assert writer.execute(found).fetchone() == (0, None, None), "times, asked for, got"
 
 
-def test_copied_sequences_give_no_value_twice(cluster: Cluster):
+def test_copied_sequences_give_no_value_twice(make_project: MakeProject):
     """A copy by CREATE DATABASE and one by SET LOGGED, each used once before a branch is made."""
-    with cluster.connect() as connection:
+    project = make_project(**NO_CACHES)
+    with project.connect() as connection:
         connection.execute("CREATE UNLOGGED SEQUENCE made_logged; CREATE SEQUENCE original")
         connection.execute("SELECT nextval('made_logged'), nextval('original') FROM generate_series(1, 10)")
         connection.execute("ALTER SEQUENCE made_logged SET LOGGED")
-        connection.execute("CREATE DATABASE copy TEMPLATE postgres")
+        connection.execute(f"CREATE DATABASE copy TEMPLATE {project.name}")
         assert value(connection, "SELECT nextval('made_logged')") == 11
-    with database(cluster, "copy") as connection:
+    with database(project, "copy") as connection:
         assert value(connection, "SELECT nextval('original')") == 11
         assert value(connection, "SELECT nextval('made_logged')") == 11
-    cluster.ogel("branch", "create", "b")
-    cluster.ogel("compute", "start", "b")
-    for name in ("postgres", "copy"):
-        with database(cluster, name, "b") as connection:
+    project.ogel("branch", "create", "b")
+    project.ogel("compute", "start", "b")
+    for name in (project.name, "copy"):
+        with database(project, name, "b") as connection:
             made_logged, original = connection.execute("SELECT nextval('made_logged'), nextval('original')").fetchone() or (0, 0)
             assert 11 < made_logged <= 44 and 10 < original <= 44, name
-            assert name == "postgres" or original > 11
+            assert name == project.name or original > 11
 
 
 def test_a_copied_database_has_its_unlogged_tables_and_its_maps(cluster: Cluster):
