@@ -59,7 +59,7 @@ pub struct Machines {
     /// Computes that get a client after the host has last counted none.
     pub late_clients: Mutex<BTreeSet<String>>,
     /// Computes whose next suspension succeeds, but gets no usable response.
-    pub lost_responses: Mutex<BTreeSet<String>>,
+    pub unanswered: Mutex<BTreeSet<String>>,
     /// Computes that cannot be stopped.
     pub stuck: Mutex<BTreeSet<String>>,
     /// What PostgreSQL has, by compute.
@@ -172,8 +172,7 @@ async fn host(
         ("POST", ["v1", "computes", id, "suspend"]) if !is_older => {
             let stopped = !machines.late_clients.lock().contains(*id);
             running.retain(|other, _| !stopped || other != id);
-            let response = (!machines.lost_responses.lock().remove(*id)).then(|| json!({ "stopped": stopped }));
-            Ok(Json(response).into_response())
+            Ok(Json(json!({ "stopped": (!machines.unanswered.lock().remove(*id)).then_some(stopped) })).into_response())
         }
         ("DELETE", ["v1", "computes", id]) => {
             Ok(Json(json!({ "stopped": running.remove(*id).is_some() })).into_response())

@@ -80,7 +80,8 @@ pub struct ImportCutover {
     /// Do not compare the contents of the tables. The result lists them as not verified.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skip_checksums: bool,
-    /// Maximum rate at which each server is read for the checksums, in MB per second. Defaults to 100.
+    /// Maximum rate at which each server is read for the checksums, in MB per second. By default, the source is read
+    /// for half of the time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum_mb_per_s: Option<u32>,
 }

@@ -223,7 +223,7 @@ mod tests {
         let world = World::new().await;
         world.enter("ep").await;
         world.core.waker.wake("ep").await.expect("it runs");
-        world.machines.lost_responses.lock().insert("ep".into());
+        world.machines.unanswered.lock().insert("ep".into());
         SuspendIdle::new(&world.core).fall_asleep("ep", Timestamp::now(), None, true).await.expect("nothing fails");
         assert!(!world.endpoint("ep").await.is_awake);
     }
