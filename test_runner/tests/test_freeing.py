@@ -49,8 +49,9 @@ def test_a_dropped_table_is_freed_while_a_few_rows_are_updated(
     with cluster.connect() as connection:
 
         def is_freed() -> bool:
-            connection.execute("UPDATE heartbeat SET v = sha512(random()::text::bytea)")
+            # At a higher rate, the history of these rows would be as large as the table.
+            connection.execute("UPDATE heartbeat SET v = sha512(random()::text::bytea); SELECT pg_sleep(0.2)")
             return layer_bytes(cluster) < TABLE_BYTES
 
         connection.execute("DROP TABLE t")
-        wait_until(is_freed, "the table is freed", 200)
+        wait_until(is_freed, "the table is freed", 220)

@@ -365,7 +365,7 @@ def test_a_source_behind_a_proxy_can_be_reopened(ogel: Cluster) -> None:
     sql(owner, "CREATE DATABASE moved")
     url = f"{owner.rpartition('/')[0]}/moved"
     sql(url, ACCOUNT)
-    assert run_import(ogel, url, "-p", "new")[0] == 0
+    assert run_import(ogel, url, "-p", "new")[1]["progress"]["state"] == "ready"
     notes = run_import(ogel, "cutover", "-p", "new", "--yes")[1]["progress"]["notes"]
     (undo,) = [one for note in notes for one in note["objects"] if one.startswith("ALTER DATABASE")]
     sql(owner, undo)
