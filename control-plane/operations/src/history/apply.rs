@@ -303,7 +303,10 @@ impl<'a> Writer<'a> {
         };
         self.enter("");
         self.connection.execute(&format!("{BEGIN} {}", locks::set_timeout(LOCK_TIMEOUT))).await?;
-        ledger::record(self.connection, self.change, self.relations.as_deref()).await?;
+        let Change { entries, reversal, merged_undos, .. } = self.change;
+        let relations = self.relations.as_deref();
+        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, relations };
+        ledger::record(self.connection, update).await?;
         self.check_objects().await?;
         if self.report.outcome == ApplyOutcome::Conflicts {
             return Ok(());

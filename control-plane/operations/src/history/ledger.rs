@@ -1,12 +1,20 @@
 //! Reads and writes the record of undos and merges.
 
 use control_plane_catalog::problem::Problem;
-use row_history::ledger::{self, Entry, Ledger, Stamp, Storage};
+use row_history::ledger::{self, Entry, Ledger, Operation, Reversal, Stamp, Storage};
 
-use super::{
-    apply::Change,
-    connection::{Connection, Failure},
-};
+use super::connection::{Connection, Failure};
+
+/// What an undo or a merge adds to the ledger.
+pub(super) struct Update<'a> {
+    pub operation: Operation,
+    /// The ledger from which the differences were derived.
+    pub entries: &'a [Entry],
+    pub reversal: &'a Reversal,
+    pub merged_undos: &'a [Entry],
+    /// `None` if the change covers all tables.
+    pub relations: Option<&'a [String]>,
+}
 
 async fn load(connection: &mut Connection) -> Result<(Ledger, Storage), Failure> {
     let storage: Storage = connection.json(&Storage::query()).await?;
@@ -25,22 +33,18 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Ledger, Failure>
     Ok(load(connection).await?.0)
 }
 
-/// R13: the ledger must still have the `entries` from which the differences were derived. `relations` is `None` if the
-/// change covers all tables.
-pub(super) async fn record(
-    connection: &mut Connection,
-    Change { operation, entries, reversal, merged_undos, .. }: &Change<'_>,
-    relations: Option<&[String]>,
-) -> Result<(), Failure> {
+/// R13: the ledger must still have the entries from which the differences were derived.
+pub(super) async fn record(connection: &mut Connection, update: Update<'_>) -> Result<(), Failure> {
+    let Update { operation, entries, reversal, merged_undos, relations } = update;
     connection.execute(ledger::LOCK).await?;
     let (mut ledger, storage) = load(connection).await?;
-    if ledger.of(*operation) != *entries {
+    if ledger.of(operation) != entries {
         let message = "another undo or merge has just committed, so nothing was changed; hint: try again";
         return Err(Problem::rule(message).into());
     }
     ledger.reverse(reversal)?;
     let stamp: Stamp = connection.json(ledger::STAMP).await?;
-    ledger.record(*operation, relations, &stamp);
+    ledger.record(operation, relations, &stamp);
     ledger.record_merged(merged_undos, &stamp);
     let json = serde_json::to_string(&ledger).map_err(Problem::internal)?;
     connection.execute(&storage.write(&json)?).await.map(drop)
