@@ -15,7 +15,7 @@ use control_plane_core::{
     endpoints::SettingsOf,
     projects::restrictions::{self, Restricted},
 };
-use diffy::DiffOptions;
+use control_plane_operations::history::schema_diff;
 use jiff::Timestamp;
 use ogel_api::{
     deleted::HowToDelete,
@@ -312,9 +312,7 @@ async fn compare_schema(
     let diff = run_to_completion(async move {
         let before = parts.point_in_time.schema(&project, &base, &asked.db_name, then).await?;
         let after = parts.point_in_time.schema(&project, &id, &asked.db_name, now).await?;
-        let mut options = DiffOptions::new();
-        options.set_original_filename(base).set_modified_filename(id);
-        Ok(if before == after { String::new() } else { options.create_patch(&before, &after).to_string() })
+        Ok(schema_diff::unified((&base, &before), (&id, &after)))
     });
     Ok(Json(SchemaDiff { diff: diff.await? }))
 }

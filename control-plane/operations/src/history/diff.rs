@@ -1,7 +1,6 @@
 //! The differences between two states, of one transaction, or of a merge.
 
 use control_plane_catalog::{find, problem::Problem};
-use diffy::DiffOptions;
 use futures::try_join;
 use ogel_api::history::{ApplyRequest, DiffReport, DiffRequest, HistoryLine};
 use row_history::pairing::Purpose;
@@ -9,6 +8,7 @@ use row_history::pairing::Purpose;
 use super::{
     compare::{Compare, Differences},
     output::Output,
+    schema_diff,
     states::{Request, State},
 };
 
@@ -51,11 +51,7 @@ impl Request {
         if differences.may_differ_in_schema && self.is_whole() {
             output.progress("comparing the schemas".to_owned()).await;
             let [before, after] = self.schemas([&mut old, &mut new], [None, None]).await?;
-            if before.common != after.common {
-                let mut options = DiffOptions::new();
-                options.set_original_filename("old").set_modified_filename("new");
-                schema = options.create_patch(&before.common, &after.common).to_string();
-            }
+            schema = schema_diff::unified(("old", &before.common), ("new", &after.common));
         }
         let (from_lsn, lsn) = (old.session.look.lsn, new.session.look.lsn);
         drop(old);

@@ -20,6 +20,7 @@ mod locks;
 mod merge;
 mod output;
 mod restored;
+pub mod schema_diff;
 mod states;
 mod undo;
 
