@@ -76,8 +76,8 @@ def restore_volumes(project: ComposeProject, repository: dict[str, str]) -> None
     settings = "\n".join(f"{name}={value}" for name, value in (repository | {"OGEL_KEY": OPERATOR_KEY}).items())
     (project.folder / ".env").write_text((ROOT / ".env.example").read_text() + settings)
     runbooks.execute("compose-restore", project.env | {"COMPOSE_PROJECT_NAME": project.name}, project.folder)
-    command = ["exec", project.compose_id("control-plane"), "ogel", "role", "password", "postgres", "--new"]
-    wait_until(lambda: project.engine.run(*command, check=False).returncode == 0, "postgres has a password")
+    query = ["exec", project.compose_id("control-plane"), "ogel", "psql", "--", "-wc", "SELECT"]
+    wait_until(lambda: project.engine.run(*query, check=False).returncode == 0, "main accepts connections")
 
 
 def test_backups_of_a_local_cluster_and_of_compose_are_restored_into_compose(

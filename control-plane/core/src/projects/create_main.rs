@@ -115,7 +115,8 @@ impl CreateMain {
         });
         let (project, endpoint, has_new_settings) = found.await?;
         let mut role = self.superuser(&endpoint.branch).await?;
-        if role.is_none() || has_new_settings && endpoint.is_awake {
+        // A restored local project lists its superuser without a password. A start reads the actual roles.
+        if role.as_ref().is_none_or(|role| role.verifier.is_none()) || has_new_settings && endpoint.is_awake {
             let _guard = self.locks.take(&project).await;
             self.starter.start(&project, &endpoint.id, ComputeReason::Created.text()).await?;
             role = self.superuser(&endpoint.branch).await?;
