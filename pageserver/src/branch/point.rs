@@ -129,9 +129,16 @@ pub async fn resolve(pageserver: &Pageserver, timeline: InUse, point: Point) -> 
 /// Waits until everything that was acknowledged before the call is ingested. Returns how far that is at least.
 pub async fn catch_up(pageserver: &Pageserver, timeline: &Timeline) -> Result<Lsn, PointError> {
     let bound = acknowledged_bound(pageserver.safekeepers(), timeline.tenant, timeline.id).await?;
-    // Nobody's term: a compute's fence does not concern who asks here.
-    timeline.wait_for(bound, Term(u64::MAX), INGEST_TIMEOUT, &pageserver.shutdown).await?;
-    Ok(timeline.last_record_lsn())
+    let deadline = tokio::time::Instant::now() + pageserver.wait_lsn_timeout;
+    loop {
+        let before = timeline.last_record_lsn();
+        // Nobody's term: a compute's fence does not concern who asks here.
+        match timeline.wait_for(bound, Term(u64::MAX), INGEST_TIMEOUT, &pageserver.shutdown).await {
+            // A backlog that shrinks, as after a bulk write, is not an outage.
+            Err(WaitError::TimedOut { reached, .. }) if reached > before && tokio::time::Instant::now() < deadline => {}
+            waited => return Ok(waited.map(|()| timeline.last_record_lsn())?),
+        }
+    }
 }
 
 /// The position of a time in what is ingested. Blocks.
