@@ -71,6 +71,7 @@ def test_project_and_branch_are_options_everywhere(cluster: Cluster, monkeypatch
     }.items():
         done = cluster.run(*line.split(), "TABLE t")
         assert done.stdout == f"{expected}\n", done
+    assert cluster.run("-p", "shop", "branch", "-p", "main", "list").returncode == 2
     url = cluster.ogel("url", "dev", "-p", "shop")
     assert cluster.ogel("url", "-b", "dev", "-p", "shop") == cluster.ogel("--project=shop", "-bdev", "url") == url
     assert cluster.ogel("compute", "-p", "shop", "--branch", "dev", "status")["branch"] == "dev"

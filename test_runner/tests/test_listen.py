@@ -226,3 +226,13 @@ def test_a_failover_keeps_the_address_of_the_follower_and_not_that_of_the_origin
     url = follower.ogel("url", "-p", "shop")["connection_string"]
     assert f"@{second}/" in url
     assert rows(url, "DELETE FROM t RETURNING note") == [(SECRET,)]
+
+
+@pytest.mark.slow
+def test_a_restore_warns_that_it_drops_the_password_requirement(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    repository = back_up(make_cluster(), tmp_path, "--public-name=localhost")
+    for options, warns in ([], True), (["--public-name=localhost"], False):
+        done = make_cluster().run(
+            "restore", repository, "--port=0", f"--passwords-key={tmp_path}/passwords.key", *options
+        )
+        assert (done.returncode, "OGEL_AUTH=" in done.stderr) == (0, warns), done.stderr

@@ -80,8 +80,10 @@ fn move_to_subcommand(root: &Command, words: Vec<OsString>) -> (Vec<OsString>, V
                 command = sub;
                 1
             }
+            // A repeated option moves too, because clap refuses a repetition only within one subcommand.
             (_, Some((selector, value)))
-                if command.get_arguments().all(|arg| arg.get_long() != Some(selector.long)) =>
+                if command.get_arguments().all(|arg| arg.get_long() != Some(selector.long))
+                    || moved.contains(&OsString::from(format!("--{}", selector.long))) =>
             {
                 rest.next();
                 moved.push(OsString::from(format!("--{}", selector.long)));

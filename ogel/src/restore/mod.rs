@@ -197,6 +197,11 @@ async fn serve(
         fs::remove_file(Attempt::path(layout))?;
     }
     remove_folder(&layout.restoring())?;
+    let cluster = Cluster::load_existing(layout)?;
+    if !(args.no_compute || cluster.listen.is_set() || cluster.environment().asks_for_passwords()) {
+        say("warning: the direct ports on 127.0.0.1 require no password, even if those of the original cluster did; \
+             hint: to require one, run `ogel restart` with --listen or OGEL_AUTH=scram-sha-256");
+    }
     let mut words = args.words_of_up();
     words.extend(args.no_compute.then(|| "--no-compute".to_owned()));
     let mut started = programs.ogel(&words).await;
