@@ -7,8 +7,7 @@ mod trust;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail, ensure};
-use object_store_http::{Client as Http, RequestBuilder, Response, header::CONTENT_TYPE};
-use reqwest::{Method, StatusCode, Url};
+use reqwest::{Client as Http, Method, RequestBuilder, Response, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::Value;
 
 use crate::{
@@ -235,7 +234,7 @@ impl Api {
     }
 
     /// Why nobody has answered, and what to do.
-    fn unreached(&self, error: object_store_http::Error) -> anyhow::Error {
+    fn unreached(&self, error: reqwest::Error) -> anyhow::Error {
         let (root, error) = (self.root(), error.without_url());
         if let Some(shown) = self.trust.refused() {
             return Distrust { root: root.to_owned(), was_known: self.trust.knows_one(), shown }.into();

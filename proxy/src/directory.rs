@@ -113,7 +113,7 @@ impl Directory {
         let http = Mutex::new(Arc::new(Http::new(&key)?));
         let asker = Arc::new(Asker { key, planes: ControlPlanes::follow(addresses)?, http });
         // For each part: an answer may last as long as somebody looks at the past.
-        let http = reqwest::Client::builder().no_proxy().read_timeout(REQUEST_TIMEOUT).build()?;
+        let http = ogel_service::http_client::internal().read_timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { asker, http, known: Cache::new(REMEMBERED), waking: Arc::default() })
     }
 

@@ -206,7 +206,7 @@ async fn deleted_wal_is_deleted_everywhere() {
     it.push(&mut proposer, 10).await;
     it.node.wait_state(timeline(1), "backup_lsn", it.finished()).await;
     let url = format!("http://{}/v1/tenant/{}/timeline/{}", it.node.http, tenant(), timeline(1));
-    let deleted = reqwest::Client::new().delete(url).send().await.unwrap();
+    let deleted = crate::node::http_client().delete(url).send().await.unwrap();
     assert_eq!(deleted.status(), 200);
     assert_eq!(fs::read_dir(it.objects("wal")).map_or(0, Iterator::count), 0);
 }

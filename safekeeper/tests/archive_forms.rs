@@ -112,7 +112,7 @@ async fn an_archive_of_both_forms_reads_as_one() {
     assert!(it.object(last).exists() && !it.raw_object(last).exists());
 
     let url = format!("http://{}/v1/tenant/{}/timeline/{}", it.node.http, tenant(), timeline(1));
-    assert_eq!(reqwest::Client::new().delete(url).send().await.unwrap().status(), 200);
+    assert_eq!(crate::node::http_client().delete(url).send().await.unwrap().status(), 200);
     assert_eq!(names(it.objects("wal")), [""; 0], "both forms are deleted");
 }
 

@@ -44,7 +44,12 @@ async fn spawn(folder: &Path) -> Process {
         .unwrap();
     let process = Process { child, pg, http };
     let ready = async {
-        while !reqwest::get(format!("http://{}/readyz", process.http)).await.is_ok_and(|r| r.status().is_success()) {
+        while !node::http_client()
+            .get(format!("http://{}/readyz", process.http))
+            .send()
+            .await
+            .is_ok_and(|r| r.status().is_success())
+        {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -53,7 +58,7 @@ async fn spawn(folder: &Path) -> Process {
 }
 
 async fn get(process: &Process, path: &str) -> serde_json::Value {
-    reqwest::get(format!("http://{}{path}", process.http)).await.unwrap().json().await.unwrap()
+    node::http_client().get(format!("http://{}{path}", process.http)).send().await.unwrap().json().await.unwrap()
 }
 
 /// Pushes records until the process is gone; returns the last acknowledged end.
@@ -131,7 +136,7 @@ async fn acknowledged_wal_survives_kill_9() {
         node::wal::SEGMENT_SIZE,
         wal.start()
     );
-    let created = reqwest::Client::new().put(url).body(wal.prefix().to_vec()).send().await.unwrap();
+    let created = node::http_client().put(url).body(wal.prefix().to_vec()).send().await.unwrap();
     assert_eq!(created.status().as_u16(), 201);
 
     for (round, kill_after) in [1, 2, 40, 77, 150, 301].into_iter().enumerate() {

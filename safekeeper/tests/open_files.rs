@@ -28,7 +28,7 @@ async fn commits_wait_until_files_can_be_opened() {
     node.stop().await;
     let node = Node::start(&folder, 1).await; // nobody has asked for the second timeline
     let mut proposer = TestProposer::elect(&node, timeline(1), 1).await;
-    let http = reqwest::Client::new();
+    let http = node::http_client();
     let state = |n| {
         let url = format!("http://{}/v1/tenant/{}/timeline/{}", node.http, tenant(), timeline(n));
         let request = http.get(url).send();

@@ -96,4 +96,4 @@ def test_make_up_builds_no_version_that_nobody_needs(
 def test_the_release_profile_optimizes_every_crate() -> None:
     profile = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]["release"]
     assert profile.get("opt-level", 3) == 3
-    assert [name for name, crate in profile["package"].items() if crate["opt-level"] not in (1, 2, 3)] == []
+    assert [name for name, crate in profile["package"].items() if crate["opt-level"] not in (1, 2, 3, "s")] == []

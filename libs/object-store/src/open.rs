@@ -130,8 +130,7 @@ impl ObjectStore {
             cause,
             remedy: remedy.to_owned(),
         };
-        // A second call finds it installed, which is as good.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        ogel_service::http_client::install_tls_provider();
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_conditional_put(S3ConditionalPut::ETagMatch)

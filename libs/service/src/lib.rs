@@ -37,6 +37,7 @@ pub mod durable_file;
 pub mod freed_memory;
 pub mod health;
 pub mod http;
+pub mod http_client;
 mod inflow;
 mod keyed_lock;
 pub mod large_file;

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
-use object_store_http::{Client, ClientBuilder};
 use parking_lot::Mutex;
+use reqwest::{Client, ClientBuilder};
 use ring::digest::{SHA256, digest};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,

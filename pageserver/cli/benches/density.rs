@@ -127,7 +127,11 @@ impl Process {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let process = Process { child, base: format!("http://{http}"), client: reqwest::Client::new() };
+        let process = Process {
+            child,
+            base: format!("http://{http}"),
+            client: ogel_service::http_client::internal().build().expect("a client"),
+        };
         while process.get("/v1/status").await.is_none() {
             assert!(began.elapsed() < Duration::from_secs(120), "the pageserver does not start");
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -40,7 +40,7 @@ impl Process {
         if let Some(failpoint) = failpoint {
             command.env("OGEL_FAILPOINT", failpoint);
         }
-        let client = reqwest::Client::builder().timeout(PATIENCE).build().unwrap();
+        let client = ogel_service::http_client::internal().timeout(PATIENCE).build().unwrap();
         let mut process =
             Process { child: command.spawn().unwrap(), wire_address, base: format!("http://{http}"), client };
         let deadline = tokio::time::Instant::now() + PATIENCE;

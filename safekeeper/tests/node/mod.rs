@@ -151,12 +151,12 @@ impl Node {
             tenant(),
             members.join(",")
         );
-        let answer = reqwest::Client::new().put(url).body(prefix.to_vec()).send().await.unwrap();
+        let answer = http_client().put(url).body(prefix.to_vec()).send().await.unwrap();
         (answer.status().as_u16(), answer.json().await.unwrap())
     }
 
     pub async fn get(&self, path: &str) -> (u16, String) {
-        let answer = reqwest::get(format!("http://{}{path}", self.http)).await.unwrap();
+        let answer = http_client().get(format!("http://{}{path}", self.http)).send().await.unwrap();
         (answer.status().as_u16(), answer.text().await.unwrap())
     }
 
@@ -167,7 +167,7 @@ impl Node {
         body: Option<&serde_json::Value>,
     ) -> (u16, serde_json::Value) {
         let method = reqwest::Method::from_bytes(method.as_bytes()).unwrap();
-        let request = reqwest::Client::new().request(method, format!("http://{}{path}", self.http));
+        let request = http_client().request(method, format!("http://{}{path}", self.http));
         let request = if let Some(body) = body { request.json(body) } else { request };
         let answer = request.send().await.unwrap();
         (answer.status().as_u16(), answer.json().await.unwrap())
@@ -175,7 +175,7 @@ impl Node {
 
     pub async fn delete(&self, path: &str) -> (u16, String) {
         let url = format!("http://{}{path}", self.http);
-        let answer = reqwest::Client::new().delete(url).send().await.unwrap();
+        let answer = http_client().delete(url).send().await.unwrap();
         (answer.status().as_u16(), answer.text().await.unwrap())
     }
 
@@ -207,4 +207,8 @@ impl Node {
             .setting("ogel.tenant", tenant())
             .setting("ogel.timeline", timeline)
     }
+}
+
+pub fn http_client() -> reqwest::Client {
+    ogel_service::http_client::internal().build().unwrap()
 }

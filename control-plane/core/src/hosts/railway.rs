@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::Context;
 use clap::Args;
 use fleet::host_power::Order;
-use object_store_http::{Client, StatusCode, header};
+use reqwest::{Client, StatusCode, header};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -115,10 +115,8 @@ impl Railway {
         let mut token =
             header::HeaderValue::try_from(token).with_context(|| format!("{TOKEN} must be a single line of text"))?;
         token.set_sensitive(true);
-        // Installed already when the object store is a remote one.
-        let _installed = rustls::crypto::ring::default_provider().install_default();
         Ok(Some(Self {
-            http: Client::builder().timeout(TIMEOUT).build()?,
+            http: ogel_service::http_client::external().timeout(TIMEOUT).build()?,
             url: args.railway_api.clone(),
             token,
             place: json!({"environmentId": environment, "serviceId": service}),
@@ -161,7 +159,7 @@ impl Railway {
             .header("Project-Access-Token", self.token.clone())
             .header(header::CONTENT_TYPE, "application/json")
             .body(json!({"query": query, "variables": variables}).to_string());
-        let away = |error: object_store_http::Error| {
+        let away = |error: reqwest::Error| {
             let reason = if error.is_timeout() {
                 "the request to the Railway API timed out".into()
             } else {

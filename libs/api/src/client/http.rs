@@ -45,7 +45,7 @@ impl Http {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let client = mandate::bound_delivery(reqwest::Client::builder().no_proxy().default_headers(headers));
+        let client = mandate::bound_delivery(ogel_service::http_client::internal().default_headers(headers));
         let expiry = token.map(|token| Arc::new(TokenSource::Text(token).watch_expiry()));
         Ok(Http { client: client.build()?, limit: DEFAULT_LIMIT, expiry })
     }

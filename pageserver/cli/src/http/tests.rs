@@ -34,7 +34,7 @@ impl Api {
         let usual = http::base_routes(readiness, Arc::new(registry));
         let routes = super::routes(usual, pageserver.clone());
         tokio::spawn(http::serve(listener, routes, shutdown));
-        Api { base, client: reqwest::Client::new(), pageserver }
+        Api { base, client: ogel_service::http_client::internal().build().unwrap(), pageserver }
     }
 
     async fn stop(self) {
