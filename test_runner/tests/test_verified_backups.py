@@ -83,12 +83,13 @@ def orders(cluster: Cluster, project: str = "shop") -> list[tuple[Any, ...]]:
 def test_a_replaced_layer_is_restored_and_a_corrupt_branch_blocks_nothing(
     original: Original, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first, second = original.first.clone("rotten"), StoredObjects(original.first.place, "repaired")
+    # Not a clone: each backup has the safekeepers archive any remaining WAL, and they write to the original store.
+    first, second = original.first, StoredObjects(original.first.place, "repaired")
     layer = first.find(f"{original.directories['shop/main']}/layers/*")[0]
     first.corrupt(layer)
     status, made = original.copy(first, second)
+    first.corrupt(layer)  # restores the original bytes
     assert status == 1 and layer in made["problems"][0]
-    first.corrupt(layer)
     status, made = original.copy(first, second, "--verify")
     assert (status, made["repaired"]) == (0, [layer])
 
