@@ -324,6 +324,7 @@ bench-proxy: postgres-all ext build-rust ## The proxy compared with PgBouncer; m
 bench-proxy-release: postgres ext build-rust ## The proxy's CPU time per query, compared with 0.3, which is built once
 bench-local: postgres ext build-rust ## Direct ports compared with PostgreSQL's own socket; `ogel up` compared with 0.3, which is built once
 bench-small-databases: postgres ext build-rust ## Commits, cold start, branch creation and idle memory, compared with 0.3, which is built once
+bench-compaction-schemes: postgres ext build-rust ## Writes, store size and cold reads of a small project, with and without levels
 bench-encryption: postgres ext build-rust ## CPU time of ingest and uncached page reads, with and without encryption at rest
 bench-failover: postgres ext build-rust ## Failover time of a killed or frozen pageserver with 200 active projects (BENCH_ARGS="--projects 1")
 bench-tenants: postgres-all ext build-rust ## Errors, latency, memory and cost of 1,000 projects over 30 minutes
@@ -337,7 +338,7 @@ bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-l
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases encryption failover tenants wake replica coldstart commit compute project scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption failover tenants wake replica coldstart commit compute project scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.
