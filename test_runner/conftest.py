@@ -20,7 +20,8 @@ if Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[1] /
 
 from harness import skips  # noqa: E402
 from harness.cluster import ALIVE, NO_CACHES, RELEASE, Cluster  # noqa: E402
-from harness.project import MakeProject, Project, project_cluster  # noqa: E402
+from harness.local_project import PLAIN_FILES  # noqa: E402
+from harness.project import AS_DEPLOYED, MakeProject, Project, project_cluster  # noqa: E402
 from harness.servers import Servers  # noqa: E402
 
 # Tests run side by side (`-n`): each worker's clusters have ports of their own, below those that the system hands out.
@@ -94,13 +95,18 @@ def make_isolated_project() -> Iterator[MakeProject]:
         yield lambda **settings: Project(cleanup.enter_context(project_cluster()), "shop", settings)
 
 
+@pytest.fixture(scope="module")
+def cluster_environment(request: pytest.FixtureRequest) -> dict[str, str]:
+    return {} if request.path.name in PLAIN_FILES else AS_DEPLOYED
+
+
 @pytest.fixture
-def make_cluster() -> Iterator[Callable[..., Cluster]]:
+def make_cluster(cluster_environment: dict[str, str]) -> Iterator[Callable[..., Cluster]]:
     """Makes clusters that are not started yet."""
     made: list[Cluster] = []
 
     def make(**settings: str) -> Cluster:
-        made.append(Cluster(settings))
+        made.append(Cluster(settings, cluster_environment))
         return made[-1]
 
     yield make
@@ -135,8 +141,8 @@ def cluster(make_cluster: Callable[..., Cluster]) -> Cluster:
 
 
 @pytest.fixture(scope="module")
-def module_cluster() -> Iterator[Cluster]:
+def module_cluster(cluster_environment: dict[str, str]) -> Iterator[Cluster]:
     """One cluster for all tests of a file. It is not started: the file's own fixture says how."""
-    cluster = Cluster()
+    cluster = Cluster(environment=cluster_environment)
     yield cluster
     cluster.remove()

@@ -123,11 +123,11 @@ jobs:
           - model
           - fuzz
           # With scaled-down limits, even small databases use leveled compaction.
-          - chaos OGEL_COMPACTION_SCALE=2048
-          - pagecheck OGEL_COMPACTION_SCALE=2048
-          - regress OGEL_COMPACTION_SCALE=2048
-          - test-random OGEL_COMPACTION_SCALE=2048
-          - twin OGEL_COMPACTION_SCALE=2048
+          - chaos OGEL_COMPACTION_SCALE=1
+          - pagecheck OGEL_COMPACTION_SCALE=1
+          - regress OGEL_COMPACTION_SCALE=1
+          - test-random OGEL_COMPACTION_SCALE=1
+          - twin OGEL_COMPACTION_SCALE=1
         include:
           - { postgres: "17", target: test }
           - { postgres: "17", target: test-major-upgrade }

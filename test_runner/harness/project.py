@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import signal
 import subprocess
-import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -15,19 +15,20 @@ import psycopg
 
 from harness.api import Api, read_url
 from harness.cluster import PG_MAJOR, Cluster, Database, has_ended, process_status, wait_until
-from harness.encryption import new_key
 from harness.levels import SHALLOW_TREE
+
+# Authentication, encryption and levels. All clusters of a test process share the key, so one can restore another.
+AS_DEPLOYED = SHALLOW_TREE | {"OGEL_UP_AUTH": "true", "OGEL_KEY": base64.b64encode(os.urandom(32)).decode()}
 
 
 @contextmanager
 def project_cluster() -> Iterator[Cluster]:
-    """A running cluster with authentication, encryption and levels. It starts no compute for the local project."""
-    with tempfile.TemporaryDirectory(prefix="ogel-key-") as keys:
-        cluster = Cluster(environment=SHALLOW_TREE | {"OGEL_KEY": new_key(Path(keys, "operator.key"))})
-        try:
-            yield cluster.up("--auth", "--no-compute")
-        finally:
-            cluster.remove()
+    """A running cluster that starts no compute for the local project."""
+    cluster = Cluster(environment=AS_DEPLOYED)
+    try:
+        yield cluster.up("--no-compute")
+    finally:
+        cluster.remove()
 
 
 class Project(Database):

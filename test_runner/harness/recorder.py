@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import psycopg
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Database, wait_until
 
 
 @dataclass
@@ -18,7 +18,7 @@ class Recorder:
     or may not be there. Everything else must not be there.
     """
 
-    cluster: Cluster
+    cluster: Database
     writers: int = 4
     acknowledged: set[int] = field(default_factory=set)
     uncertain: set[int] = field(default_factory=set)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, Callable, Iterator
 
 from harness.cluster import RELEASE, Cluster, lsn, pg_bin, pg_manifest, pgbench, wait_until
+from harness.levels import DEEP_TREE, check_levels
 from harness.postgres_user import run_user, unprivileged
 
 EARLIER = 5
@@ -247,10 +248,11 @@ def main() -> int:
     args = parser.parse_args()
     reports: dict[str, list[dict[str, Any]]] = {}
     for name in WORKLOADS if args.workload == "all" else [args.workload]:
-        cluster = Cluster({"max_prepared_transactions": "10"})
+        cluster = Cluster({"max_prepared_transactions": "10"}, DEEP_TREE)
         try:
             cluster.up()
             reports[name] = check(cluster, lambda: WORKLOADS[name](cluster))
+            check_levels(cluster)
         finally:
             cluster.remove()
             shutil.rmtree(cluster.dir, ignore_errors=True)

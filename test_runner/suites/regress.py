@@ -23,6 +23,7 @@ import psycopg
 
 from harness.api import Api, read_url
 from harness.cluster import Cluster, pg_manifest
+from harness.levels import DEEP_TREE, check_levels
 from harness.postgres_user import run_user, unprivileged
 from suites import regress_variant
 from suites.regress_suites import ONCE, Suite, all_suites
@@ -178,7 +179,7 @@ def run_all(suites: list[Suite], caches: str, keep: bool, accept: tuple[str, str
     reports = []
     ordered = sorted(suites, key=lambda suite: suite.settings)
     for settings, group in groupby(ordered, key=lambda suite: suite.settings):
-        cluster = Cluster({**CACHES[caches], **dict(settings)})
+        cluster = Cluster({**CACHES[caches], **dict(settings)}, DEEP_TREE)
         link: Path | None = None
         try:
             cluster.up()
@@ -186,6 +187,7 @@ def run_all(suites: list[Suite], caches: str, keep: bool, accept: tuple[str, str
             for suite in group:
                 reports.append(run(suite, cluster, direct(cluster), accept))
                 show(reports[-1])
+            check_levels(cluster)
         finally:
             if link:
                 link.unlink(missing_ok=True)
@@ -222,9 +224,10 @@ def compare_group(suites: list[Suite], settings: dict[str, str], keep: bool) -> 
     """The suites on a project, then on another one through the proxy: a test passes when it prints the same both times."""
     reports, without = [], {}
     for proxy in (False, True):
-        cluster = Cluster()
+        cluster = Cluster(environment=DEEP_TREE)
         try:
             server = project(cluster.up(), proxy, settings)
+            check_levels(cluster, cluster.ogel("branch", "list", "-p", "suites")["branches"][0]["timeline"])
             for suite in suites:
                 report, printed = run(suite, cluster, server, None), results(cluster, suite)
                 if not proxy:

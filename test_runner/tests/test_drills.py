@@ -108,9 +108,9 @@ def test_the_oldest_moment_is_where_history_begins(
 
 
 @pytest.fixture
-def drilled() -> Iterator[Cluster]:
+def drilled(cluster_environment: dict[str, str]) -> Iterator[Cluster]:
     os.environ["OGEL_DRILL_EVERY_S"] = "1"
-    cluster = Cluster()
+    cluster = Cluster(environment=cluster_environment)
     try:
         yield cluster.up()
     finally:

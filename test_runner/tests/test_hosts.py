@@ -131,10 +131,12 @@ def test_a_project_has_what_it_may_have(cluster: Cluster):
 
 
 @pytest.mark.slow
-def test_computes_that_start_at_once_get_ports_of_their_own(monkeypatch: pytest.MonkeyPatch):
+def test_computes_that_start_at_once_get_ports_of_their_own(
+    cluster_environment: dict[str, str], monkeypatch: pytest.MonkeyPatch
+):
     """With so few ports that two would often choose the same one."""
     monkeypatch.setenv("OGEL_PORT_RANGE", "32200-32249")
-    cluster = Cluster()
+    cluster = Cluster(environment=cluster_environment)
     try:
         cluster.up()
         with ThreadPoolExecutor(4) as threads:

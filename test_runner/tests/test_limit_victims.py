@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, row, wait_until
+from harness.cluster import row, wait_until
 from harness.project import MakeProject
 
 pytestmark = pytest.mark.slow
@@ -43,14 +42,14 @@ def test_shared_buffers_do_not_make_a_session_the_largest(
 
 
 def test_the_disk_limit_stops_an_index_build_and_no_reader(
-    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
+    make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OGEL_DISK_LIMIT_MB", "256")
-    cluster = make_cluster(shared_buffers="2MB", autovacuum="off", **{"ogel.file_cache_size": "0"}).up()
-    url = cluster.url()
-    cluster.sql("CREATE TABLE places AS SELECT point(random(), random()) AS p FROM generate_series(1, 150000)")
-    cluster.sql("CREATE TABLE indexed AS TABLE places; CREATE INDEX ON indexed USING spgist (p)")
-    cluster.sql("CREATE UNLOGGED TABLE filler (pad text) WITH (fillfactor = 10)")
+    project = make_isolated_project(shared_buffers="2MB", autovacuum="off", **{"ogel.file_cache_size": "0"})
+    url = project.url()
+    project.sql("CREATE TABLE places AS SELECT point(random(), random()) AS p FROM generate_series(1, 150000)")
+    project.sql("CREATE TABLE indexed AS TABLE places; CREATE INDEX ON indexed USING spgist (p)")
+    project.sql("CREATE UNLOGGED TABLE filler (pad text) WITH (fillfactor = 10)")
     fill = "INSERT INTO filler SELECT repeat('x', 1000) FROM generate_series(1, 2000)"
     wait_until(lambda: sqlstate(url, fill) == "53100", "the disk limit is reached")
     with ThreadPoolExecutor(1) as pool:

@@ -23,10 +23,10 @@ ODD = 'Odd "name" \x01 ü'
 
 
 @pytest.fixture(scope="module")
-def shop() -> Iterator[Shop]:
+def shop(cluster_environment: dict[str, str]) -> Iterator[Shop]:
     """One for all tests of this file."""
     with ExitStack() as stack:
-        cluster = Cluster()
+        cluster = Cluster(environment=cluster_environment)
         stack.callback(cluster.remove)
         shop = Shop(cluster.up("--sleep-after", "1"))
         stack.callback(shop.close)

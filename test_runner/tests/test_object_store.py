@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from harness.cluster import Cluster, lsn, pg_bin, pgbench, pgbench_invariants, wait_until
+from harness.cluster import NO_CACHES, lsn, pg_bin, pgbench, pgbench_invariants, wait_until
 from harness.ministack import Ministack
 from harness.project import MakeProject, Project
 
@@ -24,15 +24,15 @@ def remote_consistent(project: Project) -> int:
     return lsn(project.cluster.http("pageserver", project.timeline_path())["remote_consistent_lsn"])
 
 
-def test_lost_pageserver_disk_under_load(s3, make_cluster):
-    cluster = make_cluster(shared_buffers="1MB", **{"ogel.file_cache_size": "0"}).up()
-    pgbench(cluster, "-i", "-q", "-s", "2")
-    command = [pg_bin("pgbench"), "-n", "-c", "2", "-T", "300", cluster.url()]
+def test_lost_pageserver_disk_under_load(s3, make_isolated_project: MakeProject):
+    project = make_isolated_project(**NO_CACHES)
+    pgbench(project, "-i", "-q", "-s", "2")
+    command = [pg_bin("pgbench"), "-n", "-c", "2", "-T", "300", project.url()]
     load = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def commits() -> int:
         assert load.poll() is None, load.communicate()[1][-4000:]
-        return cluster.sql("SELECT count(*) FROM pgbench_history")[0][0]
+        return project.sql("SELECT count(*) FROM pgbench_history")[0][0]
 
     def wait_for_commits() -> None:
         before = commits()
@@ -42,48 +42,48 @@ def test_lost_pageserver_disk_under_load(s3, make_cluster):
     for _ in range(2):
         wait_for_commits()  # so that there is something to lose
         started = time.monotonic()
-        cluster.chaos("wipe", "pageserver")
-        layers = cluster.dir / "pageserver" / "tenants"
-        wait_until(lambda: cluster.http("pageserver", cluster.timeline_path())["state"] == "active", "the timeline is back")
+        project.cluster.chaos("wipe", "pageserver")
+        layers = project.cluster.dir / "pageserver" / "tenants"
+        wait_until(lambda: project.cluster.http("pageserver", project.timeline_path())["state"] == "active", "the timeline is back")
         times.append(time.monotonic() - started)
         print(f"back after {times[-1]:.1f} s with {sum(f.stat().st_size for f in layers.rglob('*.layer'))} bytes on its disk")
     wait_for_commits()
     load.send_signal(signal.SIGALRM)  # as pgbench's own timer does when its time is over
     _, errors = load.communicate(timeout=120)
     assert load.returncode == 0, errors[-4000:]
-    rows = pgbench_invariants(cluster)
+    rows = pgbench_invariants(project)
     assert rows > 0
 
     # Nothing of it was on the pageserver's disk only.
-    cluster.chaos("wipe", "pageserver")
-    assert pgbench_invariants(cluster) == rows
-    assert cluster.sql("SELECT count(*) FROM pgbench_accounts") == [(200_000,)]
+    project.cluster.chaos("wipe", "pageserver")
+    assert pgbench_invariants(project) == rows
+    assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(200_000,)]
 
 
-def seconds_to_come_back(cluster: Cluster, aid: int) -> float:
+def seconds_to_come_back(project: Project, aid: int) -> float:
     """From a lost disk to a row that only the pageserver has."""
     started = time.monotonic()
-    cluster.chaos("wipe", "pageserver")
-    assert cluster.sql(f"SELECT count(*) FROM pgbench_accounts WHERE aid = {aid}") == [(1,)]
+    project.cluster.chaos("wipe", "pageserver")
+    assert project.sql(f"SELECT count(*) FROM pgbench_accounts WHERE aid = {aid}") == [(1,)]
     return time.monotonic() - started
 
 
 @pytest.mark.slow
-def test_the_time_to_come_back_does_not_grow_with_the_database(s3, make_cluster):
-    cluster = make_cluster(shared_buffers="1MB", **{"ogel.file_cache_size": "0"}).up()
+def test_the_time_to_come_back_does_not_grow_with_the_database(s3, make_isolated_project: MakeProject):
+    project = make_isolated_project(**NO_CACHES)
     medians = {}
     for scale in (1, 20):
-        pgbench(cluster, "-i", "-q", "-s", str(scale))
-        cluster.http("pageserver", f"{cluster.timeline_path()}/checkpoint", "POST")
-        times = sorted(seconds_to_come_back(cluster, 1 + n * scale * 100_000 // 5) for n in range(5))
-        megabytes = cluster.sql("SELECT pg_database_size('postgres') / 1000000")[0][0]
-        local = sum(file.stat().st_size for file in (cluster.dir / "pageserver").rglob("*.layer")) // 1_000_000
+        pgbench(project, "-i", "-q", "-s", str(scale))
+        project.cluster.http("pageserver", f"{project.timeline_path()}/checkpoint", "POST")
+        times = sorted(seconds_to_come_back(project, 1 + n * scale * 100_000 // 5) for n in range(5))
+        megabytes = project.sql("SELECT pg_database_size(current_database()) / 1000000")[0][0]
+        local = sum(file.stat().st_size for file in (project.cluster.dir / "pageserver").rglob("*.layer")) // 1_000_000
         medians[megabytes] = times[2]
         print(f"{megabytes} MB: the first row after {times[2]:.2f} s (of 5: {times[0]:.2f} to {times[4]:.2f}), {local} MB on the new disk")
     (small, before), (large, after) = medians.items()
     assert large > 8 * small
     assert after < 3 * before + 1, medians
-    assert cluster.sql("SELECT count(*) FROM pgbench_accounts") == [(scale * 100_000,)]
+    assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(scale * 100_000,)]
 
 
 @pytest.mark.slow

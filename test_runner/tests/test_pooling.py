@@ -22,9 +22,9 @@ Connect = Callable[..., psycopg.Connection]
 
 
 @pytest.fixture(scope="module")
-def ways() -> Iterator[tuple[Connect, Connect]]:
+def ways(cluster_environment: dict[str, str]) -> Iterator[tuple[Connect, Connect]]:
     """How to connect to one project: directly, and through a proxy that shares from the first connection on."""
-    cluster = Cluster()
+    cluster = Cluster(environment=cluster_environment)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("OGEL_POOL_SIZE", "1")
         try:

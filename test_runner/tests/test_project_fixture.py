@@ -8,8 +8,9 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from harness.cluster import NO_CACHES, ROOT, row
+from harness.cluster import NO_CACHES, row
 from harness.levels import check_levels
+from harness.local_project import MIXED_FILES, PLAIN_FILES
 from harness.project import MakeProject
 
 
@@ -34,10 +35,12 @@ def test_a_project_has_a_proxy_authentication_encryption_and_levels(make_project
     assert project.sql("SELECT nextval('s')")[0][0] > 2
 
 
-def test_each_file_with_a_plain_cluster_has_a_reason() -> None:
-    plain = re.compile(r"\b(make|module)_cluster\b|\bCluster\(|def test\w+\([^)]*\bcluster\b")
-    files = Path(__file__).parent.glob("test_*.py")
-    found = {path.stem.removeprefix("test_") for path in files if plain.search(path.read_text())}
-    listed = set(re.sub("#.*", "", (ROOT / "test_runner/plain-clusters.txt").read_text()).split())
-    assert not found - listed, "use the fixture `project`, or list the file under its reason in plain-clusters.txt"
-    assert not listed - found, "remove the file from plain-clusters.txt"
+def files_that_match(pattern: str) -> set[str]:
+    return {path.name for path in Path(__file__).parent.glob("test_*.py") if re.search(pattern, path.read_text())}
+
+
+def test_each_file_that_uses_the_local_project_has_a_reason() -> None:
+    local = files_that_match(r"cluster(\.up\(\))?\.(sql|connect|url)\(|(pgbench|Recorder)\(cluster|\bCluster\(\)")
+    assert local - PLAIN_FILES == MIXED_FILES, "use the fixture `project`, or update local-project.txt"
+    with_cluster = files_that_match(r"\b(make|module)_cluster\b|\bCluster\(|def test\w+\([^)]*\bcluster\b")
+    assert not PLAIN_FILES - with_cluster, "remove the file from local-project.txt"

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.cluster import Cluster, lsn, wait_until
+from harness.cluster import NO_CACHES, Cluster, lsn, wait_until
+from harness.project import MakeProject
 from harness.recorder import PendingCommit, Recorder
 
 
@@ -14,33 +15,36 @@ def more_commits(recorder: Recorder, what: str, count: int = 30) -> None:
     wait_until(lambda: recorder.count() > before + count, what)
 
 
-def test_a_wiped_safekeeper_is_replaced_under_load(cluster: Cluster):
+def test_a_wiped_safekeeper_is_replaced_under_load(make_isolated_project: MakeProject):
     """H4: the new store counts only once it has the others' WAL; then any other node may die."""
-    recorder = Recorder(cluster).create().start()
+    project = make_isolated_project(**NO_CACHES)
+    cluster = project.cluster
+    recorder = Recorder(project).create().start()
     more_commits(recorder, "commits on three")
-    term = cluster.node("compute-main")["detail"]["term"]
+    term = cluster.http("safekeeper-1", project.timeline_path())["term"]
     cluster.chaos("wipe", "safekeeper-2")
     more_commits(recorder, "commits on two")
     done = cluster.ogel("safekeeper", "replace", "2")
-    assert done["complete"] and [timeline["state"] for timeline in done["timelines"]] == ["joined"], done
+    assert done["complete"] and [timeline["state"] for timeline in done["timelines"]] == ["joined"] * 2, done
     more_commits(recorder, "commits go on")
-    assert cluster.node("compute-main")["detail"]["term"] == term, "the compute has lived on"
-    members = [cluster.http(f"safekeeper-{n}", cluster.timeline_path() + "/membership") for n in (1, 2, 3)]
+    assert cluster.http("safekeeper-1", project.timeline_path())["term"] == term, "the compute has lived on"
+    members = [cluster.http(f"safekeeper-{n}", project.timeline_path() + "/membership") for n in (1, 2, 3)]
     assert [member["generation"] for member in members] == [2, 2, 2]
     assert cluster.ogel("safekeeper", "replace", "2")["complete"], "it may be repeated"
 
     cluster.chaos("kill", "safekeeper-1")
     more_commits(recorder, "commits on the new member and the last survivor")
     recorder.stop()
-    cluster.ogel("compute", "kill", "main")
-    cluster.ogel("compute", "start", "main")
+    project.restart_compute("kill")
     recorder.check()
 
 
 @pytest.mark.slow
-def test_a_replacement_waits_for_all_other_members(cluster: Cluster):
+def test_a_replacement_waits_for_all_other_members(make_isolated_project: MakeProject):
     """The one that has not heard of the new store could still make a quorum with the lost one."""
-    cluster.sql("CREATE TABLE t AS SELECT 1 AS a")
+    project = make_isolated_project(**NO_CACHES)
+    cluster = project.cluster
+    project.sql("CREATE TABLE t AS SELECT 1 AS a")
     cluster.chaos("kill", "safekeeper-3")
     cluster.chaos("wipe", "safekeeper-2")
     done = cluster.run("safekeeper", "replace", "2", timeout_s=60)
@@ -48,19 +52,20 @@ def test_a_replacement_waits_for_all_other_members(cluster: Cluster):
     cluster.chaos("resume", "safekeeper-3")
     assert cluster.ogel("safekeeper", "replace", "2")["complete"]
     cluster.chaos("kill", "safekeeper-1")
-    assert cluster.sql("SELECT a FROM t") == [(1,)]
-    cluster.sql("INSERT INTO t VALUES (2)")
+    assert project.sql("SELECT a FROM t") == [(1,)]
+    project.sql("INSERT INTO t VALUES (2)")
 
 
-def test_rot_is_repaired_from_the_peers(cluster: Cluster):
+def test_rot_is_repaired_from_the_peers(make_isolated_project: MakeProject):
     """H6: a node that finds acknowledged WAL damaged has no vote until it has taken the peers' bytes."""
-    recorder = Recorder(cluster).create().start()
+    project = make_isolated_project(**NO_CACHES)
+    cluster = project.cluster
+    recorder = Recorder(project).create().start()
     more_commits(recorder, "commits")
-    flushed = lsn(cluster.http("safekeeper-2", cluster.timeline_path())["flush_lsn"])
+    flushed = lsn(cluster.http("safekeeper-2", project.timeline_path())["flush_lsn"])
     cluster.chaos("kill", "safekeeper-2")
     more_commits(recorder, "commits on two")
-    config = cluster.config()
-    folder = cluster.dir / "safekeeper-2" / "tenants" / config["tenant"] / "timelines" / config["branches"][0]["timeline"]
+    (folder,) = cluster.dir.glob(f"safekeeper-2/tenants/*/timelines/{project.timeline()}")
     number, offset = divmod(flushed - 2000, 16 << 20)
     segment: Path = folder / f"00000001{number >> 8:08X}{number & 0xFF:08X}"
     with segment.open("r+b") as file:

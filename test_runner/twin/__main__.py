@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.cluster import RELEASE
+from harness.levels import DEEP_TREE
 from twin import __doc__ as essay
 from twin.changes import run_changes
 from twin.followed import BUFFERS, FollowedLife, followers
@@ -43,7 +44,10 @@ def run(
     failures = []
     sqlstates: Counter[str] = Counter()
     target = f"twin-replica BUFFERS={buffers}" if buffers else "restless" if restless else "twin"
-    with both() as (ours, stock), followers(ours, stock, buffers) if buffers else nullcontext() as following:
+    with (
+        both(limits=DEEP_TREE) as (ours, stock),
+        followers(ours, stock, buffers) if buffers else nullcontext() as following,
+    ):
         kind = partial(FollowedLife, following) if following else RestlessLife if restless else Life
         for seed in seeds:
             if failure := live(kind(ours, stock, seed, statements, transcript_of(seed), sabotage), target, sqlstates):
@@ -58,7 +62,7 @@ def run_upgraded(seeds: list[int], statements: int) -> list[str]:
     failures = []
     sqlstates: Counter[str] = Counter()
     for seed in seeds:
-        with both(OLD) as (ours, stock):
+        with both(OLD, DEEP_TREE) as (ours, stock):
             life = UpgradedLife(ours, stock, seed, statements, transcript_of(seed))
             if failure := live(life, "twin-upgrade", sqlstates):
                 failures.append(failure)

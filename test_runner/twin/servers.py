@@ -13,6 +13,7 @@ from pathlib import Path
 from harness.api import Api
 from harness.attribute_versions import remove_versions
 from harness.cluster import PG_MAJOR, Cluster, OgelError, pg_manifest, wait_until
+from harness.levels import check_levels
 from harness.postgres_user import unprivileged
 
 # Of both. A checkpoint decides how many sequence values a crash loses, so only the schedule makes one.
@@ -49,8 +50,8 @@ class Ours:
 
     name = "ours"
 
-    def __init__(self, major: int = PG_MAJOR) -> None:
-        self.cluster = Cluster({**SETTINGS, **OURS})
+    def __init__(self, major: int = PG_MAJOR, limits: dict[str, str] | None = None) -> None:
+        self.cluster = Cluster({**SETTINGS, **OURS}, limits)
         self.cluster.up("--pg-version", str(major))
 
     def conninfo(self, database: str, branch: str = "main") -> str:
@@ -203,13 +204,15 @@ class Stock:
 
 
 @contextmanager
-def both(major: int = PG_MAJOR) -> Iterator[tuple[Ours, Stock]]:
-    """Both servers, started, and removed afterwards."""
-    ours = Ours(major)
+def both(major: int = PG_MAJOR, limits: dict[str, str] | None = None) -> Iterator[tuple[Ours, Stock]]:
+    """Both servers, started, and removed afterwards. `limits` scale down the layer store."""
+    ours = Ours(major, limits)
     try:
         stock = Stock(major=major)
         try:
             yield ours, stock
+            if limits:
+                check_levels(ours.cluster)
         finally:
             stock.remove()
     finally:
