@@ -15,6 +15,8 @@ RELEASED = "8e4254d"
 LAST_RELEASE = "7b067bba"
 # Its PostgreSQL is compiled without the profile, which changes its speed and takes most of the time.
 PROFILE, WITHOUT = "can_profile() {", "can_profile() {\n\treturn 1"
+# 0.1 prefers the distribution's newest PostgreSQL 17, to which its patches do not apply. Its fallback is 17.11.
+NEWEST_SOURCE = 'fetch_source_package "$dir" "$uri" "$suite" && return'
 # By default, the last release optimizes its Rust code less than its packages do, which would favor us in benchmarks.
 AS_PACKAGED = "OPTIMISED=--config package/optimised.toml"
 
@@ -28,6 +30,9 @@ def build(commit: str = RELEASED) -> Path:
         subprocess.run(["git", "checkout", "-q", commit], cwd=checkout, check=True)
         script = checkout / "pgxn" / "lib" / "profile.sh"
         script.write_text(script.read_text().replace(PROFILE, WITHOUT))
+        if commit == RELEASED:
+            script = script.with_name("source.sh")
+            script.write_text(script.read_text().replace(NEWEST_SOURCE, ":"))
         env = {name: value for name, value in os.environ.items() if name not in ("OGEL_PROFILE", "CARGO_TARGET_DIR")}
         subprocess.run(["make", "build", AS_PACKAGED], cwd=checkout, env=env, check=True)
         subprocess.run(["docker/collect", "unfinished"], cwd=checkout, env=env, check=True)
