@@ -20,7 +20,7 @@ if Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[1] /
 
 from harness import skips  # noqa: E402
 from harness.cluster import ALIVE, NO_CACHES, RELEASE, Cluster  # noqa: E402
-from harness.local_project import PLAIN_FILES  # noqa: E402
+from harness.local_project import FILES_WITHOUT_AUTH, PLAIN_FILES  # noqa: E402
 from harness.project import AS_DEPLOYED, MakeProject, Project, project_cluster  # noqa: E402
 from harness.servers import Servers  # noqa: E402
 
@@ -97,6 +97,8 @@ def make_isolated_project() -> Iterator[MakeProject]:
 
 @pytest.fixture(scope="module")
 def cluster_environment(request: pytest.FixtureRequest) -> dict[str, str]:
+    if request.path.name in FILES_WITHOUT_AUTH:
+        return AS_DEPLOYED | {"OGEL_UP_AUTH": "false"}
     return {} if request.path.name in PLAIN_FILES else AS_DEPLOYED
 
 

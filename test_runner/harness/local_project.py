@@ -6,4 +6,6 @@ from harness.cluster import ROOT
 
 _TEXT = re.sub("#.*", "", (ROOT / "test_runner/local-project.txt").read_text())
 # File names. The clusters of the first set have no authentication, encryption or levels.
-PLAIN_FILES, MIXED_FILES = ({f"test_{name}.py" for name in part.split()} for part in _TEXT.split("---"))
+PLAIN_FILES, MIXED_FILES, FILES_WITHOUT_AUTH = (
+    {f"test_{name}.py" for name in part.split()} for part in _TEXT.split("---")
+)

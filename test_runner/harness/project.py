@@ -19,8 +19,6 @@ from harness.levels import SHALLOW_TREE
 
 # Authentication, encryption and levels. All clusters of a test process share the key, so one can restore another.
 AS_DEPLOYED = SHALLOW_TREE | {"OGEL_UP_AUTH": "true", "OGEL_KEY": base64.b64encode(os.urandom(32)).decode()}
-# For tests of the console on the same machine, which requires a key only with authentication.
-WITHOUT_LOGIN = AS_DEPLOYED | {"OGEL_UP_AUTH": "false"}
 
 
 @contextmanager

@@ -14,7 +14,6 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import PG_MAJOR, Cluster, wait_until
-from harness.project import WITHOUT_LOGIN
 
 PUBLIC = "console.example.com"
 """A name under which browsers of other machines know this console; requests still go to loopback."""
@@ -73,7 +72,6 @@ class Session:
 
 @pytest.fixture(scope="module")
 def cluster(module_cluster: Cluster) -> Iterator[Cluster]:
-    module_cluster.environment = WITHOUT_LOGIN
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("OGEL_CONSOLE_IDLE_S", str(IDLE_S))
         yield module_cluster.up()
