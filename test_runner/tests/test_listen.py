@@ -9,6 +9,7 @@ import os
 import shutil
 import socket
 import ssl
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -229,10 +230,33 @@ def test_a_failover_keeps_the_address_of_the_follower_and_not_that_of_the_origin
 
 
 @pytest.mark.slow
-def test_a_restore_warns_that_it_drops_the_password_requirement(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    repository = back_up(make_cluster(), tmp_path, "--public-name=localhost")
-    for options, warns in ([], True), (["--public-name=localhost"], False):
-        done = make_cluster().run(
-            "restore", repository, "--port=0", f"--passwords-key={tmp_path}/passwords.key", *options
-        )
-        assert (done.returncode, "OGEL_AUTH=" in done.stderr) == (0, warns), done.stderr
+def test_a_restore_keeps_the_password_requirement(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    original, cluster = make_cluster(), make_cluster()
+    repository = back_up(original, tmp_path, "--public-name=db.invalid")
+    assert original.ogel("backup", "drill")["good"]
+    cluster.ogel("restore", repository, "--port=0", f"--passwords-key={tmp_path}/passwords.key")
+    for url in (cluster.url(), cluster.ogel("url", "-p", "shop")["connection_string"]):
+        assert rows(url, QUERY) == [(SECRET,)]
+    without_password = with_password(cluster.url(), "")
+    with pytest.raises(psycopg.OperationalError, match="password"):
+        psycopg.connect(without_password)
+    cluster.ogel("restart", "--listen=none")
+    assert rows(without_password, QUERY) == [(SECRET,)]
+
+
+@pytest.mark.slow
+def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    address = f"127.0.0.7:{free_port('127.0.0.7')}"
+    cluster = make_cluster().up(f"--listen={address}")
+    environment = {"HOME": str(tmp_path), "OGEL_API_KEY": cluster.ogel("key", "create", "remote")["key"]}
+
+    def ogel(*args: str) -> Any:
+        done = subprocess.run([RELEASE / "ogel", "--json", *args], env=environment, cwd=tmp_path, capture_output=True)
+        return json.loads(done.stderr.splitlines()[-1] if done.returncode else done.stdout)
+
+    refused = ogel("login", f"https://{address}")
+    assert refused["code"] == "UNTRUSTED_CERTIFICATE"
+    ogel("login", f"https://{address}", "--fingerprint", refused["hints"][0].split()[-1].strip("`"))
+    for shown in (ogel("branch", "create", "dev"), ogel("compute", "start", "dev"), *ogel("branch", "list")["branches"]):
+        assert f"@{address}/" in shown["connection_string"]
+        psycopg.connect(shown["connection_string"], password=urlsplit(cluster.url()).password).close()

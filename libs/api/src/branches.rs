@@ -13,6 +13,9 @@ pub struct AskedStates {
     /// This branch only, by id or name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
+    /// Connection strings use the proxy, even for a branch that has a direct port.
+    #[serde(default)]
+    pub pooled: bool,
 }
 
 /// The branches of a project, including states preserved by resets.

@@ -118,8 +118,8 @@ impl ListenArgs {
         let listen = self.applied_to(&saved);
         if listen.is_set() && std::env::var("OGEL_AUTH").is_ok_and(|method| method.trim() == "trust") {
             bail!(
-                "cannot use OGEL_AUTH=trust in a cluster that serves other machines; hint: run `unset OGEL_AUTH`, or \
-                 add --listen none"
+                "cannot use OGEL_AUTH=trust in a cluster that serves other machines, or was restored from one; hint: \
+                 run `unset OGEL_AUTH`, or add --listen none"
             );
         }
         let Some(address) = &listen.address else { return Ok(()) };
@@ -144,12 +144,25 @@ impl ListenArgs {
 pub struct Listen {
     address: Option<Address>,
     public_name: Option<Address>,
+    /// The cluster was restored from one that served other machines.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    inherits_protection: bool,
 }
 
 impl Listen {
-    /// Whether other machines reach the proxy, directly or through a tunnel.
+    /// Whether passwords, tokens and the console's login are enabled.
     pub fn is_set(&self) -> bool {
         !self.is_unset()
+    }
+
+    /// Whether other machines reach the proxy, directly or through a tunnel.
+    pub fn has_address(&self) -> bool {
+        self.address.is_some() || self.public_name.is_some()
+    }
+
+    /// The same protections, on loopback only.
+    pub(super) fn without_addresses(&self) -> Self {
+        Self { inherits_protection: self.is_set(), ..Self::default() }
     }
 
     pub(super) fn is_unset(&self) -> bool {

@@ -17,7 +17,7 @@ use ogel_object_store::{
 };
 use ogel_process::ports;
 
-use super::{Branch, Cluster, Platform, environment::Environment, listen::Listen};
+use super::{Branch, Cluster, Platform, environment::Environment};
 use crate::{encryption, layout::Layout};
 
 /// How the names of these catalogs begin.
@@ -132,7 +132,7 @@ impl Cluster {
     pub fn move_to(&mut self, shell: &Environment) {
         self.environment = Some(self.environment().without_stores().replaced_by(shell));
         self.started_with = None;
-        self.listen = Listen::default();
+        self.listen = self.listen.without_addresses();
     }
 
     /// A follower's next copy runs with the nodes, and so the settings, of the one before.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::{confirm, print, say, to_the_end};
 use crate::{
+    errors::Code,
     layout::Layout,
     platform::{self, Api, Distrust, KEYS, Login, Place, read_address, read_fingerprint},
 };
@@ -92,10 +93,10 @@ async fn certificate(address: &str, expected: Option<&str>) -> anyhow::Result<Op
     };
     let Some(Distrust { shown, was_known, .. }) = refused.downcast_ref() else { return Err(refused) };
     match expected {
-        Some(expected) => bail!(
+        Some(expected) => bail!(Code::UntrustedCertificate.error(format!(
             "{address} presented the certificate {shown} instead of {expected}: the certificate was renewed or the \
              connection is being intercepted. No key was sent"
-        ),
+        ))),
         None if *was_known => return Err(refused),
         None if confirm::can_ask() => {
             say(&format!(
@@ -106,10 +107,10 @@ async fn certificate(address: &str, expected: Option<&str>) -> anyhow::Result<Op
                 "not logged in, and no key was sent"
             );
         }
-        None => bail!(
+        None => bail!(Code::UntrustedCertificate.error(format!(
             "this system does not trust the certificate of {address}; hint: if the log of the cluster's proxy shows \
              the same fingerprint, run `ogel login {address} --fingerprint {shown}`"
-        ),
+        ))),
     }
     Ok(Some(shown.clone()))
 }

@@ -70,7 +70,7 @@ pub fn add_addresses(cluster: &Cluster, output: &mut Value) -> String {
         lines += &format!("console: {console}\n");
         output["console"] = console.into();
     }
-    if cluster.listen.is_set() {
+    if cluster.listen.has_address() {
         let (listen, public) = (cluster.proxy_listen_address(), cluster.proxy_public_address());
         lines += &format!("remote clients: {public} (listening on {listen}); API and console: https://{public}\n");
         (output["listen"], output["public_name"]) = (listen.into(), public.into());

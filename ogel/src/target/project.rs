@@ -122,9 +122,7 @@ impl Project {
 
     /// How the owner connects to a branch. Its compute is started if somebody `starts` it.
     pub async fn reach(&self, named: Option<&str>, starts: bool) -> anyhow::Result<Reached> {
-        // The port of its own that a branch of `ogel up` has is for that machine only.
-        let pooled = self.api.sql.is_some() && !self.is_here();
-        self.reach_by(named, ReachBranch { start: starts, pooled, ..ReachBranch::default() }).await
+        self.reach_by(named, ReachBranch { start: starts, pooled: self.needs_proxy(), ..ReachBranch::default() }).await
     }
 
     /// The same, in a way that the caller chooses.
@@ -146,9 +144,18 @@ impl Project {
         Ok((read(seen)?, held))
     }
 
+    /// Direct ports are reachable only on the server.
+    fn needs_proxy(&self) -> bool {
+        self.api.sql.is_some() && !self.is_here()
+    }
+
+    fn states_path(&self) -> String {
+        format!("/ogel/v1/projects/{}/states?pooled={}", self.id, self.needs_proxy())
+    }
+
     /// All branches, as they are and were.
     pub async fn states(&self) -> anyhow::Result<Vec<BranchState>> {
-        let answer = self.api.get(&format!("/ogel/v1/projects/{}/states", self.id)).await?;
+        let answer = self.api.get(&self.states_path()).await?;
         Ok(read::<BranchStates>(answer)?.branches)
     }
 
@@ -174,7 +181,7 @@ impl Project {
 
     /// One of them, by its id.
     pub async fn state(&self, branch: &str) -> anyhow::Result<BranchState> {
-        let answer = self.api.get(&format!("/ogel/v1/projects/{}/states?branch={branch}", self.id)).await?;
+        let answer = self.api.get(&format!("{}&branch={branch}", self.states_path())).await?;
         read::<BranchStates>(answer)?.branches.pop().context("the branch was deleted concurrently")
     }
 }

@@ -67,13 +67,14 @@ pub fn routes() -> Routes {
 async fn states(
     State(parts): Server,
     Path(project): Path<String>,
-    QueryParams(AskedStates { branch }): QueryParams<AskedStates>,
+    QueryParams(AskedStates { branch, pooled }): QueryParams<AskedStates>,
 ) -> Result<Json<BranchStates>, Problem> {
     let found = parts.branches.states(&project, branch).await?;
     let branches = found.into_iter().map(|found| {
         let mut state = found.state;
         let place = found.endpoint.zip(found.database);
-        state.connection_string = place.map(|(endpoint, database)| view::address(&parts, &endpoint, &database));
+        let address = if pooled { view::pooled_address } else { view::address };
+        state.connection_string = place.map(|(endpoint, database)| address(&parts, &endpoint, &database));
         state
     });
     let branches = branches.collect();
