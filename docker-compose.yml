@@ -155,6 +155,7 @@ services:
       OGEL_CONTROL_PLANE: control-plane:8080
       OGEL_API_KEY_FILE: /keys/api.key
       OGEL_AUTH_KEYS: /keys/keys.pub
+      OGEL_KEEP_CACHE_S: ${OGEL_KEEP_CACHE_S:-86400}
       OGEL_LOG_FORMAT: ${OGEL_LOG_FORMAT:-text}
     depends_on:
       control-plane: {condition: service_healthy}

@@ -5,7 +5,7 @@
  *
  * A page that leaves the buffer pool, or comes from the page server, is also
  * kept in a local file, so that reading it again needs no round trip.  The
- * file is worth nothing after the server's life: it is emptied at start.
+ * file is emptied at start, unless it was kept at a suspension (kept_cache.c).
  *
  * Why no stale page is served.  An entry, once readable, holds what the page
  * server would answer now (or the same version with more hint bits):
@@ -425,7 +425,7 @@ reserve(uint64 position, const RelFork *key, BlockNumber blocknum, Admission adm
 			return NULL;
 		entry->usage = 0;
 	}
-	*group_populated(set_number(entry)) = true;
+	pg_atomic_write_u32(&cache_table->groups[set_number(entry) / SETS_PER_LOCK], GROUP_POPULATED);
 	entry->key = *key;
 	entry->blocknum = blocknum;
 	entry->unrequested = admission == ADMIT_UNREQUESTED;

@@ -25,7 +25,7 @@ drop_matching(EntryFilter is_wanted, const void *context)
 		CacheSet   *set = &cache_table->sets[number];
 
 		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
-		for (int way = 0; way < WAYS && *group_populated(number); way++)
+		for (int way = 0; way < WAYS && group_populated(number); way++)
 		{
 			CacheEntry *entry = &set->entries[way];
 

@@ -3,14 +3,15 @@
  * file_cache_io.c
  *	  The file of the file cache.
  *
- * Where which page lies is file_cache.c's business.  The file is of this
- * server's life only and never synced; each process has it open for itself.
+ * Where which page lies is file_cache.c's business.  The file is never
+ * synced; each process has it open for itself.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "crc_lanes.h"
@@ -89,7 +90,12 @@ file_cache_io_write(off_t offset, struct iovec *pages, int npages)
 bool
 file_cache_io_cut(off_t size)
 {
-	return is_open() && (lseek(file, 0, SEEK_END) <= size || ftruncate(file, size) == 0);
+	struct stat status;
+
+	/* By name, so that the postmaster opens no descriptor for all to share */
+	if (stat(CACHE_FILE, &status) != 0)
+		return errno == ENOENT;
+	return status.st_size <= size || truncate(CACHE_FILE, size) == 0;
 }
 
 pg_crc32c

@@ -35,13 +35,19 @@ set_count(void)
 	return TYPEALIGN(1 << doublings(), (uint32) ogel_file_cache_max_size * (BLOCKS_PER_MB / WAYS));
 }
 
+static uint32
+group_count(void)
+{
+	return (set_count() + SETS_PER_LOCK - 1) / SETS_PER_LOCK;
+}
+
 static Size
 shmem_size(void)
 {
 	if (ogel_file_cache_max_size == 0)
 		return 0;
-	return add_size(offsetof(CacheTable, sets) + set_count() / SETS_PER_LOCK + 1,
-					mul_size(set_count(), sizeof(CacheSet)));
+	return add_size(offsetof(CacheTable, sets),
+					mul_size(group_count(), SETS_PER_LOCK * sizeof(CacheSet) + sizeof(pg_atomic_uint32)));
 }
 
 void
@@ -81,19 +87,12 @@ use_ways(uint32 nways)
 	return pg_atomic_exchange_u32(&cache_table->nways, nways);
 }
 
-/* Runs in the postmaster, in the data folder. */
-void
-file_cache_shmem_init(void)
+static void
+create_table(void)
 {
 	bool		found;
-	Size		size = shmem_size();
 
-	if (size == 0)
-		return;
-	cache_table = ShmemInitStruct("ogel file cache", size, &found);
-	if (found)
-		return;
-	file_cache_io_remove();
+	cache_table = ShmemInitStruct("ogel file cache", shmem_size(), &found);
 
 	/*
 	 * All other counts and entries start at zero, as fresh shared memory
@@ -102,8 +101,20 @@ file_cache_shmem_init(void)
 	 */
 	cache_table->locks = GetNamedLWLockTranche(TRANCHE_NAME);
 	cache_table->base_sets = set_count() >> doublings();
-	cache_table->populated = (bool *) &cache_table->sets[set_count()];
+	cache_table->groups = (pg_atomic_uint32 *) &cache_table->sets[group_count() * SETS_PER_LOCK];
 	(void) use_ways(ways_for(ogel_file_cache_size));
+}
+
+/* Runs once, in the postmaster, in the data directory. */
+void
+file_cache_shmem_init(void)
+{
+	if (shmem_size() > 0)
+		create_table();
+	if (!kept_cache_adopt())
+		file_cache_io_remove();
+	else if (!file_cache_io_cut((off_t) file_cache_capacity() * BLCKSZ))
+		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
 }
 
 /* Takes the ways from nways on out of use. */
@@ -117,7 +128,7 @@ empty_ways(uint32 nways)
 		uint32		first = segment_of(number) == nways / WAYS ? nways % WAYS : 0;
 
 		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
-		for (uint32 way = first; way < WAYS && *group_populated(number); way++)
+		for (uint32 way = first; way < WAYS && group_populated(number); way++)
 			discard(&cache_table->sets[number].entries[way]);
 	}
 	change_lock(&locked, NULL, LW_EXCLUSIVE);
@@ -158,7 +169,7 @@ file_cache_visit(FileCacheVisitor visit, void *context)
 	{
 		CacheSet   *set = &cache_table->sets[number];
 
-		for (int way = 0; way < WAYS && *group_populated(number); way++)
+		for (int way = 0; way < WAYS && group_populated(number); way++)
 		{
 			CacheEntry	entry = set->entries[way];
 

@@ -20,6 +20,7 @@
 #define OGEL_FILE_CACHE_TABLE_H
 
 #include "common/hashfn.h"
+#include "kept_cache.h"
 #include "port/atomics.h"
 #include "port/pg_bitutils.h"
 #include "port/pg_crc32c.h"
@@ -63,6 +64,14 @@ typedef struct CacheSet
 	CacheEntry	entries[WAYS];
 } CacheSet;
 
+typedef enum GroupState
+{
+	GROUP_EMPTY,
+	GROUP_POPULATED,
+	GROUP_SAVED,				/* still in an adopted table file */
+	GROUP_LOADING,
+} GroupState;
+
 /* The lock behind those of the sets */
 #define DROPPED_LOCK	NPARTITIONS
 #define NLOCKS			(NPARTITIONS + 1)
@@ -79,7 +88,7 @@ typedef struct CacheTable
 	LWLockPadded *locks;		/* NLOCKS */
 	uint32		base_sets;		/* in the first segment */
 	pg_atomic_uint32 nsegments; /* ever in use; raised before nways */
-	bool	   *populated;		/* see group_populated() */
+	pg_atomic_uint32 *groups;	/* GroupState of each SETS_PER_LOCK sets */
 	pg_atomic_uint32 nways;		/* in use; read under a set's lock */
 	pg_atomic_uint64 used;		/* entries that are not free */
 	pg_atomic_uint64 hits;
@@ -157,11 +166,18 @@ lock_of(uint64 position)
  * Has the group of SETS_PER_LOCK sets around this one ever held a page?  Set
  * under the lock of the page.  Searches skip the other groups, because even a
  * read of shared memory makes the kernel allocate it.
+ *
+ * Must be called before a set is used, because it loads an adopted group.
  */
-static inline bool *
+static inline bool
 group_populated(uint32 number)
 {
-	return &cache_table->populated[number / SETS_PER_LOCK];
+	uint32		state = pg_atomic_read_u32(&cache_table->groups[number / SETS_PER_LOCK]);
+
+	if (unlikely(state > GROUP_POPULATED))
+		kept_cache_load_group(number / SETS_PER_LOCK);
+	pg_read_barrier();
+	return state != GROUP_EMPTY;
 }
 
 static inline void
@@ -192,7 +208,7 @@ find(uint64 position, const RelFork *key, BlockNumber blocknum)
 	{
 		uint32		number = number_of(position, segment);
 
-		if (!*group_populated(number))
+		if (!group_populated(number))
 			continue;
 		for (int way = 0; way < WAYS; way++)
 		{

@@ -23,6 +23,7 @@
 #include "first_pages.h"
 #include "guc.h"
 #include "hot_pages.h"
+#include "kept_cache.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "storage/buf_internals.h"
@@ -109,7 +110,8 @@ hot_pages_begin_if_due(void)
 	if (begun || !state->touched)
 		return;
 	begun = true;
-	if (ogel_hot_pages == 0 || file_cache_capacity() == 0 || access(HOT_PAGES_FILE, F_OK) != 0)
+	if (ogel_hot_pages == 0 || file_cache_capacity() == 0 || kept_cache_is_adopted() ||
+		access(HOT_PAGES_FILE, F_OK) != 0)
 		return;
 	worker.bgw_flags = BGWORKER_SHMEM_ACCESS;
 	worker.bgw_start_time = BgWorkerStart_RecoveryFinished;

@@ -39,6 +39,7 @@
 #include "hot_pages.h"
 #include "init_fork.h"
 #include "interrupts.h"
+#include "kept_cache.h"
 #include "local_pages.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
@@ -89,6 +90,12 @@ static bool
 is_ahead_of_wal(const RelFork *key, BlockNumber blocknum, const void *page)
 {
 	return key->fork == MAIN_FORKNUM && blocknum == 0 && page_is_sequence((Page) page);
+}
+
+bool
+ogel_smgr_matches_wal(const RelFork *key, BlockNumber blocknum, const void *page)
+{
+	return !PageIsNew((Page) page) && has_real_lsn(page) && !is_ahead_of_wal(key, blocknum, page);
 }
 
 /* The size of the fork, from the cache or the page server. */
@@ -145,11 +152,14 @@ keep_page(const RelFork *key, BlockNumber blocknum, const void *page)
 	/* first the LSN: the page server must not be asked for less */
 	lwlsn_set_page(key, blocknum, PageGetLSN((Page) page));
 	relsize_page_logged(key, blocknum);
-	file_cache_write(key, blocknum, page);
 	if (is_ahead_of_wal(key, blocknum, page))
+	{
+		file_cache_drop(key, blocknum, blocknum + 1);
 		local_pages_write(key, blocknum, page);
-	else
-		local_pages_drop(key, blocknum, 1);
+		return;
+	}
+	file_cache_write(key, blocknum, page);
+	local_pages_drop(key, blocknum, 1);
 }
 
 /*
@@ -373,9 +383,11 @@ read_logged(const RelFork *key, BlockNumber first, void **buffers, uint64 wanted
 
 	if (unrequested > 0)
 		extent_fill_used(key, unrequested);
+	/* The next server may have no cache to adopt, and then needs this list. */
+	if (remote != 0 || kept_cache_is_adopted())
+		first_pages_read(key, first, kept_cache_is_adopted() ? wanted : remote);
 	if (remote == 0)
 		return;
-	first_pages_read(key, first, remote);
 	missing = remote & ~readahead_takev(key, first, buffers, remote, versions);
 	if (wanted == 1 && missing == 1 && extent_fill_applies(key))
 		versions[0] = extent_fill_read(key, first, buffers[0]);
@@ -661,6 +673,7 @@ process_init(void)
 {
 	relsize_process_init();
 	readahead_process_init();
+	kept_cache_process_init();
 }
 
 void

@@ -35,3 +35,10 @@ is_in_shutdown_checkpoint(void)
 {
 	return AmCheckpointerProcess() && control_file->state == DB_SHUTDOWNING;
 }
+
+/* Never on a replica, which ends with a restartpoint. */
+bool
+is_after_shutdown_checkpoint(void)
+{
+	return AmCheckpointerProcess() && control_file->state == DB_SHUTDOWNED;
+}

@@ -13,4 +13,6 @@ extern void shutdown_checkpoint_shmem_init(void);
 /* Then it may write no WAL of its own (hazard H20). */
 extern bool is_in_shutdown_checkpoint(void);
 
+extern bool is_after_shutdown_checkpoint(void);
+
 #endif							/* OGEL_SHUTDOWN_CHECKPOINT_H */

@@ -100,6 +100,9 @@ pub struct Args {
     /// Set by a host: size the file cache by the compute's tier
     #[arg(long, hide = true)]
     pub tier_cache: bool,
+    /// Set by a host: where the file cache is kept while the compute is suspended
+    #[arg(long, hide = true)]
+    pub kept_cache_dir: Option<PathBuf>,
     /// What it may take of this machine.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -149,6 +152,7 @@ pub struct Config {
     pub pageserver: Pageserver,
     pub follows: bool,
     pub has_tier_cache: bool,
+    pub kept_cache_dir: Option<PathBuf>,
     max_lag_mb: u32,
     /// Of a replica with `hot_standby_feedback`: for how long each of its words holds. Set by
     /// [`Config::add_stored_settings`].
@@ -246,6 +250,7 @@ impl TryFrom<Args> for Config {
             pageserver: Pageserver::new(&args.pageserver, args.pageserver_file),
             follows: args.follow,
             has_tier_cache: args.tier_cache,
+            kept_cache_dir: args.kept_cache_dir,
             max_lag_mb: args.max_lag_mb,
             feedback_hold: None,
             feedback_hold_s: args.feedback_hold_s,

@@ -14,6 +14,8 @@ pub const LOST_AFTER: Duration = Duration::from_secs(6);
 const LOW_BYTES: u64 = 256 << 20;
 /// A host that is silent for so long is taken for gone: containers come and go with their addresses.
 const GONE_AFTER: Duration = Duration::from_secs(600);
+/// A host lists a cache only when its compute has stopped, which can take this long.
+const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);
 /// What a new compute is reckoned to take until its host's own figures show it.
 const NEW_COMPUTE_BYTES: u64 = 192 << 20;
 
@@ -61,6 +63,8 @@ struct Place {
 pub struct Placement {
     hosts: BTreeMap<String, Host>,
     places: HashMap<String, Place>,
+    /// Where the file caches of suspended computes are.
+    caches: HashMap<String, Place>,
 }
 
 impl Placement {
@@ -177,7 +181,8 @@ impl Placement {
         self.places.values().filter(|place| place.host == host).count()
     }
 
-    /// The host for a compute that is wanted now: its own unless that is lost, else the one with the most free memory.
+    /// The host for a compute that is wanted now: its own unless that is lost, else the one that keeps its cache unless
+    /// that lacks memory, else the one with the most free memory.
     pub fn choose(&self, compute: &str, now: Duration) -> Option<String> {
         self.choose_among(compute, now, |_| true)
     }
@@ -194,7 +199,11 @@ impl Placement {
         let roomiest = || answering.max_by_key(|(_, host)| host.available_bytes).map(|(address, _)| address.as_str());
         // A single host is asked whatever is known of it: its own answer says more than ours.
         let only = || self.hosts.keys().next().filter(|_| self.hosts.len() == 1).map(String::as_str).filter(is_fit);
-        own.or_else(roomiest).or_else(only).map(str::to_owned)
+        let has_room =
+            |host: &Host| host.state == State::Answers && host.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES;
+        let cached = self.caches.get(compute).map(|place| place.host.as_str()).filter(is_fit);
+        let cached = cached.filter(|address| self.hosts.get(*address).is_some_and(has_room));
+        own.or(cached).or_else(roomiest).or_else(only).map(str::to_owned)
     }
 
     /// Whether a compute that is not seen may be started without having been asked for: not while the host that may
@@ -226,6 +235,21 @@ impl Placement {
         }
     }
 
+    /// A compute is being suspended, so its host will have its cache.
+    pub fn note_suspending(&mut self, compute: &str, now: Duration) {
+        if let Some(host) = self.place(compute).map(str::to_owned) {
+            self.caches.insert(compute.to_owned(), Place { host, since: now });
+        }
+    }
+
+    /// The hosts have listed their kept caches, as pairs of compute and host.
+    pub fn note_caches(&mut self, caches: Vec<(String, String)>, asked_at: Duration) {
+        self.caches.retain(|_, place| place.since + LONGEST_SUSPENSION >= asked_at);
+        for (compute, host) in caches {
+            self.caches.entry(compute).or_insert(Place { host, since: asked_at });
+        }
+    }
+
     /// A compute was stopped, unless its host does not answer: then it may still run there.
     pub fn note_stopped(&mut self, compute: &str, now: Duration) {
         if self.unreachable(compute, false, now).is_none() {
@@ -237,6 +261,22 @@ impl Placement {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_compute_returns_to_its_cache_unless_that_host_lacks_memory() {
+        let (mut placement, now) = (Placement::default(), Duration::ZERO);
+        placement.note_answer("small", 1 << 30, &["ep"], now);
+        placement.note_answer("large", 9 << 30, &[], now);
+        placement.note_suspending("ep", now);
+        placement.note_stopped("ep", now);
+        placement.note_caches(Vec::new(), now);
+        assert_eq!(placement.choose("ep", now).as_deref(), Some("small"));
+        let now = 2 * LONGEST_SUSPENSION;
+        placement.note_caches(vec![("other".into(), "small".into())], now);
+        assert_eq!(["ep", "other"].map(|id| placement.choose(id, now).expect("a host")), ["large", "small"]);
+        placement.note_answer("small", LOW_BYTES, &[], now);
+        assert_eq!(placement.choose("other", now).as_deref(), Some("large"));
+    }
 
     const GB: u64 = 1 << 30;
 

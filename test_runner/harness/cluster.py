@@ -247,7 +247,7 @@ class Cluster(Database):
         request = urllib.request.Request(
             f"http://127.0.0.1:{port}{path}", data=body, method=method, headers={"content-type": content_type}
         )
-        if name.startswith(("pageserver", "safekeeper")) and (token := self.dir / "auth/admin.token").exists():
+        if name.startswith(("pageserver", "safekeeper", "host")) and (token := self.dir / "auth/admin.token").exists():
             request.add_header("authorization", f"Bearer {token.read_text().strip()}")
         with urllib.request.urlopen(request, timeout=30) as response:
             data = response.read()
@@ -257,6 +257,8 @@ class Cluster(Database):
         config = self.config()
         if name == "pageserver":
             return config["pageserver"]["http_port"]
+        if name == "host":
+            return config["platform"]["host_port"]
         kind, _, which = name.partition("-")
         if kind == "safekeeper":
             return next(node["http_port"] for node in config["safekeepers"] if str(node["id"]) == which)

@@ -15,7 +15,7 @@ use compute::{exit_code, life::preflight::IN_USE};
 use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
-    host::{Compute, ComputeSpec, ComputeState, Lag, Stopped, Suspend, Used},
+    host::{Compute, ComputeSpec, ComputeState, Lag, StopOptions, Stopped, Suspend, Used},
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
@@ -40,6 +40,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::{
     bounds::Bounds,
+    cache_budget::kept::CacheStore,
     clients::Clients,
     config::Config,
     counter::Counter,
@@ -74,6 +75,8 @@ const PORT_TRIES: usize = 3;
 const TOKEN_S: u64 = 10 * 365 * 24 * 3600;
 /// For a supervisor to confirm that its compute is idle.
 const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// A supervisor that takes longer is stopped without its cache.
+const KEEP_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is new with each life of a compute.
 #[derive(Debug)]
@@ -101,7 +104,8 @@ pub struct Host {
     pub upgrades: Upgrades,
     pub imports: Imports,
     users: Mutex<Users>,
-    pub ended: EndedFolders,
+    pub ended: Arc<EndedFolders>,
+    pub kept_caches: CacheStore,
     pub ports: Ports,
 }
 
@@ -138,10 +142,13 @@ impl Host {
         let (computes, turns, clients) = Default::default();
         let bounds = Bounds::new(config.limits);
         let ended = EndedFolders::new(config.data_dir.join("ended"))
+            .map(Arc::new)
             .context("could not delete the compute directories of a previous run")?;
         let upgrades = Upgrades::new(&config.data_dir);
         let imports = Imports::new(&config.data_dir).context("could not prepare the directory for imports")?;
         Ok(Self {
+            kept_caches: CacheStore::new(&config, ended.clone())
+                .context("could not prepare the directory for kept caches")?,
             upgrades,
             imports,
             users: Mutex::default(),
@@ -392,7 +399,7 @@ impl Host {
         let entry = match present {
             Some(entry) if is_as_wanted(&entry) => entry,
             Some(_) => {
-                self.end(id).await?;
+                self.end(id, StopOptions::default()).await?;
                 self.add(id, spec, life, None)?
             }
             None => self.add(id, spec, life, None)?,
@@ -421,23 +428,31 @@ impl Host {
         };
         if let Err(error) = ready {
             // Nobody is told of a compute that did not start: it must not start later.
-            self.end(id).await?;
+            self.end(id, StopOptions::default()).await?;
             return Err(error);
         }
+        self.kept_caches.clear(&entry).context("could not delete an obsolete file cache")?;
         // Nobody is connected to one that has just started. To count takes long where others have thousands of
         // connections, and somebody waits.
         Ok(if runs { self.describe_one(&entry).await } else { self.describe(&entry, 0, Duration::ZERO).await })
     }
 
     /// Stops a compute and forgets it. Tells what it has used, if there was one.
-    pub async fn stop(&self, id: &str) -> anyhow::Result<Option<Used>> {
+    pub async fn stop(&self, id: &str, options: StopOptions) -> anyhow::Result<Option<Used>> {
         let turn = self.turn(id);
         // A replica may replay for a minute before it opens, and loses nothing when that is cut short.
         if let Some(opening) = self.find(id).filter(|entry| entry.spec.follows && turn.try_lock().is_err()) {
             opening.node.stop(false).await?;
         }
         let _one_at_a_time = turn.lock().await;
-        self.end(id).await
+        if !options.keep_cache {
+            self.kept_caches.delete(id).context("could not delete the kept file cache")?;
+        } else if let Some(entry) = self.find(id).filter(|entry| self.kept_caches.directory(entry).is_some()) {
+            entry.measure().await;
+            let (http, request) = (self.http.within(KEEP_REQUEST_TIMEOUT), json!({ "keep_cache": true }));
+            let _a_signal_follows = http.post::<Value>(&entry.address(), "/v1/stop", &request).await;
+        }
+        self.end(id, options).await
     }
 
     /// Stops a compute unless it has a client. PostgreSQL accepts no connection during the check, so a client either
@@ -449,7 +464,8 @@ impl Host {
         };
         entry.measure().await;
         // The proxy reports the clients of other computes to the control plane.
-        let check = json!({ "unused_for_s": if entry.direct.is_some() { request.idle_s } else { 0 } });
+        let unused_for_s = if entry.direct.is_some() { request.idle_s } else { 0 };
+        let check = json!({ "unused_for_s": unused_for_s, "keep_cache": true });
         let answer = self.http.within(IDLE_CHECK_TIMEOUT).post::<Value>(&entry.address(), "/v1/stop", &check).await;
         let is_idle = match &answer {
             Ok(answer) => answer["state"] == "stopping",
@@ -457,7 +473,7 @@ impl Host {
             Err(_) => entry.direct.is_none() && !self.clients.now().await.contains_key(&entry.sql_port),
         };
         match (&entry.direct, is_idle) {
-            (None, true) => drop(self.end(id).await?),
+            (None, true) => drop(self.end(id, StopOptions { keep_cache: true }).await?),
             (None, false) => {}
             (Some(port), true) => {
                 self.note_suspended(port, request);
@@ -472,9 +488,11 @@ impl Host {
     }
 
     /// A compute with a direct port is removed only together with its port.
-    async fn end(&self, id: &str) -> anyhow::Result<Option<Used>> {
+    async fn end(&self, id: &str, options: StopOptions) -> anyhow::Result<Option<Used>> {
         let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) else { return Ok(None) };
         self.discard(&entry).await?;
+        let settled = if options.keep_cache { self.kept_caches.keep(&entry) } else { self.kept_caches.clear(&entry) };
+        settled.context("could not delete the compute's file cache")?;
         self.forget(id);
         Ok(Some(entry.counter.read()))
     }
@@ -500,8 +518,9 @@ impl Host {
 
     /// Stops all at once, and deletes what they leave as far as that is done soon. The next host deletes the rest.
     pub async fn stop_all(&self) {
-        let ids: Vec<String> = self.computes.lock().keys().cloned().collect();
-        for stopped in join_all(ids.iter().map(|id| self.stop(id))).await {
+        let mut ids: Vec<String> = self.computes.lock().keys().cloned().collect();
+        ids.extend(self.kept_caches.list().into_iter().map(|cache| cache.id));
+        for stopped in join_all(ids.iter().map(|id| self.stop(id, StopOptions::default()))).await {
             if let Err(error) = stopped {
                 tracing::error!(error = format!("{error:#}"), "could not stop a compute");
             }
@@ -597,6 +616,7 @@ impl Host {
             cpu_share: CpuShare::default(),
             readiness: Readiness::default(),
         });
+        self.kept_caches.hand_over(id);
         computes.insert(id.to_owned(), entry.clone());
         Ok(entry)
     }

@@ -1,6 +1,6 @@
 //! What the person who starts a host can say.
 
-use std::{ops::RangeInclusive, path::PathBuf, str::FromStr};
+use std::{ops::RangeInclusive, path::PathBuf, str::FromStr, time::Duration};
 
 use anyhow::Context;
 use clap::Parser;
@@ -66,6 +66,9 @@ pub struct Args {
     /// space and memory apply]
     #[arg(long, env = "OGEL_FILE_CACHE_BUDGET_MB", value_name = "MB")]
     pub file_cache_budget_mb: Option<u64>,
+    /// How long the file cache of a suspended compute is kept, unencrypted, for its next start; 0 keeps none
+    #[arg(long, env = "OGEL_KEEP_CACHE_S", value_name = "SECONDS", default_value_t = 86400)]
+    pub keep_cache_s: u64,
     /// Resource limits of each compute.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -121,6 +124,7 @@ pub struct Config {
     pub verifier: Verifier,
     pub limits: Limits,
     pub file_cache_budget_mb: Option<u64>,
+    pub keep_cache_for: Duration,
 }
 
 impl TryFrom<Args> for Config {
@@ -152,6 +156,7 @@ impl TryFrom<Args> for Config {
             verifier: args.access.verifier()?,
             limits: args.limits.into(),
             file_cache_budget_mb: args.file_cache_budget_mb,
+            keep_cache_for: Duration::from_secs(args.keep_cache_s),
         })
     }
 }

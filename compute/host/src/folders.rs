@@ -57,6 +57,11 @@ impl EndedFolders {
         Ok(())
     }
 
+    /// The disk space that their large files still occupy.
+    pub fn bytes(&self) -> u64 {
+        self.leftovers.bytes()
+    }
+
     /// Waits until nothing of them is left.
     pub async fn deleted(&self) {
         self.leftovers.deleted().await;
@@ -64,7 +69,8 @@ impl EndedFolders {
 
     fn delete(&self, folder: PathBuf) {
         shared_memory::remove_of_compute(&folder);
-        let large = data_dir::large_files(&folder);
+        // A kept cache has its files at the top.
+        let large = [data_dir::large_files(&folder), vec![folder.clone()]].concat();
         self.leftovers.delete(folder, &large);
     }
 }

@@ -15,7 +15,7 @@ use ogel_api::{
     catalog::{Authority, Catalog, CatalogQuery, Changes},
     host::{
         Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheQuery, FileCacheSize, OLDER_PAGESERVER, Settings,
-        Stopped, Suspend, TICKET_SECRET, Used,
+        StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
     },
     proxy::TicketSecret,
 };
@@ -84,6 +84,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/used", get("Returns the cumulative resource usage of a compute.", used))
         .at("/v1/computes/{id}/log", get("Returns the last lines of a compute's log.", log))
         .merge(pageserver_http::routes())
+        .merge(super::cache_budget::kept::routes())
         .merge(super::imports::routes())
         .merge(super::comparison::routes())
         .merge(super::paused_jobs::routes())
@@ -180,8 +181,13 @@ async fn suspend(State(host): Server, Path(id): Path<String>, body: Sent<Suspend
     done.map(Json).map_err(|error| ApiError::internal(format!("{error:#}"), "see the host's log, then try again"))
 }
 
-async fn stop(State(host): Server, Path(id): Path<String>) -> Result<Json<Stopped>, ApiError> {
-    match uninterrupted(async move { host.stop(&id).await }).await? {
+async fn stop(
+    State(host): Server,
+    Path(id): Path<String>,
+    query: Result<Query<StopOptions>, QueryRejection>,
+) -> Result<Json<Stopped>, ApiError> {
+    let options = asked(query, "use ?keep_cache=true, or omit the parameter")?;
+    match uninterrupted(async move { host.stop(&id, options).await }).await? {
         Ok(used) => Ok(Json(Stopped { stopped: used.is_some(), used })),
         Err(error) => Err(ApiError::internal(format!("{error:#}"), "see the host's log, then try again")),
     }

@@ -66,6 +66,9 @@ impl Host {
         if let Some(file) = self.write_token(entry)? {
             add("--auth-token-file", file.into());
         }
+        if let Some(directory) = self.kept_caches.directory(entry) {
+            add("--kept-cache-dir", directory.into());
+        }
         let (stored, explicit) = settings_of(entry);
         stored.iter().for_each(|setting| add("--stored-setting", settings::argument(setting)));
         explicit.iter().for_each(|setting| add("--pg-setting", settings::argument(setting)));

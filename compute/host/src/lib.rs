@@ -6,6 +6,7 @@
 //!   lock, host.key, host.pub     made anew at each start: the host's own way into its computes
 //!   computes/ID/                 data folder of a compute
 //!   ended/                       those of computes that have ended, until they are deleted
+//!   caches/ID/                   the file cache of a suspended compute
 //!   tokens/ID                    what it shows to the storage
 //!   pageservers/ID               its pageserver, where it was given one
 //!   logs/ID.log                  what it printed

@@ -114,6 +114,9 @@ struct StopRequest {
     /// Stop only if no client is connected, and none has connected for this many seconds. Clients that connect during
     /// the shutdown get no session. On an inherited socket, they wait for the next start.
     unused_for_s: Option<u64>,
+    /// Keep the file cache for the next start, if the host has provided a directory for it.
+    #[serde(default)]
+    keep_cache: bool,
 }
 
 /// Size of the file cache, in MiB.
@@ -299,6 +302,9 @@ async fn stop(Shared(surface): Shared<Surface>, body: Sent<StopRequest>) -> Resu
         }
     }
     tracing::info!("received a stop request over HTTP");
+    if request.keep_cache {
+        surface.stop.keep_cache();
+    }
     surface.stop.ask(match request.mode {
         StopKind::Fast => StopMode::Fast,
         StopKind::Immediate => StopMode::Immediate,

@@ -11,6 +11,7 @@
 //! - [`fork`]: pauses the jobs that a new branch or a restored state has inherited.
 //! - [`redaction`]: removes credentials from a disposable compute.
 //! - `ignored_settings`: retries a start without the stored settings that prevent it.
+//! - [`kept_cache`]: hands the file cache from a suspension to the next start.
 //! - [`gate`]: when clients are let in.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
 //! - [`switch`]: another pageserver for the running Postgres.
@@ -23,6 +24,7 @@ pub mod fork;
 pub mod gate;
 pub mod headway;
 mod ignored_settings;
+pub mod kept_cache;
 pub mod leftovers;
 pub mod local_wal;
 pub mod missing_extensions;

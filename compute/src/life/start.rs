@@ -24,6 +24,7 @@ use crate::{
         first_connection,
         fork::Fork,
         gate::{ClientSocket, Gate},
+        kept_cache::KeptCache,
         local_wal::{self, LocalWal},
         missing_extensions, redaction,
         slot_limit::SlotLimit,
@@ -112,6 +113,7 @@ struct Loaded {
 /// A Postgres that has its folder, and waits for its WAL.
 struct Waiting<'a> {
     started: &'a mut Postmaster,
+    manifest: Manifest,
     plan: StartPlan,
     fork: Fork,
     limit: SlotLimit,
@@ -121,7 +123,7 @@ struct Waiting<'a> {
 impl Starter<'_> {
     /// Starts Postgres into `postmaster`; returns when clients can connect. The end of the reign shows elsewhere: then
     /// this waits for ever and is dropped.
-    pub async fn start(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<()> {
+    pub async fn start(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<Manifest> {
         self.board.phase(State::Electing, "election");
         let loaded = self.load(postmaster)?;
         let victory = self.election().await?;
@@ -145,7 +147,7 @@ impl Starter<'_> {
             () = self.start_stays_uncommitted() => return Err(StartOver(victory).into()),
         };
 
-        let Waiting { started, plan, fork, limit, loaded: Loaded { pipe, log_start, .. } } = waiting;
+        let Waiting { started, manifest, plan, fork, limit, loaded: Loaded { pipe, log_start, .. } } = waiting;
         let slots_from = self.copy_older_wal(&victory, plan.checkpoint_lsn, &limit, &local).await?;
         local.install(&self.life.pgdata.join("pg_wal")).context("could not move WAL into the data directory")?;
         if let Some(from) = slots_from {
@@ -166,7 +168,7 @@ impl Starter<'_> {
         // The proposer would try for ever to connect to one that has died.
         let pid = started.pid();
         tokio::select! {
-            opened = self.let_clients_in(pid, &plan, &fork, log_start) => opened,
+            opened = self.let_clients_in(pid, &plan, &fork, log_start) => opened.map(|()| manifest),
             status = started.wait() => {
                 let error = anyhow!(ExitedAtStartup(status?));
                 Err(explain(self.data_dir, self.config, error, log_start))
@@ -205,6 +207,9 @@ impl Starter<'_> {
             self.data_dir.tidy().await;
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         }
+        if let Some(Err(error)) = self.kept_cache().map(|cache| cache.adopt(&manifest, victory, &control)) {
+            tracing::warn!(error = format!("{error:#}"), "could not adopt the kept file cache; starting without it");
+        }
         if !plan.append.is_empty() {
             self.reign.append(manifest.lsn, plan.append.clone());
             local.write(manifest.lsn, &plan.append).context("could not write the startup checkpoint to pg_wal")?;
@@ -231,7 +236,12 @@ impl Starter<'_> {
         loaded.pipe.announce_folder(&late_settings.collect::<Vec<_>>());
         let started = postmaster.as_mut().context("PostgreSQL was not started")?;
         self.board.update(|shown| shown.pid = Some(started.pid()));
-        Ok(Waiting { started, plan, fork, limit, loaded })
+        Ok(Waiting { started, manifest, plan, fork, limit, loaded })
+    }
+
+    pub(super) fn kept_cache(&self) -> Option<KeptCache<'_>> {
+        let directory = self.config.kept_cache_dir.as_ref()?;
+        Some(KeptCache { directory, pgdata: &self.life.pgdata, run_user: self.run_user })
     }
 
     /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the

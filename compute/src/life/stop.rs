@@ -1,5 +1,10 @@
 //! The wish to stop, from a signal or over HTTP.
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
 use anyhow::Context;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -20,7 +25,10 @@ pub enum StopMode {
 
 /// Shared by all who may ask and all who must obey.
 #[derive(Debug, Clone, Default)]
-pub struct Stop(watch::Sender<StopMode>);
+pub struct Stop {
+    mode: watch::Sender<StopMode>,
+    keeps_cache: Arc<AtomicBool>,
+}
 
 impl Stop {
     /// SIGTERM and SIGINT ask for a fast stop, a second one for an immediate one.
@@ -44,21 +52,30 @@ impl Stop {
 
     /// Asks for a stop; a weaker wish than an earlier one changes nothing.
     pub fn ask(&self, mode: StopMode) {
-        self.0.send_if_modified(|current| {
+        self.mode.send_if_modified(|current| {
             let stronger = mode > *current;
             *current = mode.max(*current);
             stronger
         });
     }
 
+    /// Makes the next fast stop keep the file cache.
+    pub fn keep_cache(&self) {
+        self.keeps_cache.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn keeps_cache(&self) -> bool {
+        self.keeps_cache.load(Ordering::Relaxed)
+    }
+
     /// Whether a stop was asked for.
     pub fn is_asked(&self) -> bool {
-        *self.0.borrow() > StopMode::Run
+        *self.mode.borrow() > StopMode::Run
     }
 
     /// Waits until at least this is asked for.
     pub async fn wait(&self, mode: StopMode) {
-        let reached = self.0.subscribe().wait_for(|current| *current >= mode).await.is_ok();
+        let reached = self.mode.subscribe().wait_for(|current| *current >= mode).await.is_ok();
         debug_assert!(reached, "the sender lives as long as self");
     }
 }

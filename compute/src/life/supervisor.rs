@@ -217,9 +217,9 @@ impl Supervisor {
             started = starter.start(postmaster) => started,
             () = self.stop.wait(StopMode::Fast) => return LifeEnd::Stopped,
         };
-        let postmaster = match (started, postmaster) {
-            (Ok(()), Some(postmaster)) => postmaster,
-            (Ok(()), None) => return LifeEnd::NotStarted(anyhow::anyhow!("PostgreSQL was not started")),
+        let (manifest, postmaster) = match (started, postmaster) {
+            (Ok(manifest), Some(postmaster)) => (manifest, postmaster),
+            (Ok(_), None) => return LifeEnd::NotStarted(anyhow::anyhow!("PostgreSQL was not started")),
             (Err(error), _) if error.is::<StartOver>() => return LifeEnd::Died(format!("{error:#}")),
             (Err(error), _) => return LifeEnd::NotStarted(error),
         };
@@ -235,7 +235,15 @@ impl Supervisor {
             () = status_file.keep() => {}
             () = self.stop.wait(StopMode::Fast) => {}
         }
-        self.stop_fast(postmaster).await
+        let cache = starter.kept_cache().filter(|_| self.stop.keeps_cache());
+        let cache = cache.map(|cache| cache.request().map(|()| cache));
+        if self.stop_fast(postmaster).await {
+            let kept = cache.map(|cache| cache?.keep(&manifest, self.progress.term(), self.progress.commit_lsn()));
+            if let Some(Err(error)) = kept {
+                tracing::warn!(error = format!("{error:#}"), "could not keep the file cache");
+            }
+        }
+        LifeEnd::Stopped
     }
 
     /// Shows that Postgres runs, and keeps it within its limits until it ends. Says how it has.
@@ -275,7 +283,9 @@ impl Supervisor {
 
     /// Postgres sends its shutdown checkpoint through the walsender before it ends, and waits until the quorum has it. Without
     /// a quorum that would be for ever, as with a session that waits for a program or for the pageserver.
-    async fn stop_fast(&self, postmaster: &mut Postmaster) -> LifeEnd {
+    ///
+    /// Returns whether PostgreSQL has shut down cleanly.
+    async fn stop_fast(&self, postmaster: &mut Postmaster) -> bool {
         self.board.leave(State::Stopping, None);
         if let Some((_, gate)) = &self.clients {
             gate.close_for_stop().await;
@@ -295,7 +305,7 @@ impl Supervisor {
         loop {
             tokio::select! {
                 ended = postmaster.wait() => {
-                    if let Some(status) = ended.ok().filter(|status| !status.success()) {
+                    if let Some(status) = ended.as_ref().ok().copied().filter(|status| !status.success()) {
                         tracing::warn!(
                             log = %self.data_dir.log_path().display(),
                             "PostgreSQL {} during shutdown; no acknowledged commit is lost",
@@ -303,7 +313,7 @@ impl Supervisor {
                         );
                     }
                     tracing::info!(commit_lsn = %self.progress.commit_lsn(), flush_lsn = %self.progress.flush_lsn(), "PostgreSQL has stopped");
-                    return LifeEnd::Stopped;
+                    return ended.is_ok_and(|status| status.success());
                 }
                 () = tokio::time::sleep(STOP_CHECK) => {}
             }
@@ -328,7 +338,7 @@ impl Supervisor {
                     );
                 }
             }
-            return LifeEnd::Stopped;
+            return false;
         }
     }
 }

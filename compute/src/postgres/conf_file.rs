@@ -1,6 +1,11 @@
 //! `postgresql.conf` of the current life, and the settings that change while Postgres runs.
 
-use std::{collections::BTreeMap, os::unix::fs::MetadataExt, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use anyhow::Context;
 use nix::{
@@ -16,7 +21,7 @@ use crate::{
     pageserver::{MAX_ADDRESS_BYTES, Pageserver, check_address},
     postgres::{
         buffer_budget::Reservation,
-        cache_claim::CacheClaim,
+        cache_claim::{CacheClaim, next_size_mb},
         cache_size::{FileCache, INITIAL_TIER_CACHE_MB, MAX_TIER_CACHE_MB, wanted_shared_buffers_mb},
         disk_space::{DiskSpace, Limits},
         processes,
@@ -33,7 +38,7 @@ const SMALL_SHARED_MEMORY_BYTES: u64 = 256 << 20;
 const FILE_CACHE_SIZE: &str = "ogel.file_cache_size";
 const FILE_CACHE_MAX_SIZE: &str = "ogel.file_cache_max_size";
 /// See `compute-ext/cache/file_cache_io.c`.
-const CACHE_FILE: &str = "ogel_file_cache";
+pub(crate) const CACHE_FILE: &str = "ogel_file_cache";
 /// The extension writes the address there that it has put into shared memory
 /// (`compute-ext/page_client/page_address.c`).
 const PAGESERVER_RECEIPT: &str = "ogel_page_server";
@@ -153,7 +158,8 @@ impl ConfFile {
     pub fn begin(&self, pgdata: PathBuf, soon_free_bytes: u64, database_bytes: Option<u64>) -> anyhow::Result<()> {
         let mut inner = self.inner.lock();
         let free_bytes = disk_space::free_bytes(&pgdata).context("could not determine the free disk space")?;
-        let free_disk_bytes = self.within_disk_limit(free_bytes + soon_free_bytes);
+        let (adopted_mb, adopted_length_mb) = cache_file_mb(&pgdata);
+        let free_disk_bytes = self.within_disk_limit(free_bytes + soon_free_bytes + (adopted_mb << 20));
         let memory_bytes = self.host_memory_bytes.min(self.limits.memory_bytes.unwrap_or(u64::MAX));
         let database_bytes = database_bytes.unwrap_or(0);
         let buffered_bytes = if inner.user.contains_key("shared_buffers") { 0 } else { database_bytes };
@@ -167,12 +173,15 @@ impl ConfFile {
             shared_buffers_mb: buffers.size_mb(),
         };
         let max_tier_cache_mb = machine.file_cache.max_tier_cache_mb(database_bytes);
+        // The tier's size would truncate an adopted cache before the host has granted it more.
+        let tier_mb = inner.tier_cache_mb.unwrap_or(0) * machine.file_cache.tier_scale(database_bytes);
+        let granted_cache_mb = (adopted_length_mb > 0).then(|| next_size_mb(adopted_length_mb - 1).max(tier_mb));
         inner.life = Some(LifeConf {
             pgdata,
             machine,
             database_bytes,
             max_tier_cache_mb,
-            granted_cache_mb: None,
+            granted_cache_mb,
             _shared_buffers: Arc::new(buffers),
         });
         inner.accepts_clients = !inner.clients_wait;
@@ -216,9 +225,7 @@ impl ConfFile {
         let inner = self.inner.lock();
         let tier_mb = inner.tier_cache_mb.filter(|_| !inner.user.contains_key(FILE_CACHE_SIZE))?;
         let life = inner.life.as_ref()?;
-        // The first write creates the file.
-        let file = std::fs::symlink_metadata(life.pgdata.join(CACHE_FILE));
-        let (used_mb, length_mb) = file.map_or((0, 0), |file| (file.blocks() >> 11, file.len().div_ceil(1 << 20)));
+        let (used_mb, length_mb) = cache_file_mb(&life.pgdata);
         let (tier_mb, max_mb) = (life.scaled_mb(tier_mb), life.cache_limit_mb(tier_mb));
         Some(CacheClaim { tier_mb, max_mb, used_mb, length_mb, granted_mb: life.granted_cache_mb })
     }
@@ -340,6 +347,12 @@ impl ConfFile {
             .and_then(|()| volatile_file::replace(&beside, &path))
             .context("could not write postgresql.conf")
     }
+}
+
+/// The disk space and the length of the cache file, which the first write creates.
+fn cache_file_mb(pgdata: &Path) -> (u64, u64) {
+    let file = std::fs::symlink_metadata(pgdata.join(CACHE_FILE));
+    file.map_or((0, 0), |file| (file.blocks() >> 11, file.len().div_ceil(1 << 20)))
 }
 
 fn shared_memory_is_small() -> bool {

@@ -14,6 +14,7 @@ use control_plane_core::{
 use control_plane_operations::Parts;
 use jiff::Timestamp;
 use ogel_api::{
+    host::StopOptions,
     reasons::ComputeReason,
     v2::{
         CreateEndpoint, Right, UpdateEndpoint,
@@ -179,7 +180,7 @@ async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             _ => Ok(()),
         });
         checked.await?;
-        asked.stopper.suspend(&of, &id).await
+        asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await
     });
     Ok(Json(done(&parts, &project, &suspended.await?)))
 }

@@ -129,6 +129,37 @@ pub struct Suspend {
     pub because: String,
 }
 
+/// The query of `DELETE /v1/computes/ID`.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
+pub struct StopOptions {
+    /// Keep the file cache for the next start, as a suspension does.
+    #[serde(default)]
+    pub keep_cache: bool,
+}
+
+/// Where a host lists its [`KeptCaches`].
+pub const KEPT_CACHES_PATH: &str = "/v1/kept_caches";
+
+/// The file caches that a host keeps for suspended computes.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct KeptCaches {
+    /// By name.
+    pub caches: Vec<KeptCache>,
+}
+
+/// The file cache of a suspended compute.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct KeptCache {
+    /// The compute's name.
+    pub id: String,
+    /// The timeline whose pages it holds.
+    pub timeline: TimelineId,
+    /// The disk space that it occupies.
+    pub size_mb: u64,
+    /// The time since the suspension.
+    pub age_ms: u64,
+}
+
 /// The result of a stop or a suspension.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Stopped {

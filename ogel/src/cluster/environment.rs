@@ -42,7 +42,7 @@ const ELSEWHERE: &str = "another object store would not contain the cluster's da
 const LESS_HISTORY: &str = "a shorter retention period permanently deletes older history";
 const LESS_WAL: &str = "archived WAL that is no longer retained is permanently deleted";
 
-const KEPT: [Variable; 21] = [
+const KEPT: [Variable; 22] = [
     Variable { name: REMOTE, default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_REGION", default: "", consequence: None },
@@ -59,6 +59,7 @@ const KEPT: [Variable; 21] = [
     // A start from another shell must not open ports that have asked for passwords.
     Variable { name: AUTH, default: "trust", consequence: None },
     Variable { name: "OGEL_IMPORT_NETWORKS", default: "0.0.0.0/0,::/0", consequence: None },
+    Variable { name: "OGEL_KEEP_CACHE_S", default: "86400", consequence: None },
     // Nor must it end the copies.
     Variable { name: SECOND_REMOTE, default: NONE, consequence: None },
     Variable { name: "OGEL_SECOND_S3_ENDPOINT", default: "", consequence: None },

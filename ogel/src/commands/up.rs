@@ -284,10 +284,9 @@ fn check_running(layout: &Layout, args: &Args) -> anyhow::Result<()> {
     }
     let shell = cluster.heeded(Environment::of_this_process()?);
     let saved = cluster.environment();
-    if saved.replaced_by(&shell).differences(&saved).contains(&"OGEL_IMPORT_NETWORKS") {
-        bail!(
-            "cannot change OGEL_IMPORT_NETWORKS while the cluster is running; hint: run `ogel restart` in this shell"
-        );
+    let changed = saved.replaced_by(&shell).differences(&saved);
+    if let Some(name) = ["OGEL_IMPORT_NETWORKS", "OGEL_KEEP_CACHE_S"].iter().find(|name| changed.contains(name)) {
+        bail!("cannot change {name} while the cluster is running; hint: run `ogel restart` in this shell");
     }
     if shell.asks_for_passwords() && !cluster.environment().asks_for_passwords() && !cluster.listen.is_set() {
         say("OGEL_AUTH is read only at startup, so the running cluster may still accept connections without a \

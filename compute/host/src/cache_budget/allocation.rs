@@ -1,8 +1,9 @@
 //! Divides a host's budget among file caches. Pure.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
 use compute::postgres::cache_claim::{CacheClaim, MIN_SIZE_MB, next_size_mb};
+use ogel_api::host::KeptCache;
 
 /// The index of a cache takes 0.5% of its size in shared memory, so all indexes take at most 4% of the memory.
 const BUDGET_PER_MEMORY: u64 = 8;
@@ -46,6 +47,29 @@ pub fn allocate(budget_mb: u64, claims: &[CacheClaim]) -> Vec<u64> {
         steps.extend(next_step(i, size));
     }
     sizes
+}
+
+/// The space for the caches of suspended computes: what running ones do not need, less a reserve for their growth.
+pub fn room_for_kept_mb(budget_mb: u64, claims: &[CacheClaim]) -> u64 {
+    let needed_mb = |claim| match targets_mb(claim) {
+        [first, second, ..] if first.max(second) > MIN_SIZE_MB => next_size_mb(first.max(second) - 1),
+        [first, ..] => first,
+    };
+    let spare_mb = budget_mb.saturating_sub(claims.iter().map(needed_mb).sum());
+    if claims.is_empty() { spare_mb } else { spare_mb - spare_mb / 4 }
+}
+
+/// The kept caches to delete. The newest get the room first, but one that is too large displaces no other.
+pub fn evictions(mut caches: Vec<KeptCache>, mut room_mb: u64, max_age: Duration) -> Vec<String> {
+    caches.sort_by_key(|cache| cache.age_ms);
+    let mut evicted = Vec::new();
+    for cache in caches {
+        match room_mb.checked_sub(cache.size_mb) {
+            Some(rest_mb) if Duration::from_millis(cache.age_ms) < max_age => room_mb = rest_mb,
+            _ => evicted.push(cache.id),
+        }
+    }
+    evicted
 }
 
 #[cfg(test)]
@@ -98,6 +122,28 @@ mod tests {
         let mut computes = vec![compute(512, 3); 1000];
         computes[999].data_mb = 5000;
         assert_eq!(simulate(10 << 10, &mut computes, 30)[999], 5000);
+    }
+
+    fn kept(id: &str, size_mb: u64, age_ms: u64) -> KeptCache {
+        KeptCache { id: id.into(), timeline: ogel_ids::TimelineId::from_bytes([0; 16]), size_mb, age_ms }
+    }
+
+    #[test]
+    fn old_and_oversized_kept_caches_are_evicted() {
+        let caches = vec![kept("old", 60, 3), kept("new", 60, 2), kept("large", 101, 1), kept("expired", 1, 1000)];
+        assert_eq!(evictions(caches, 100, Duration::from_secs(1)), ["large", "old", "expired"]);
+    }
+
+    #[test]
+    fn kept_caches_yield_to_a_running_compute() {
+        let mut caches: Vec<_> = (0..80).map(|i| kept(&i.to_string(), 100, i)).collect();
+        let mut computes = [compute(512, 5000)];
+        for _ in 0..25 {
+            let evicted = evictions(caches.clone(), room_for_kept_mb(8000, &[computes[0].claim]), Duration::MAX);
+            caches.retain(|cache| !evicted.contains(&cache.id));
+            simulate(8000 - 100 * caches.len() as u64, &mut computes, 1);
+        }
+        assert_eq!((computes[0].claim.used_mb, caches.len()), (5000, 12));
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! One disk budget for the file caches that follow a tier: collects the computes' claims, and grants each a size.
+//! The caches of suspended computes get what running ones do not need.
 
 mod allocation;
+pub mod kept;
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +16,7 @@ use ogel_service::{disk_space, health::Job};
 
 use super::{computes::Host, memory};
 
-pub const JOB: Job = Job::routine("cache_budget", "could not resize the file caches");
+pub const JOB: Job = Job::routine("cache_budget", "could not resize or evict the file caches");
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the rate of requests on a busy host with many computes.
@@ -62,9 +64,12 @@ impl Budget {
 
     async fn grant(&mut self, host: &Host, free_mb: u64) {
         let claims: Vec<_> = self.claims.values().copied().collect();
-        let disk_mb = free_mb + claims.iter().map(|claim| claim.used_mb).sum::<u64>();
+        let reclaimable_mb = host.kept_caches.size_mb() + (host.ended.bytes() >> 20);
+        let disk_mb = free_mb + reclaimable_mb + claims.iter().map(|claim| claim.used_mb).sum::<u64>();
         self.disk_budget_mb = allocation::disk_budget_mb(self.disk_budget_mb, disk_mb, memory::total_bytes() >> 20);
         let budget_mb = self.disk_budget_mb.min(host.config.file_cache_budget_mb.unwrap_or(u64::MAX));
+        let failures = host.kept_caches.evict(allocation::room_for_kept_mb(budget_mb, &claims));
+        let budget_mb = budget_mb.saturating_sub(host.kept_caches.size_mb());
         let (http, mut requests) = (&host.http.within(REQUEST_TIMEOUT), Vec::new());
         for ((address, claim), size_mb) in self.claims.iter_mut().zip(allocation::allocate(budget_mb, &claims)) {
             if claim.granted_mb != Some(size_mb) {
@@ -77,6 +82,6 @@ impl Budget {
                 });
             }
         }
-        JOB.report_all(join_all(requests).await.into_iter().flatten());
+        JOB.report_all(join_all(requests).await.into_iter().flatten().chain(failures));
     }
 }

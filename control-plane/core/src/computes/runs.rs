@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Instant};
 use control_plane_catalog::{Endpoint, Store, problem::Problem, usage};
 use fleet::meter::Totals;
 use jiff::Timestamp;
-use ogel_api::host::{Compute, Used};
+use ogel_api::host::{Compute, StopOptions, Used};
 use parking_lot::Mutex;
 
 use crate::{hosts::Hosts, metrics::Metrics, usage::hours::hour_of};
@@ -88,7 +88,12 @@ impl ComputeRuns {
 
     /// Stops a compute, and counts what it has used up to its end.
     pub async fn end(&self, endpoint: &str) -> Result<(), Problem> {
-        self.count(endpoint, self.hosts.stop(endpoint).await?).await
+        self.end_with(endpoint, StopOptions::default()).await
+    }
+
+    /// As [`Self::end`], which also deletes the file cache.
+    pub async fn end_with(&self, endpoint: &str, options: StopOptions) -> Result<(), Problem> {
+        self.count(endpoint, self.hosts.stop(endpoint, options).await?).await
     }
 
     /// Records the usage that a host has reported for a compute.

@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use control_plane_catalog::{Branch, Endpoint, Store, find, operation_log, problem::Problem};
 use jiff::Timestamp;
-use ogel_api::{doors::DoorAction, host::Suspend, reasons::ComputeReason};
+use ogel_api::{
+    doors::DoorAction,
+    host::{StopOptions, Suspend},
+    reasons::ComputeReason,
+};
 
 use super::{runs::ComputeRuns, start::Started, suspend::activity::Activity};
 use crate::{
@@ -25,6 +29,11 @@ impl Stopper {
     /// Stops an endpoint's compute, after it has said which roles and databases there are. It sleeps until it is
     /// started, or somebody connects.
     pub async fn suspend(&self, project: &str, id: &str) -> Result<Started, Problem> {
+        self.suspend_with(project, id, StopOptions::default()).await
+    }
+
+    /// As [`Self::suspend`], which also deletes the file cache.
+    pub async fn suspend_with(&self, project: &str, id: &str, options: StopOptions) -> Result<Started, Problem> {
         let (project_id, asked) = (project.to_owned(), id.to_owned());
         let (found, branch) = self.store.with(move |tx| find::endpoint(tx, &project_id, &asked)).await?;
         self.known_roles.refresh(project, &branch.id).await?;
@@ -32,12 +41,12 @@ impl Stopper {
         let reason = ComputeReason::UserSuspended.text();
         if self.hosts.is_door(id) {
             return self
-                .stop((self.direct_ports.order(project, &found, DoorAction::Sleep, reason).await?, branch))
+                .stop((self.direct_ports.order(project, &found, DoorAction::Sleep, reason).await?, branch), options)
                 .await;
         }
         let wanted = self.want_asleep(project, id, Some(reason.into())).await?;
         self.activity.put_away(id, Timestamp::now(), false).await?;
-        self.stop(wanted).await
+        self.stop(wanted, options).await
     }
 
     /// Suspends a compute unless its host finds a client. Returns whether it did.
@@ -96,9 +105,9 @@ impl Stopper {
     }
 
     /// Stops the compute of an endpoint that shall sleep.
-    pub async fn stop(&self, (endpoint, branch): (Endpoint, Branch)) -> Result<Started, Problem> {
+    async fn stop(&self, (endpoint, branch): (Endpoint, Branch), options: StopOptions) -> Result<Started, Problem> {
         let began_at = Timestamp::now();
-        self.runs.end(&endpoint.id).await?;
+        self.runs.end_with(&endpoint.id, options).await?;
         let id = endpoint.id.clone();
         let operation =
             self.store.with(move |tx| operation_log::note(tx, "suspend_compute", &branch, Some(&id), began_at)).await?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use control_plane_catalog::{Store, find, problem::Problem};
 use futures::{StreamExt, stream};
+use ogel_api::host::StopOptions;
 
 use super::runs::ComputeRuns;
 use crate::{Core, hosts::poll::HostPoll, jobs::runner::BackgroundJob, projects::locks::ProjectLocks};
@@ -44,7 +45,8 @@ impl StopStray {
         };
         match find::endpoint_and_project(&self.store, &id).await? {
             Some((endpoint, _)) if endpoint.is_awake || self.locks.is_opening(&id) => Ok(()),
-            _ => self.runs.end(&id).await,
+            // The poll may have seen a compute that was being suspended.
+            found => self.runs.end_with(&id, StopOptions { keep_cache: found.is_some() }).await,
         }
     }
 }

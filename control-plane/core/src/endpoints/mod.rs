@@ -171,6 +171,9 @@ impl Endpoints {
             self.direct_ports.order(project, &endpoint, DoorAction::Stop, ComputeReason::UserStopped.text()).await?;
             return Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id });
         }
+        if !endpoint.is_awake {
+            let _the_job_kept_caches_retries = self.stopper.runs.end(&endpoint.id).await;
+        }
         let suspension =
             if endpoint.is_awake { Some(self.stopper.suspend(project, &endpoint.id).await?.operation) } else { None };
         let noted = self.store.with(move |tx| {

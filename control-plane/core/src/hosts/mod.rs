@@ -4,6 +4,7 @@ mod comparison;
 mod direct_ports;
 pub(crate) mod expiry;
 mod imports;
+pub(crate) mod kept_caches;
 mod paused_jobs;
 pub mod poll;
 pub(crate) mod power;
@@ -31,7 +32,7 @@ use ogel_api::{
     client::http::Http,
     host::{
         Compute, ComputeSpec, ComputeState, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag,
-        OLDER_PAGESERVER, Settings, Stopped, Suspend, TICKET_SECRET, Used,
+        OLDER_PAGESERVER, Settings, StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
     },
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
@@ -344,15 +345,18 @@ impl Hosts {
     }
 
     /// Stops a compute, if it runs, and tells what it has used. One on a lost host is stopped when that is back.
-    pub async fn stop(&self, id: &str) -> Result<Option<Used>, Problem> {
+    pub async fn stop(&self, id: &str, StopOptions { keep_cache }: StopOptions) -> Result<Option<Used>, Problem> {
         let hosts = {
-            let placement = self.placement.lock();
+            let mut placement = self.placement.lock();
+            if keep_cache {
+                placement.note_suspending(id, self.now());
+            }
             let own = placement.place(id).map(str::to_owned);
             let answering = |(host, health): (String, Health)| (health != Health::Lost).then_some(host);
             let all = placement.hosts(self.now()).into_iter().filter_map(answering);
             all.filter(|host| own.as_ref().is_none_or(|own| own == host)).collect::<Vec<_>>()
         };
-        let id_path = path(id, "");
+        let id_path = path(id, &format!("?keep_cache={keep_cache}"));
         let stopped = join_all(hosts.iter().map(|host| self.answer(host, self.http.delete::<Stopped>(host, &id_path))));
         let stopped = stopped.await.into_iter().collect::<Result<Vec<_>, Problem>>()?;
         self.placement.lock().note_stopped(id, self.now());
@@ -362,11 +366,12 @@ impl Hosts {
     /// Stops a compute unless it has a client.
     pub async fn suspend(&self, id: &str, request: &Suspend) -> Result<Stopped, Problem> {
         let (host, path) = self.place(id, "/suspend")?;
+        self.placement.lock().note_suspending(id, self.now());
         match self.answer(&host, self.http.post::<Stopped>(&host, &path, request)).await {
             // Up to 0.4, a host cannot check and stop in one step.
             Err(problem) if problem.status == StatusCode::NOT_FOUND => {
                 let stopped = self.clients(id).await? == 0;
-                Ok(Stopped { stopped, used: if stopped { self.stop(id).await? } else { None } })
+                Ok(Stopped { stopped, used: if stopped { self.stop(id, StopOptions::default()).await? } else { None } })
             }
             Ok(done) if done.stopped => {
                 self.placement.lock().note_stopped(id, self.now());

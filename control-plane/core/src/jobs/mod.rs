@@ -27,7 +27,7 @@ use crate::{
     },
     deletion::purge::Purge,
     direct_ports::publish::PublishPorts,
-    hosts::{expiry::HostExpiry, poll::HostPoller, power::Machines, railway::Railway},
+    hosts::{expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller, power::Machines, railway::Railway},
     pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
     projects::create_main::CreateMain,
     replication::slot_poll::SlotPoll,
@@ -62,6 +62,7 @@ pub fn spawn(
         runner.spawn(every_or(SECOND, given_up), TimelineCleanup::new(core)),
     ];
     runner.spawn(polls(), StartMissing::new(core, settled));
+    runner.spawn(every(10 * SECOND), KeptCacheReview::new(core));
     runner.spawn(polls(), SlotPoll::new(core));
     runner.spawn(polls(), StorageMetering::new(core));
     // A follower shows a copy as it is, and the original does these.
