@@ -17,38 +17,39 @@ from statistics import geometric_mean, median
 from typing import Any
 
 from bench.project.systems import DefaultStock, Project, System
-from bench.project.workloads import SUITES, Outcome, execute
+from bench.project.workloads import SUITES, Case, Suite, execute
 
 STATES = ("branch", "warm", "wake")
 COLUMNS = {"ratio": ".2f", "ms": ",.1f", "stock_ms": ",.1f", "pages": ",.0f", "waits": ",.0f", "operations": ",.0f"}
 Costs = dict[str, dict[str, float]]
 
 
-def measure(system: System, case: Callable[[str], Outcome]) -> tuple[Costs, list[object]]:
+def measure(system: System, case: Case) -> tuple[Costs, list[object]]:
     """Returns the costs by state, and the results."""
     costs, results = {}, []
     for state in STATES:
         if state == "branch":
             system.new_branch()
         elif state == "warm":
-            results.append(case(system.url()).result)
+            results.append(case(system.url(), "warming").result)
         else:
             system.suspend()
         # Reading the counts starts the compute, which belongs to the measurement only for a wake.
         before = {} if state == "wake" else system.counts()
         began = time.monotonic()
-        outcome = case(system.url())
+        outcome = case(system.url(), state)
         costs[state] = {"ms": (time.monotonic() - began) * 1000 / outcome.operations, "operations": outcome.operations}
         costs[state] |= {name: count - before.get(name, 0) for name, count in system.counts().items()}
         results.append(outcome.result)
     return costs, results
 
 
-def compare(name: str, case: Callable[[str], Outcome], ours: Project, stock: DefaultStock, rounds: int) -> Costs:
+def compare(name: str, suite: Suite, ours: Project, stock: DefaultStock, rounds: int) -> Costs:
     """Prints and returns the medians."""
-    runs = []
+    case, runs = suite.cases[name], []
     for _ in range(rounds):
         (costs, results), (baseline, expected) = measure(ours, case), measure(stock, case)
+        stock.is_pristine = name in suite.read_only
         assert results == expected, f"{name}: the results differ from stock's"
         runs.append({state: costs[state] | {"stock_ms": baseline[state]["ms"]} for state in STATES})
     medians = {state: {key: median(run[state][key] for run in runs) for key in runs[0][state]} for state in STATES}
@@ -77,7 +78,7 @@ def run_suite(title: str, names: list[str], options: argparse.Namespace, scratch
         load_ratio = load_seconds(ours, suite.load) / load_seconds(stock, suite.load)
         print(f"\n{title:25}", *(f"{column:>11}" for column in COLUMNS))
         print(f"{'load':25} {load_ratio:11.2f}", flush=True)
-        cases = {name: compare(name, case, ours, stock, options.rounds) for name, case in suite.cases.items()}
+        cases = {name: compare(name, suite, ours, stock, options.rounds) for name in suite.cases}
     for state in STATES:
         ratios, pages, waits = ([costs[state][key] for costs in cases.values()] for key in ("ratio", "pages", "waits"))
         print(
@@ -95,7 +96,7 @@ def main() -> None:
     add("--skip", nargs="+", choices=known, default=[], metavar="NAME", help="suites or cases to omit")
     add("--scale", type=float, default=1, help="factor for the size of all data")
     add("--rounds", type=int, default=3, help="measurements of each case")
-    add("--seconds", type=int, default=60, help="duration of each sysbench run")
+    add("--seconds", type=int, default=60, help="of sysbench on a new branch; a third warm, a sixth after a wake")
     add("--network-ms", type=float, default=0.5, help="delay added to each round trip to the pageserver")
     add("--cold-pageserver", action="store_true", help="also empty the pageserver's caches for each new branch")
     add("--pg-setting", action="append", default=[], metavar="NAME=VALUE", help="for the measured computes, not stock")

@@ -111,6 +111,7 @@ class DefaultStock(Stock):
     def __init__(self) -> None:
         super().__init__(Namespace(statements=False, clients=0, size_mb=0), shared_buffers_mb=128)
         self.settings |= {"checkpoint_timeout": "5min", "jit": "off"}
+        self.is_pristine = False
 
     def add_pgvector(self, project: Project) -> None:
         """Compiles the project's version into a private copy of the installation."""
@@ -133,8 +134,9 @@ class DefaultStock(Stock):
     def new_branch(self) -> None:
         """Starts on a copy of the loaded data, so that no case sees the writes of another."""
         self.stop()
-        shutil.rmtree(self.dir / "data", ignore_errors=True)
-        subprocess.run(["cp", "-a", "--reflink=auto", self.dir / "loaded", self.dir / "data"], check=True)
+        if not self.is_pristine:
+            shutil.rmtree(self.dir / "data", ignore_errors=True)
+            subprocess.run(["cp", "-a", "--reflink=auto", self.dir / "loaded", self.dir / "data"], check=True)
         drop_from_kernel_cache(self.dir / "data")
         self.start()
 

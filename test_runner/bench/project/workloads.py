@@ -6,7 +6,7 @@ import hashlib
 import re
 import subprocess
 from argparse import Namespace
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -25,15 +25,20 @@ class Outcome:
     operations: int = 1
 
 
+# Takes a connection string, and the state in which the system is.
+Case = Callable[[str, str], Outcome]
+
+
 @dataclass
 class Suite:
-    """The functions take a connection string."""
-
+    # Takes a connection string.
     load: Callable[[str], object]
-    cases: dict[str, Callable[[str], Outcome]]
+    cases: dict[str, Case]
+    # The cases that leave the data files unchanged.
+    read_only: Container[str] = ()
 
 
-def execute(statements: str, url: str) -> Outcome:
+def execute(statements: str, url: str, _state: str = "") -> Outcome:
     """The result has the row count and the sorted rows of each statement."""
     with psycopg.connect(url, autocommit=True) as connection:
         cursor, results = connection.execute(statements), []
@@ -71,7 +76,7 @@ def tpch(names: list[str], options: Namespace, scratch: Path) -> Suite:
                 connection.execute(f"ALTER TABLE {table} ADD PRIMARY KEY ({key})")
             connection.execute("CREATE INDEX ON lineitem (l_partkey, l_suppkey); CREATE INDEX ON orders (o_custkey)")
 
-    return Suite(load, {name: partial(execute, (scratch / f"{name}.sql").read_text()) for name in names})
+    return Suite(load, {name: partial(execute, (scratch / f"{name}.sql").read_text()) for name in names}, names)
 
 
 # {n} is 1,000 at scale 1. pick(i, limit) is a repeatable random number from 1 to limit.
@@ -151,7 +156,7 @@ PATHS = {
 DUMPED_TABLES = ("documents", "items")
 
 
-def dump(url: str) -> Outcome:
+def dump(url: str, _state: str) -> Outcome:
     command = [pg_bin("pg_dump"), "--data-only", *(f"--table={table}" for table in DUMPED_TABLES), url]
     digest = hashlib.sha1()
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
@@ -165,7 +170,7 @@ def dump(url: str) -> Outcome:
 def paths(names: list[str], options: Namespace, _scratch: Path) -> Suite:
     n = max(round(1000 * options.scale), 5)
     tables: set[str] = set()
-    cases: dict[str, Callable[[str], Outcome]] = {}
+    cases: dict[str, Case] = {}
     for name in names:
         if name == "pg_dump":
             tables.update(DUMPED_TABLES)
@@ -174,7 +179,9 @@ def paths(names: list[str], options: Namespace, _scratch: Path) -> Suite:
             table, statement = PATHS[name]
             tables.add(table)
             cases[name] = partial(execute, f"BEGIN; {statement.format(n=n)}; ROLLBACK")
-    return Suite(partial(execute, PICK + "".join(TABLES[table].format(n=n) for table in sorted(tables))), cases)
+    load = partial(execute, PICK + "".join(TABLES[table].format(n=n) for table in sorted(tables)))
+    writing = {name for name, (_, statement) in PATHS.items() if statement.startswith(("INSERT", "DELETE"))}
+    return Suite(load, cases, cases.keys() - writing)
 
 
 def sysbench(names: list[str], options: Namespace, _scratch: Path) -> Suite:
@@ -189,8 +196,9 @@ def sysbench(names: list[str], options: Namespace, _scratch: Path) -> Suite:
         assert done.returncode == 0, done.stdout[-2000:] + done.stderr
         return done.stdout
 
-    def transactions(url: str) -> Outcome:
-        output = run(url, "--threads=8", f"--time={options.seconds}", "run")
+    def transactions(url: str, state: str) -> Outcome:
+        seconds = options.seconds / {"branch": 1, "warm": 3}.get(state, 6)
+        output = run(url, "--threads=8", f"--time={max(round(seconds), 1)}", "run")
         return Outcome(None, int(re.findall(r"transactions:\s+(\d+)", output)[0]))
 
     return Suite(lambda url: run(url, "prepare"), {script: transactions})
