@@ -14,6 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "common/file_utils.h"
 #include "crc_lanes.h"
 #include "file_cache_io.h"
 #include "storage/fd.h"
@@ -96,6 +97,14 @@ file_cache_io_cut(off_t size)
 	if (stat(CACHE_FILE, &status) != 0)
 		return errno == ENOENT;
 	return status.st_size <= size || truncate(CACHE_FILE, size) == 0;
+}
+
+bool
+file_cache_io_erase(off_t offset, off_t length)
+{
+	return is_open() &&
+		(fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, length) == 0 ||
+		 pg_pwrite_zeros(file, length, offset) == length);
 }
 
 pg_crc32c

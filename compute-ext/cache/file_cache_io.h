@@ -28,6 +28,9 @@ extern int	file_cache_io_write(off_t offset, struct iovec *pages, int npages);
 /* Cuts off what lies behind; if that fails, only space is wasted. */
 extern bool file_cache_io_cut(off_t size);
 
+/* Turns a range into a hole. */
+extern bool file_cache_io_erase(off_t offset, off_t length);
+
 extern pg_crc32c file_cache_io_checksum(const RelFork *key, BlockNumber blocknum, const void *page);
 
 #endif							/* OGEL_FILE_CACHE_IO_H */

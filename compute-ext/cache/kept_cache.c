@@ -24,6 +24,7 @@
 #include "access/xlog.h"
 #include "crc_lanes.h"
 #include "file_cache.h"
+#include "file_cache_io.h"
 #include "file_cache_table.h"
 #include "kept_cache.h"
 #include "miscadmin.h"
@@ -216,6 +217,37 @@ add_buffers(void)
 	}
 }
 
+/* Is the entry free, but its last page still in the file?  Then forgets that page. */
+static bool
+take_freed(uint32 number, uint32 way)
+{
+	CacheEntry *entry = &cache_table->sets[number].entries[way % WAYS];
+
+	if (!group_populated(number) || entry->state != ENTRY_FREE || entry->key.relNumber == InvalidRelFileNumber)
+		return false;
+	entry->key.relNumber = InvalidRelFileNumber;
+	return true;
+}
+
+/* Otherwise the rows of a dropped table could stay on the disk indefinitely (hazard F7). */
+static bool
+erase_freed_pages(void)
+{
+	for (uint32 way = 0; way < pg_atomic_read_u32(&cache_table->nways); way++)
+	{
+		uint32		nsets = sets_in(way / WAYS);
+
+		for (uint32 begin = 0, end = 0; begin < nsets; begin = ++end)
+		{
+			while (end < nsets && take_freed(sets_before(way / WAYS) + end, way))
+				end++;
+			if (end > begin && !file_cache_io_erase((blocks_before(way) + begin) * BLCKSZ, (off_t) (end - begin) * BLCKSZ))
+				return false;
+		}
+	}
+	return true;
+}
+
 static bool
 write_table(int file)
 {
@@ -257,9 +289,9 @@ save(int code, Datum arg)
 	file_cache_drop_relations_now();
 	add_buffers();
 	errno = ENOSPC;				/* for a partial write */
-	if (!write_table(file))
+	if (!erase_freed_pages() || !write_table(file))
 	{
-		ereport(LOG, (errcode_for_file_access(), errmsg("could not write file \"%s\": %m", TABLE_FILE)));
+		ereport(LOG, (errcode_for_file_access(), errmsg("could not save the file cache: %m")));
 		unlink(TABLE_FILE);
 	}
 	close(file);

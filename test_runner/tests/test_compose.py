@@ -321,7 +321,7 @@ def test_the_bucket_must_be_named(project: ComposeProject):
     bucket = {"OGEL_S3_BUCKET": "pages", "OGEL_S3_ENDPOINT": "https://s3.example", "OGEL_S3_ACCESS_KEY_ID": "id", "OGEL_S3_SECRET_ACCESS_KEY": "secret"}
     complete = subprocess.run(command, cwd=ROOT, env=project.env | bucket, capture_output=True, text=True)
     assert complete.returncode == 0, complete.stderr
-    assert complete.stdout.count("s3://pages/ogelbase") == 6 and "file:///objects" not in complete.stdout
+    assert complete.stdout.count("s3://pages/ogelbase") == 7 and "file:///objects" not in complete.stdout
     for variable in bucket:
         without = {name: value for name, value in bucket.items() if name != variable}
         done = subprocess.run(command, cwd=ROOT, env=project.env | without, capture_output=True, text=True)

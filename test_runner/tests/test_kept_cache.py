@@ -139,12 +139,27 @@ def test_a_cache_belongs_to_one_branch_and_is_deleted_with_it(shop: Project) -> 
         assert subprocess.run(["test", "-r", file], user=uid, group=uid, extra_groups=[]).returncode == 1
 
 
+def test_a_cache_keeps_no_rows_of_a_dropped_table(shop: Project) -> None:
+    shop.sql("CREATE TABLE secrets AS SELECT repeat('ab', 99) FROM generate_series(1, 9000)")
+    assert b"ab" * 99 in (suspend(shop) / "ogel_file_cache").read_bytes()
+    shop.sql("DROP TABLE secrets")
+    assert (suspend(shop) / "ogel_file_cache").read_bytes().find(b"ab" * 99) == -1
+    assert fetched(shop) == 0
+
+
+def test_an_invalid_age_does_not_stop_the_cluster(shop: Project, monkeypatch: pytest.MonkeyPatch) -> None:
+    with shop.connect() as connection, monkeypatch.context() as patch:
+        patch.setenv("OGEL_KEEP_CACHE_S", "1d")
+        assert shop.cluster.run("restart").returncode == 1
+        pages_fetched(connection, 0)
+
+
 def test_a_restarted_host_has_no_caches(make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OGEL_KEEP_CACHE_S", "3600")
     shop = loaded(make_isolated_project(**{"ogel.hot_pages": "0"}))
     assert suspend(shop).exists()
     shop.cluster.chaos("kill", "host")
-    shop.cluster.chaos("start", "host")
+    shop.cluster.up("--no-compute")
     assert fetched(shop) == PAGES
     assert suspend(shop).exists()
     shop.cluster.ogel("down")

@@ -232,8 +232,8 @@ def test_a_failover_keeps_the_address_of_the_follower_and_not_that_of_the_origin
 @pytest.mark.slow
 def test_a_restore_keeps_the_password_requirement(make_cluster: MakeCluster, tmp_path: Path) -> None:
     original, cluster = make_cluster(), make_cluster()
-    repository = back_up(original, tmp_path, "--public-name=db.invalid")
-    assert original.ogel("backup", "drill")["good"]
+    repository = back_up(original, tmp_path, "--public-name=localhost")
+    assert original.ogel("store", "drill")["good"]
     cluster.ogel("restore", repository, "--port=0", f"--passwords-key={tmp_path}/passwords.key")
     for url in (cluster.url(), cluster.ogel("url", "-p", "shop")["connection_string"]):
         assert rows(url, QUERY) == [(SECRET,)]
@@ -260,3 +260,16 @@ def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeC
     for shown in (ogel("branch", "create", "dev"), ogel("compute", "start", "dev"), *ogel("branch", "list")["branches"]):
         assert f"@{address}/" in shown["connection_string"]
         psycopg.connect(shown["connection_string"], password=urlsplit(cluster.url()).password).close()
+
+
+@pytest.mark.slow
+def test_a_failover_keeps_protections_that_the_follower_lacks(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    original, follower = make_cluster(), make_cluster()
+    follower.ogel("up", "--port=0", "--follow", back_up(original, tmp_path), f"--passwords-key={tmp_path}/passwords.key")
+    without_password = follower.url()
+    original.ogel("restart", "--public-name=localhost")
+    original.ogel("store", "copy")
+    follower.ogel("takeover", "--yes")
+    with pytest.raises(psycopg.OperationalError, match="password"):
+        psycopg.connect(without_password)
+    assert rows(follower.url(), QUERY) == [(SECRET,)]

@@ -82,7 +82,7 @@ impl Environment {
     /// Reads them with `read`, which is [`std::env::var`] but in tests.
     pub fn read(read: impl Fn(&str) -> Option<String>) -> anyhow::Result<Environment> {
         let mut values = BTreeMap::new();
-        for Variable { name, .. } in KEPT {
+        for Variable { name, default, .. } in KEPT {
             // A file written on Windows leaves a carriage return at the end of each value.
             let Some(value) = read(name).map(|value| value.trim().to_owned()) else { continue };
             if value.is_empty() {
@@ -104,6 +104,9 @@ impl Environment {
             {
                 let unit = if name == VERIFY_DAYS { "days" } else { "seconds" };
                 bail!("invalid value for {name}: {value}; hint: specify a whole number of {unit}, or 0 for never");
+            }
+            if default.parse::<u64>().is_ok() && value.parse::<u64>().is_err() {
+                bail!("invalid value for {name}: {value}; hint: specify a whole number, such as {default}");
             }
             if name == SECOND_REMOTE && value != NONE && !value.starts_with("s3://") && !value.starts_with("file:") {
                 bail!(

@@ -112,7 +112,14 @@ impl Wanted<'_> {
         cluster.local.deleted.retain(|one| there.contains(&one.branch.timeline));
         cluster.move_to(&self.programs.environment);
         match &self.manner.ports_of {
-            Some(follower) => cluster.keep_ports_of(follower)?,
+            Some(follower) => {
+                let inherited = cluster.listen.clone();
+                cluster.keep_ports_of(follower)?;
+                // The original may have enabled its protections after the follower was created.
+                if !self.manner.follows && !cluster.listen.is_set() {
+                    cluster.listen = inherited;
+                }
+            }
             None if self.args.port == Some(0) => cluster.choose_ports_anew()?,
             None => {}
         }

@@ -91,7 +91,7 @@ impl ComputeRuns {
         self.end_with(endpoint, StopOptions::default()).await
     }
 
-    /// As [`Self::end`], which also deletes the file cache.
+    /// As [`Self::end`], but the file cache can be kept.
     pub async fn end_with(&self, endpoint: &str, options: StopOptions) -> Result<(), Problem> {
         self.count(endpoint, self.hosts.stop(endpoint, options).await?).await
     }

@@ -32,7 +32,7 @@ impl Stopper {
         self.suspend_with(project, id, StopOptions::default()).await
     }
 
-    /// As [`Self::suspend`], which also deletes the file cache.
+    /// As [`Self::suspend`], but the file cache can be kept.
     pub async fn suspend_with(&self, project: &str, id: &str, options: StopOptions) -> Result<Started, Problem> {
         let (project_id, asked) = (project.to_owned(), id.to_owned());
         let (found, branch) = self.store.with(move |tx| find::endpoint(tx, &project_id, &asked)).await?;
