@@ -16,7 +16,7 @@ from pathlib import Path
 from statistics import geometric_mean, median
 from typing import Any
 
-from bench.project.systems import DefaultStock, Project, System
+from bench.project.systems import DefaultStock, PooledStock, Project, System
 from bench.project.workloads import SUITES, Case, Suite, execute
 
 STATES = ("branch", "warm", "wake")
@@ -70,7 +70,8 @@ def load_seconds(system: System, load: Callable[[str], object]) -> float:
 
 def run_suite(title: str, names: list[str], options: argparse.Namespace, scratch: Path) -> dict[str, Any]:
     suite = SUITES[title][0](names, options, scratch)
-    with closing(Project(options, scratch)) as ours, closing(DefaultStock()) as stock:
+    make_stock = PooledStock if options.pgbouncer else DefaultStock
+    with closing(Project(options, scratch)) as ours, closing(make_stock()) as stock:
         ours.start(with_pgvector="hnsw" in names)
         if "hnsw" in names:
             stock.add_pgvector(ours)
@@ -99,6 +100,7 @@ def main() -> None:
     add("--seconds", type=int, default=60, help="of sysbench on a new branch; a third warm, a sixth after a wake")
     add("--network-ms", type=float, default=0.5, help="delay added to each round trip to the pageserver")
     add("--cold-pageserver", action="store_true", help="also empty the pageserver's caches for each new branch")
+    add("--pgbouncer", action="store_true", help="connect to stock through PgBouncer")
     add("--pg-setting", action="append", default=[], metavar="NAME=VALUE", help="for the measured computes, not stock")
     add("--json", type=Path, help="file for the results")
     options = parser.parse_args()

@@ -8,13 +8,16 @@ import shutil
 import socket
 import subprocess
 from argparse import Namespace
+from contextlib import ExitStack
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import psycopg
 
+from bench.proxy import answers, pgbouncer
 from bench.scale.systems import STOP_TIMEOUT_S, Stock, start_relay
 from harness.api import Api, read_url
-from harness.cluster import PG_MAJOR, RELEASE, Cluster
+from harness.cluster import PG_MAJOR, RELEASE, Cluster, wait_until
 from harness.read_counts import read_counts
 
 PROJECT = "bench"
@@ -142,6 +145,34 @@ class DefaultStock(Stock):
 
     def counts(self) -> dict[str, int]:
         return {}
+
+
+class PooledStock(DefaultStock):
+    """Behind PgBouncer in session mode, because older versions support prepared statements in no other."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pooler, self.pooled_url = ExitStack(), ""
+        (self.dir / "pgbouncer").mkdir()
+
+    def start(self) -> None:
+        super().start()
+        address, login = urlsplit(self.url()).netloc.rpartition("@")[2], {"user": "postgres", "password": "bench"}
+        _, port = self.pooler.enter_context(pgbouncer(self.dir / "pgbouncer", address, login, "session"))
+        self.pooled_url = f"postgresql://postgres:bench@127.0.0.1:{port}/postgres"
+        wait_until(lambda: answers(self.url()), "PgBouncer accepts connections")
+
+    def url(self) -> str:
+        return self.pooled_url or super().url()
+
+    def stop(self) -> None:
+        self.pooler.close()
+        self.pooled_url = ""
+        super().stop()
+
+    def close(self) -> None:
+        self.pooler.close()
+        super().close()
 
 
 System = Project | DefaultStock

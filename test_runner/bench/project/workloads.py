@@ -120,6 +120,11 @@ PATHS = {
         """SELECT sum((SELECT hashtext(body) FROM documents WHERE id = pick(i, 40 * {n})))
            FROM generate_series(1, {n}) i""",
     ),
+    "toast-list": (
+        "documents",
+        """SELECT sum(hashtext(body)) FROM documents
+           WHERE id = ANY (ARRAY(SELECT pick(i, 40 * {n}) FROM generate_series(1, {n}) i))""",
+    ),
     "one-lookup": ("items", "SELECT * FROM items WHERE id = 500 * {n}"),
     "index-insertions": (
         "items",
