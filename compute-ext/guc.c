@@ -232,7 +232,7 @@ define_limits(void)
 							PGC_SIGHUP, GUC_UNIT_BLOCKS, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.readahead",
 							"Number of blocks to prefetch in a sequential scan or an index scan.",
-							"0 turns readahead off.",
+							"A long sequential scan prefetches up to three times as many.  0 turns readahead off.",
 							&ogel_readahead, 64, 0, MAX_READAHEAD,
 							PGC_USERSET, GUC_UNIT_BLOCKS, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.max_apply_lag",

@@ -45,6 +45,7 @@
 #include "publish.h"
 #include "read_after.h"
 #include "read_after_replay.h"
+#include "relation_fill.h"
 #include "relfork.h"
 #include "relsize.h"
 #include "remote_slru.h"
@@ -167,6 +168,7 @@ shmem_request(void)
 	RequestAddinShmemSpace(backpressure_shmem_size());
 	RequestAddinShmemSpace(counters_shmem_size());
 	RequestAddinShmemSpace(extent_fill_shmem_size());
+	RequestAddinShmemSpace(relation_fill_shmem_size());
 	RequestAddinShmemSpace(hot_pages_shmem_size());
 	RequestAddinShmemSpace(first_pages_shmem_size());
 	RequestAddinShmemSpace(replay_wait_shmem_size());
@@ -198,6 +200,7 @@ shmem_startup(void)
 	file_cache_shmem_init();
 	counters_shmem_init();
 	extent_fill_shmem_init();
+	relation_fill_shmem_init();
 	hot_pages_shmem_init();
 	first_pages_shmem_init();
 	replay_wait_shmem_init();

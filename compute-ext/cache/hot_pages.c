@@ -40,6 +40,11 @@
 /* Blocks that are asked for at a time */
 #define LOAD_BLOCKS		32
 
+#define MISSED_RELATIONS	1024
+
+/* Pages of relations that no statement reads at random wait this long after each miss. */
+#define YIELD_MS		20
+
 /* Pages in the buffer pool are worth more than any in the file cache. */
 #define BUFFER_WORTH	8
 #define NWORTHS			(2 * BUFFER_WORTH)
@@ -51,6 +56,11 @@ typedef struct HotPagesState
 	bool		touched;		/* by a statement that reads or writes tables */
 	bool		loading;
 	Latch	   *keeper;			/* the state keeper's */
+
+	/* While loading; without a lock, because they only order the work */
+	uint32		misses;
+	bool		has_new_relation;
+	bool		is_missed[MISSED_RELATIONS];	/* by relation number */
 } HotPagesState;
 
 /* Pages by worth: first all are counted, then those are taken that fit. */
@@ -96,6 +106,16 @@ hot_pages_touched(const RelFork *key)
 	keeper = state->keeper;
 	if (keeper != NULL)
 		SetLatch(keeper);
+}
+
+void
+hot_pages_missed(const RelFork *key, bool is_random)
+{
+	if (!state->loading)
+		return;
+	state->misses++;
+	if (is_random && !state->is_missed[key->relNumber % MISSED_RELATIONS])
+		state->is_missed[key->relNumber % MISSED_RELATIONS] = state->has_new_relation = true;
 }
 
 /* Has the list of the server before loaded, once, when somebody works with tables. */
@@ -277,40 +297,72 @@ hot_pages_log(void)
 	aux_files_log(&record);
 }
 
-static void
-load_run(const HotRun *run, void **buffers)
+static bool
+is_urgent(const HotRun *run)
 {
-	RelFileLocator rlocator = {run->spcOid, run->dbOid, run->relNumber};
-	SMgrRelation reln = smgropen(rlocator, INVALID_PROC_NUMBER);
-	BlockNumber end = run->first + run->nblocks;
-
-	for (BlockNumber block = run->first; block < end; block += LOAD_BLOCKS)
-	{
-		CHECK_FOR_INTERRUPTS();
-		smgrreadv(reln, run->fork, block, buffers, Min(LOAD_BLOCKS, end - block));
-	}
+	return run->relNumber < FirstNormalObjectId || state->is_missed[run->relNumber % MISSED_RELATIONS];
 }
 
-/* False when the relation is gone, or shorter than it was. */
-static bool
-try_run(const HotRun *run, void **buffers)
+/* Leaves the pageserver to statements that need other relations (hazard F3). */
+static void
+yield_to_statements(const HotRun *run)
 {
+	static uint32 seen = 0;
+	bool		is_busy = state->misses != seen;
+
+	seen = state->misses;
+	if (is_busy && !is_urgent(run))
+		pg_usleep(YIELD_MS * 1000L);
+}
+
+/*
+ * Loads the first blocks of a run, and removes them from it.  Empties the run
+ * if the relation is gone, or shorter than it was.
+ */
+static void
+load_batch(HotRun *run, void **buffers)
+{
+	RelFileLocator rlocator = {run->spcOid, run->dbOid, run->relNumber};
+	BlockNumber nblocks = Min(run->nblocks, LOAD_BLOCKS);
 	MemoryContext context = CurrentMemoryContext;
-	volatile bool loaded = true;
 
 	PG_TRY();
 	{
-		load_run(run, buffers);
+		CHECK_FOR_INTERRUPTS();
+		smgrreadv(smgropen(rlocator, INVALID_PROC_NUMBER), run->fork, run->first, buffers, nblocks);
+		run->first += nblocks;
+		run->nblocks -= nblocks;
 	}
 	PG_CATCH();
 	{
 		LWLockReleaseAll();
 		MemoryContextSwitchTo(context);
 		FlushErrorState();
-		loaded = false;
+		run->nblocks = 0;
 	}
 	PG_END_TRY();
-	return loaded;
+}
+
+static void
+load_runs(HotRun *runs, int nruns, void **buffers)
+{
+	for (int i = 0; i < nruns;)
+	{
+		if (state->has_new_relation)
+		{
+			state->has_new_relation = false;
+			for (HotRun *run = &runs[i]; run < runs + nruns; run++)
+				while (run->nblocks > 0 && is_urgent(run))
+					load_batch(run, buffers);
+		}
+		else if (runs[i].nblocks == 0)
+			i++;
+		else
+		{
+			yield_to_statements(&runs[i]);
+			load_batch(&runs[i], buffers);
+		}
+	}
 }
 
 /* The runs of a list; none when it is of another version, or damaged. */
@@ -374,7 +426,6 @@ hot_pages_main(Datum arg)
 	StringInfoData content;
 	HotRun	   *runs = NULL;
 	int			nruns;
-	int			missing = 0;
 	BlockNumber room = most_pages();
 	char	   *pages;
 	void	   *buffers[LOAD_BLOCKS];
@@ -389,15 +440,13 @@ hot_pages_main(Datum arg)
 		buffers[i] = pages + i * BLCKSZ;
 
 	nruns = read_list(&content, &runs);
-	for (int i = 0; i < nruns && room > 0; i++)
+	for (int i = 0; i < nruns; i++)
 	{
 		/* the list is that of a server whose cache may have been larger */
-		runs[i].nblocks = Min(runs[i].nblocks, room);
+		runs[i].nblocks = runs[i].fork < INIT_FORKNUM ? Min(runs[i].nblocks, room) : 0;
 		room -= runs[i].nblocks;
-		if (runs[i].fork < INIT_FORKNUM && !try_run(&runs[i], buffers))
-			missing++;
 	}
-	elog(DEBUG1, "prewarmed %d page ranges, %d no longer exist", nruns - missing, missing);
+	load_runs(runs, nruns, buffers);
 	/* one that is ended before leaves the list as it was */
 	finish_loading(0, (Datum) 0);
 	proc_exit(0);

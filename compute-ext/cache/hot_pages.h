@@ -44,4 +44,7 @@ extern Oid	hot_pages_database(void);
 extern void hot_pages_begin_if_due(void);
 extern void hot_pages_log(void);
 
+/* A statement has read from the pageserver. */
+extern void hot_pages_missed(const RelFork *key, bool is_random);
+
 #endif							/* OGEL_HOT_PAGES_H */

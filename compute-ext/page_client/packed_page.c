@@ -15,6 +15,7 @@
 
 #include <zstd.h>
 
+#include "hint_bits.h"
 #include "packed_page.h"
 #include "port/pg_bswap.h"
 
@@ -29,11 +30,10 @@ packed_page_read(const char *packed, char *page)
 	size = pg_ntoh16(size);
 	packed += sizeof(size);
 	if (size == BLCKSZ)
-	{
 		memcpy(page, packed, BLCKSZ);
-		return true;
-	}
-	if (context == NULL && (context = ZSTD_createDCtx()) == NULL)
+	else if ((context == NULL && (context = ZSTD_createDCtx()) == NULL) ||
+			 ZSTD_decompressDCtx(context, page, BLCKSZ, packed, size) != BLCKSZ)
 		return false;
-	return ZSTD_decompressDCtx(context, page, BLCKSZ, packed, size) == BLCKSZ;
+	hint_bits_restore(page);
+	return true;
 }

@@ -10,6 +10,9 @@
  * path.  If a relation's fills have paid off, its extents are filled at their
  * first miss; if they have not, they need twice as many misses.
  *
+ * Where a miss is often followed by a read of the next block, as for TOAST
+ * values that span two pages, each miss fetches at least that block too.
+ *
  * A fill uses only free entries of the file cache, so filling stops when the
  * data does not fit.  Rule 2 of file_cache.c keeps stale pages out (hazard F2).
  * A fill sends no request of its own, and the pageserver schedules it like a
@@ -33,6 +36,7 @@
 #include "ogel_smgr.h"
 #include "page_client.h"
 #include "readahead.h"
+#include "relation_fill.h"
 #include "relsize.h"
 #include "storage/bufpage.h"
 #include "storage/shmem.h"
@@ -54,6 +58,10 @@
 #define MIN_SAMPLE			128
 #define MAX_SAMPLE			8192
 
+/* The next block is fetched too if it is read after a quarter of the misses. */
+#define PAIR_WEIGHT			4
+#define MAX_PAIRING			32
+
 /* Some fills must remain, or their cost would never be measured again. */
 #define MIN_MISS_COST		2
 
@@ -65,6 +73,7 @@ typedef struct RelationMisses
 	uint32		misses;
 	uint32		filled;			/* pages, recently */
 	uint32		used;			/* first reads of such pages, recently */
+	int32		pairing;		/* see note_read() */
 } RelationMisses;
 
 typedef struct ExtentMisses
@@ -82,6 +91,10 @@ typedef struct FillState
 } FillState;
 
 static FillState *state = NULL;
+
+/* This process's latest miss */
+static RelationMisses *missed_relation = NULL;
+static BlockNumber missed_block;
 
 Size
 extent_fill_shmem_size(void)
@@ -132,16 +145,27 @@ relation_of(const RelFork *key)
 	return victim;
 }
 
+/* Each miss lowers the relation's pairing by 1, and a read of the next block raises it. */
+static void
+note_read(RelationMisses *relation, BlockNumber blocknum, bool is_miss)
+{
+	int32		change = relation == missed_relation && blocknum == missed_block + 1 ? PAIR_WEIGHT : 0;
+
+	relation->pairing = Min(Max(relation->pairing + change - is_miss, 0), MAX_PAIRING);
+	missed_relation = is_miss ? relation : NULL;
+	missed_block = blocknum;
+}
+
 /* The miss at which an extent of this relation is filled */
 static uint32
-miss_threshold(const RelationMisses *relation)
+miss_threshold(const RelFork *key, const RelationMisses *relation)
 {
 	uint64		measured = (uint64) state->miss_us * EXTENT_BLOCKS / state->extent_us;
 	uint32		miss_cost = Min(Max(measured, MIN_MISS_COST), EXTENT_BLOCKS / 2);	/* in pages */
 	uint32		break_even = EXTENT_BLOCKS / miss_cost;
 	uint64		saved = (uint64) relation->used * miss_cost;
 
-	if (relation->filled < MIN_SAMPLE)
+	if (relation->filled < MIN_SAMPLE || relation_fill_is_active(key))
 		return break_even;
 	if (saved >= relation->filled)
 		return 1;
@@ -150,7 +174,7 @@ miss_threshold(const RelationMisses *relation)
 
 /* Counts a miss, and returns whether its extent is to be filled. */
 static bool
-count_miss(const RelationMisses *relation, BlockNumber blocknum)
+count_miss(const RelFork *key, const RelationMisses *relation, BlockNumber blocknum)
 {
 	uint32		number = relation->hash + blocknum / EXTENT_BLOCKS;
 	ExtentMisses *extent = &state->extents[number % NEXTENTS];
@@ -160,7 +184,7 @@ count_miss(const RelationMisses *relation, BlockNumber blocknum)
 		extent->tag = number / NEXTENTS;
 		extent->misses = 0;
 	}
-	if (++extent->misses < miss_threshold(relation))
+	if (++extent->misses < miss_threshold(key, relation))
 		return false;
 	extent->misses = 0;
 	return true;
@@ -171,6 +195,7 @@ static int
 choose_blocks(const RelFork *key, RelationMisses *relation, BlockNumber missed, BlockNumber *blocks)
 {
 	BlockNumber first = missed - missed % EXTENT_BLOCKS;
+	BlockNumber length = EXTENT_BLOCKS;
 	RelSize		size;
 	int			nblocks = 0;
 
@@ -187,9 +212,16 @@ choose_blocks(const RelFork *key, RelationMisses *relation, BlockNumber missed, 
 			return 1;
 		size = ogel_smgr_size(key);
 	}
-	if (!file_cache_has_room(key, missed) || !count_miss(relation, missed))
+	if (!file_cache_has_room(key, missed))
 		return 1;
-	for (BlockNumber block = first; block - first < EXTENT_BLOCKS; block++)
+	if (!count_miss(key, relation, missed))
+	{
+		if (relation->pairing < MAX_PAIRING / 2)
+			return 1;
+		first = missed;
+		length = 2;
+	}
+	for (BlockNumber block = first; block - first < length; block++)
 		if (block == missed ||
 			(block < size.logged && readahead_is_remote(key, block) &&
 			 !readahead_is_wanted(key, block) && file_cache_has_room(key, block)))
@@ -247,6 +279,7 @@ extent_fill_read(const RelFork *key, BlockNumber blocknum, void *buffer)
 	XLogRecPtr	not_modified_since = lwlsn_for_pages(key, blocks, nblocks);
 	instr_time	begin;
 
+	note_read(relation, blocknum, true);
 	INSTR_TIME_SET_CURRENT(begin);
 	if (nblocks == 1)
 	{
@@ -255,8 +288,9 @@ extent_fill_read(const RelFork *key, BlockNumber blocknum, void *buffer)
 		return not_modified_since;
 	}
 	fill(key, blocks, nblocks, blocknum, buffer, not_modified_since);
-	track_median(&state->extent_us,
-				 ((int64) microseconds_since(begin) - state->miss_us) * EXTENT_BLOCKS / (nblocks - 1));
+	if (nblocks > 2)
+		track_median(&state->extent_us,
+					 ((int64) microseconds_since(begin) - state->miss_us) * EXTENT_BLOCKS / (nblocks - 1));
 	relation->filled += nblocks - 1;
 	if (relation->filled > MAX_SAMPLE)
 	{
@@ -267,9 +301,12 @@ extent_fill_read(const RelFork *key, BlockNumber blocknum, void *buffer)
 }
 
 void
-extent_fill_used(const RelFork *key, int npages)
+extent_fill_used(const RelFork *key, BlockNumber first, int npages)
 {
 	RelationMisses *relation = relation_of(key);
 
-	relation->used = Min(relation->used + npages, MAX_SAMPLE);
+	/* The second block of a pair says nothing about the rest of its extent. */
+	if (relation != missed_relation || first != missed_block + 1)
+		relation->used = Min(relation->used + npages, MAX_SAMPLE);
+	note_read(relation, first, false);
 }

@@ -21,6 +21,6 @@ extern bool extent_fill_applies(const RelFork *key);
 extern XLogRecPtr extent_fill_read(const RelFork *key, BlockNumber blocknum, void *buffer);
 
 /* Records the first reads of pages that fills have stored. */
-extern void extent_fill_used(const RelFork *key, int npages);
+extern void extent_fill_used(const RelFork *key, BlockNumber first, int npages);
 
 #endif							/* OGEL_EXTENT_FILL_H */

@@ -19,23 +19,11 @@
 #include "nestloop_prefetch.h"
 #include "node_hook.h"
 #include "readahead.h"
+#include "row_queue.h"
 #include "utils/memutils.h"
 
 /* Outer rows before the first batch: many joins end earlier */
 #define FIRST_ROWS	2
-
-/* Reset by each rescan of the join.  next <= count, prefetched <= count */
-typedef struct OuterQueue
-{
-	TupleTableSlot **rows;
-	int			count;
-	int			next;			/* the row to return */
-	int			prefetched;		/* rows whose pages were requested */
-	bool		exhausted;		/* the outer node has no row after these */
-	bool		checked;		/* reading ahead is safe in this scan */
-	uint64		calls;
-	KeyPace		pace;
-} OuterQueue;
 
 typedef struct LoopPrefetch
 {
@@ -43,7 +31,7 @@ typedef struct LoopPrefetch
 	NestLoopState *join;
 	bool		runs_to_end;
 	bool		disabled;
-	OuterQueue	queue;
+	RowQueue	queue;
 
 	/* Set up for the first batch */
 	KeyLookup  *lookup;
@@ -209,50 +197,18 @@ check_scan(LoopPrefetch *state)
 	return plan_may_run_early(state->hook.node, state->runs_to_end);
 }
 
-/*
- * Queues the row and those after it, within work_mem.  Expressions accept a
- * virtual slot in place of any other kind.
- */
-static void
-fill_queue(LoopPrefetch *state, TupleTableSlot *row, int size)
-{
-	OuterQueue *queue = &state->queue;
-
-	MemoryContextReset(state->row_memory);
-	queue->rows = MemoryContextAlloc(state->row_memory, size * sizeof(TupleTableSlot *));
-	queue->count = queue->next = 0;
-	while (!TupIsNull(row))
-	{
-		MemoryContext caller = MemoryContextSwitchTo(state->row_memory);
-		TupleTableSlot *copy = MakeTupleTableSlot(ExecGetResultType(state->hook.node), &TTSOpsVirtual);
-
-		MemoryContextSwitchTo(caller);
-		queue->rows[queue->count++] = ExecCopySlot(copy, row);
-		if (queue->count == size || MemoryContextMemAllocated(state->row_memory, false) / 1024 > work_mem)
-			return;
-		row = state->hook.wrapped(state->hook.node);
-	}
-	queue->exhausted = true;
-}
-
-static void
-reset_queue(Datum arg)
-{
-	memset(DatumGetPointer(arg), 0, sizeof(OuterQueue));
-}
-
 static TupleTableSlot *
 next_outer_row(PlanState *outer)
 {
 	LoopPrefetch *state = node_hook_state(outer, next_outer_row);
-	OuterQueue *queue = &state->queue;
+	RowQueue   *queue = &state->queue;
 
 	if (state->disabled)
 		return state->hook.wrapped(outer);
 	if (queue->calls++ == 0)
 	{
 		/* ExecReScan() of the join runs this callback, and removes it */
-		RegisterExprContextCallback(state->join->js.ps.ps_ExprContext, reset_queue, PointerGetDatum(queue));
+		RegisterExprContextCallback(state->join->js.ps.ps_ExprContext, row_queue_reset, PointerGetDatum(queue));
 		queue->pace.misses = readahead_misses;
 	}
 	if (queue->next == queue->count)
@@ -268,8 +224,7 @@ next_outer_row(PlanState *outer)
 		if (state->disabled)
 			return row;
 		queue->checked = true;
-		fill_queue(state, row, size);
-		queue->prefetched = 0;
+		row_queue_fill(queue, &state->hook, state->row_memory, row, size);
 	}
 	if (queue->next == queue->prefetched)
 		queue->prefetched += key_prefetch_run(state->lookup, &queue->pace, queue->count - queue->next);

@@ -7,6 +7,7 @@
  */
 #include "postgres.h"
 
+#include "access/parallel.h"
 #include "bitmap_prefetch.h"
 #include "executor/executor.h"
 #include "guc.h"
@@ -14,6 +15,9 @@
 #include "nestloop_prefetch.h"
 #include "nodes/nodeFuncs.h"
 #include "plan_prefetch.h"
+#include "relation_fill.h"
+#include "toast_prefetch.h"
+#include "utils/rel.h"
 
 static ExecutorRun_hook_type next_executor_run = NULL;
 
@@ -69,6 +73,30 @@ prepare_child(PlanState *child, void *context)
 	return false;
 }
 
+/* A join with more lookups than the inner relation has pages will probably read most of them. */
+static void
+expect_lookups(PlanState *join, Relation relation)
+{
+	/* The estimate is for one process, of three by default. */
+	double		lookups = outerPlan(join->plan)->plan_rows * (IsParallelWorker() ? 3 : 1);
+
+	if (relation->rd_rel->relpages > 0 && lookups >= relation->rd_rel->relpages)
+		relation_fill_expect_scan(relation->rd_locator.relNumber);
+}
+
+static void
+prepare_join(PlanState *join, bool runs_to_end)
+{
+	PlanState  *inner = innerPlanState(join);
+
+	nestloop_prefetch_prepare((NestLoopState *) join, runs_to_end);
+	if (runs_to_end && IsA(inner, IndexScanState))
+	{
+		expect_lookups(join, ((IndexScanState *) inner)->iss_RelationDesc);
+		expect_lookups(join, ((ScanState *) inner)->ss_currentRelation);
+	}
+}
+
 static void
 prepare_node(PlanState *node, bool runs_to_end)
 {
@@ -78,6 +106,8 @@ prepare_node(PlanState *node, bool runs_to_end)
 		index_prefetch_prepare(((IndexOnlyScanState *) node)->ioss_RelationDesc);
 	else if (IsA(node, BitmapIndexScanState))
 		index_prefetch_prepare(((BitmapIndexScanState *) node)->biss_RelationDesc);
+	else if (IsA(node, SeqScanState) && runs_to_end)
+		relation_fill_expect_scan(((ScanState *) node)->ss_currentRelation->rd_locator.relNumber);
 	else
 	{
 		Parent		parent = {node, drains_input(node, runs_to_end)};
@@ -87,7 +117,9 @@ prepare_node(PlanState *node, bool runs_to_end)
 		if (IsA(node, BitmapHeapScanState))
 			bitmap_prefetch_prepare((BitmapHeapScanState *) node);
 		else if (IsA(node, NestLoopState))
-			nestloop_prefetch_prepare((NestLoopState *) node, runs_to_end);
+			prepare_join(node, runs_to_end);
+		else if (IsA(node, AggState) && drains_input(node, false))
+			toast_prefetch_prepare(outerPlanState(node), (AggState *) node);
 	}
 }
 
@@ -97,6 +129,8 @@ prepare_plan(QueryDesc *query, ScanDirection direction, uint64 count)
 	if (ogel_readahead == 0 || query->already_executed || ScanDirectionIsNoMovement(direction))
 		return;
 	prepare_node(query->planstate, count == 0);
+	if (count == 0 && query->operation == CMD_SELECT && ScanDirectionIsForward(direction))
+		toast_prefetch_prepare(query->planstate, NULL);
 	foreach_ptr(PlanState, subplan, query->estate->es_subplanstates)
 	{
 		if (subplan != NULL)

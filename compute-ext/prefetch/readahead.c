@@ -62,6 +62,10 @@
 #define BATCH_SIZE		64
 #define FIRST_WINDOW	16
 
+/* After so many short sequences, such as small TOAST values, only a longer one starts readahead. */
+#define SHORT_RUN		4
+#define MAX_SHORT_RUNS	8
+
 #define IDLE_MS			1000
 
 /* Reads that skip up to so many blocks still count as sequential */
@@ -110,6 +114,13 @@ typedef struct Stream
 	int			window;			/* blocks, 0 = not a sequence yet */
 	BlockNumber advised;		/* end of the latest advice */
 	int			suspended;		/* blocks until guessing resumes */
+	BlockNumber length;			/* of the reads without a gap up to next */
+	int			short_runs;		/* in a row: sequences below SHORT_RUN blocks */
+
+	/* A sequence that other reads of the same fork have interrupted */
+	BlockNumber paused_next;	/* 0 = none */
+	BlockNumber paused_ahead;
+	int			paused_window;
 } Stream;
 
 BlockSource *readahead_source = NULL;
@@ -599,7 +610,14 @@ readahead_advise(const RelFork *key, BlockNumber first, int nblocks)
 	if (ogel_readahead == 0 || has_source(key))
 		return;
 	stream = find_stream(key);
-	if (continues(key, stream->advised, first) || continues(key, stream->next, first))
+
+	/*
+	 * The pages beyond the advice of a parallel index scan belong to other
+	 * processes.
+	 */
+	if (IsInParallelMode() && largest_gap(key) == 0)
+		stream->suspended = SUSPENDED_BLOCKS;
+	else if (continues(key, stream->advised, first) || continues(key, stream->next, first))
 		stream->suspended = Max(stream->suspended - nblocks, 0);
 	else if (first + nblocks != stream->advised)
 		stream->suspended = SUSPENDED_BLOCKS;
@@ -629,6 +647,51 @@ follow_advice(Stream *stream, BlockNumber begin, BlockNumber end)
 }
 
 /*
+ * A subquery or a self-join looks up rows in the table that is being scanned.
+ * Sets the scan's sequence aside meanwhile, and resumes it afterwards.
+ */
+static void
+switch_sequence(Stream *stream, BlockNumber begin, BlockNumber end)
+{
+	if (stream->paused_next != 0 && continues(&stream->key, stream->paused_next, begin))
+	{
+		stream->next = begin;
+		stream->ahead = stream->paused_ahead;
+		stream->window = stream->paused_window;
+		stream->length = FIRST_WINDOW;
+		stream->paused_next = stream->suspended = 0;
+	}
+	else if (!continues(&stream->key, stream->next, begin))
+	{
+		if (stream->length >= FIRST_WINDOW)
+		{
+			stream->paused_next = stream->next;
+			stream->paused_ahead = stream->ahead;
+			stream->paused_window = stream->window;
+		}
+		stream->short_runs = stream->length < SHORT_RUN ? Min(stream->short_runs + 1, MAX_SHORT_RUNS) : 0;
+		stream->length = 0;
+	}
+	stream->length += end - begin;
+}
+
+/* A long scan keeps several batches in flight, so that the pageserver never waits for it. */
+static int
+widest_window(void)
+{
+	return Min(ogel_readahead * 3, NSLOTS / 2);
+}
+
+/* Beyond ogel.readahead, the window grows only by the blocks that were read. */
+static int
+next_window(int window, int nread)
+{
+	if (window < ogel_readahead || IsInParallelMode())
+		return Min(Max(window * 2, FIRST_WINDOW), ogel_readahead);
+	return Min(window + (nread + 3) / 4, widest_window());
+}
+
+/*
  * Blocks [begin, end) are about to be read.  If they continue a sequence,
  * asks for what follows, up to block limit (not included).  Blocks in the
  * buffer pool are left out.  Do they?
@@ -645,6 +708,8 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 		return false;
 
 	stream = find_stream(key);
+	if (!IsInParallelMode())
+		switch_sequence(stream, begin, end);
 	advised = follow_advice(stream, begin, end);
 	if (!advised && (IsParallelWorker() || IsInParallelMode()))
 		chunked = enter_chunk(stream, begin);
@@ -658,6 +723,12 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 	{
 		stream->next = stream->ahead = end;
 		stream->window = 0;
+		return false;
+	}
+	if (!chunked && stream->window == 0 && begin == stream->next && !IsInParallelMode() &&
+		stream->short_runs == MAX_SHORT_RUNS && stream->length < SHORT_RUN)
+	{
+		stream->next = stream->ahead = end;
 		return false;
 	}
 	if (!chunked && stream->window == 0 && begin != stream->next)
@@ -678,12 +749,12 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 		send_batch();
 	}
 	stream->next = end;
-	stream->window = chunked ? ogel_readahead : Min(Max(stream->window * 2, FIRST_WINDOW), ogel_readahead);
+	stream->window = chunked ? widest_window() : next_window(stream->window, end - begin);
 	stream->ahead = Max(stream->ahead, end);
 
 	target = limit > end ? Min(limit - end, stream->window) + end : end;
 	if (target <= stream->ahead ||
-		(target < limit && target - stream->ahead < stream->window / 2))
+		(target < limit && target - stream->ahead < Min(stream->window / 2, BATCH_SIZE)))
 		return true;
 	for (BlockNumber block = stream->ahead; block < target; block++)
 		if (readahead_is_remote(key, block))

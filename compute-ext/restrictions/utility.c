@@ -22,6 +22,7 @@
 #include "commands/defrem.h"
 #include "file_cache.h"
 #include "local_pages.h"
+#include "lwlsn.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
 #include "relsize.h"
@@ -198,6 +199,11 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 	/* its files and buffers are gone, whether or not the transaction commits */
 	if (IsA(pstmt->utilityStmt, DropdbStmt) && OidIsValid(dropped))
 	{
+		/*
+		 * Background loaders hold no lock, and may be about to store its
+		 * pages.
+		 */
+		lwlsn_set_everything(lsn_insert_position());
 		relsize_forget_database(dropped);
 		file_cache_drop_database(dropped);
 		local_pages_drop_database(dropped);

@@ -48,6 +48,7 @@
 #include "page_image.h"
 #include "page_protocol.h"
 #include "readahead.h"
+#include "relation_fill.h"
 #include "relsize.h"
 #include "replay_smgr.h"
 #include "smgr_entry.h"
@@ -380,19 +381,23 @@ read_logged(const RelFork *key, BlockNumber first, void **buffers, uint64 wanted
 	int			unrequested = 0;
 	uint64		remote = wanted & ~file_cache_readv(key, first, buffers, wanted, &unrequested);
 	uint64		missing;
+	instr_time	begin;
 
 	if (unrequested > 0)
-		extent_fill_used(key, unrequested);
+		extent_fill_used(key, first, unrequested);
 	/* The next server may have no cache to adopt, and then needs this list. */
 	if (remote != 0 || kept_cache_is_adopted())
 		first_pages_read(key, first, kept_cache_is_adopted() ? wanted : remote);
 	if (remote == 0)
 		return;
+	INSTR_TIME_SET_CURRENT(begin);
 	missing = remote & ~readahead_takev(key, first, buffers, remote, versions);
 	if (wanted == 1 && missing == 1 && extent_fill_applies(key))
 		versions[0] = extent_fill_read(key, first, buffers[0]);
 	else
 		fetch(key, first, buffers, missing, versions);
+	if (extent_fill_applies(key))
+		relation_fill_waited(key, first, microseconds_since(begin));
 	for (int i = 0; i < READ_BLOCKS; i++)
 		if ((remote >> i & 1) && PageIsNew((Page) buffers[i]))
 			remote &= ~(UINT64CONST(1) << i);

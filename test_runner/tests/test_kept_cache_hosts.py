@@ -45,7 +45,9 @@ PAGES = """
 @pytest.fixture
 def servers(make_servers: Callable[..., Servers]) -> Servers:
     settings = {"OGEL_PG_SETTING": "shared_buffers=1MB;autovacuum=off;ogel.hot_pages=0"}
-    servers = make_servers(pageservers=1, hosts=2, env={"control-plane": settings, "host": {"OGEL_KEEP_CACHE_S": "999"}})
+    servers = make_servers(
+        pageservers=1, hosts=2, env={"control-plane": settings, "host": {"OGEL_KEEP_CACHE_S": "999"}}
+    )
     servers.start().sql(f"{SCHEMA}; {INSERT}")
     return servers
 

@@ -28,6 +28,14 @@ TABLES = f"""
     CREATE TABLE altered AS TABLE o;
     ALTER TABLE altered DROP label, ADD extra text DEFAULT 'e';
     UPDATE altered SET extra = repeat(md5(n::text), 9000) WHERE n % 50 = 0;
+    CREATE TABLE documents (id int PRIMARY KEY, body text STORAGE EXTERNAL);
+    INSERT INTO documents SELECT id, repeat(md5(id::text), 240) FROM t WHERE id <= 1500 ORDER BY k;
+    CREATE FUNCTION with_dropped() RETURNS TABLE (gone text, kept text) LANGUAGE plpgsql AS $$BEGIN
+        CREATE TEMP TABLE z (id int, v text STORAGE EXTERNAL);
+        INSERT INTO z SELECT i, repeat('z', 3000) FROM generate_series(1, 99) i;
+        RETURN QUERY SELECT v, body FROM z JOIN documents USING (id) ORDER BY md5(id::text);
+        DROP TABLE z;
+    END$$;
     CREATE SEQUENCE calls"""
 EVICT = """SELECT count(pg_buffercache_evict(bufferid)) FROM pg_buffercache
     WHERE relfilenode >= 16384 AND relforknumber = 0"""
@@ -47,6 +55,8 @@ BATCHED = {
     "join, computed key": f"SELECT name FROM generate_series(1, 300) g JOIN t ON id = g * 7919 % {ROWS}",
     "anti join": "SELECT n FROM o WHERE NOT EXISTS (SELECT FROM t WHERE id = ref AND half = 0)",
     "two joins": f"SELECT n, u.name {JOIN} JOIN t u ON u.id = t.k WHERE n <> 9",
+    "TOAST values": "SELECT body FROM documents WHERE id <= 300",
+    "aggregated TOAST values": "SELECT unnest(array_agg(md5(body))) FROM documents WHERE id <= 300",
     "update": "UPDATE t SET filler = label FROM o WHERE id = ref RETURNING id, filler",
 }
 UNCHANGED = {
@@ -66,6 +76,14 @@ UNCHANGED = {
         SELECT ARRAY(SELECT name FROM t WHERE k BETWEEN g AND g + 90 LIMIT 20) FROM generate_series(1, 500, 100) g""",
     "error in a bitmap scan": f"{BITMAP} SELECT 1 / (id / 9000 - 1) FROM t WHERE k < 400",
     "dropped, added and compressed columns": "SELECT a.ctid, a, extra, name FROM altered a JOIN t ON id = ref",
+    "rescan of TOAST values": """SELECT (SELECT sum(hashtext(body)) FROM documents WHERE id BETWEEN g AND g + 40)
+        FROM generate_series(1, 500, 100) g""",
+    "TOAST values of volatile rows": """SELECT array_agg(x - currval('calls') || md5(body))
+        FROM (SELECT body, nextval('calls') AS x FROM documents WHERE id < 99) d""",
+    "TOAST values in a cursor": """DECLARE c SCROLL CURSOR FOR SELECT id, body FROM documents WHERE id < 99;
+        FETCH ALL c; FETCH BACKWARD 30 c; MOVE ABSOLUTE 0 c; FETCH 9 c;
+        DELETE FROM documents WHERE CURRENT OF c RETURNING id""",
+    "TOAST values of a dropped table": "SELECT count(gone), sum(hashtext(kept)) FROM with_dropped()",
     "row locks": f"SELECT n, name {JOIN} FOR UPDATE",
     "parallel join": """SET LOCAL max_parallel_workers_per_gather = 1; SET LOCAL parallel_setup_cost = 0;
         SET LOCAL enable_seqscan = on;
@@ -82,7 +100,7 @@ def connection(module_cluster: Cluster) -> Iterator[psycopg.Connection]:
     module_cluster.settings = {"shared_buffers": "16MB", "ogel.file_cache_size": "0", "autovacuum": "off"}
     with module_cluster.up().connect(prepare_threshold=None) as connection:
         connection.execute(TABLES)
-        vacuum(connection, "ANALYZE t, o, altered")
+        vacuum(connection, "ANALYZE t, o, altered, documents")
         for method in ("seqscan", "bitmapscan", "hashjoin", "mergejoin", "material", "sort"):
             connection.execute(f"SET enable_{method} = off")
         connection.execute("SET join_collapse_limit = 1; SET max_parallel_workers_per_gather = 0")

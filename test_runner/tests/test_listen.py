@@ -257,7 +257,11 @@ def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeC
     refused = ogel("login", f"https://{address}")
     assert refused["code"] == "UNTRUSTED_CERTIFICATE"
     ogel("login", f"https://{address}", "--fingerprint", refused["hints"][0].split()[-1].strip("`"))
-    for shown in (ogel("branch", "create", "dev"), ogel("compute", "start", "dev"), *ogel("branch", "list")["branches"]):
+    for shown in (
+        ogel("branch", "create", "dev"),
+        ogel("compute", "start", "dev"),
+        *ogel("branch", "list")["branches"],
+    ):
         assert f"@{address}/" in shown["connection_string"]
         psycopg.connect(shown["connection_string"], password=urlsplit(cluster.url()).password).close()
 
@@ -265,7 +269,9 @@ def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeC
 @pytest.mark.slow
 def test_a_failover_keeps_protections_that_the_follower_lacks(make_cluster: MakeCluster, tmp_path: Path) -> None:
     original, follower = make_cluster(), make_cluster()
-    follower.ogel("up", "--port=0", "--follow", back_up(original, tmp_path), f"--passwords-key={tmp_path}/passwords.key")
+    follower.ogel(
+        "up", "--port=0", "--follow", back_up(original, tmp_path), f"--passwords-key={tmp_path}/passwords.key"
+    )
     without_password = follower.url()
     original.ogel("restart", "--public-name=localhost")
     original.ogel("store", "copy")
