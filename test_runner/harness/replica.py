@@ -99,7 +99,10 @@ class Replica:
             )
             return self.status().get("state") == "running"
 
-        wait_until(runs, "the replica runs", self.start_within_s)
+        try:
+            wait_until(runs, "the replica runs", self.start_within_s)
+        except AssertionError as error:
+            raise AssertionError(f"{error}; status: {self.status()}") from error
 
     def http(self, path: str) -> str:
         with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=30) as answer:
