@@ -29,7 +29,7 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw"):
     first = 12000 + int(worker) * 1500
     os.environ["OGEL_PORT_RANGE"] = f"{first}-{first + 1499}"
 
-# Many tests suspend a compute so that it has to read from the pageserver. Set the variable to run them with kept caches.
+# Many tests suspend a compute to make it read from the pageserver. Set the variable to run them with kept caches.
 os.environ.setdefault("OGEL_KEEP_CACHE_S", "0")
 
 PROJECT_NAMES = (f"project{number}" for number in itertools.count(1))
