@@ -159,11 +159,14 @@ def test_a_restarted_host_has_no_caches(make_isolated_project: MakeProject, monk
     shop = loaded(make_isolated_project(**{"ogel.hot_pages": "0"}))
     assert suspend(shop).exists()
     shop.cluster.chaos("kill", "host")
+    foreign = shop.cluster.dir / "host/caches/other/notes.txt"
+    foreign.parent.mkdir()
+    foreign.write_text("not ours")
     shop.cluster.up("--no-compute")
     assert fetched(shop) == PAGES
     assert suspend(shop).exists()
     shop.cluster.ogel("down")
-    assert not list(shop.cluster.dir.glob("host/caches/*"))
+    assert list(shop.cluster.dir.glob("host/caches/*/*")) == [foreign]
     monkeypatch.setenv("OGEL_KEEP_CACHE_S", "0")
     shop.cluster.up("--no-compute")
     assert fetched(shop) == PAGES and not suspend(shop).exists()

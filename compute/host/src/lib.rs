@@ -111,6 +111,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let computes = folder.path().join("computes");
     end_leftovers(&computes, |_| true).await;
     host.ended.take_all(&computes).context("could not remove the directories of an earlier host's computes")?;
+    host.kept_caches.remove_leftovers().context("could not remove the kept caches of an earlier host")?;
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
     shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));

@@ -65,6 +65,13 @@ pub fn size_bytes(directory: &Path) -> Option<u64> {
     [MARKER_FILE, TABLE_FILE, CACHE_FILE].into_iter().map(size).sum()
 }
 
+/// Whether `directory` holds nothing but files of a kept cache.
+pub fn is_cache_directory(directory: &Path) -> bool {
+    let is_ours =
+        |file: fs::DirEntry| [MARKER_FILE, TABLE_FILE, CACHE_FILE].iter().any(|name| file.file_name() == *name);
+    !directory.is_symlink() && directory.read_dir().is_ok_and(|mut files| files.all(|file| file.is_ok_and(is_ours)))
+}
+
 /// The two places of the files.
 pub(super) struct KeptCache<'a> {
     pub directory: &'a Path,

@@ -44,14 +44,22 @@ pub struct CacheStore {
 }
 
 impl CacheStore {
-    /// Deletes the caches of an earlier host, whose machine may have lost power or missed a deletion (F6, F7).
     pub fn new(config: &Config, ended: Arc<EndedFolders>) -> io::Result<Self> {
         let root = config.data_dir.join("caches");
         privacy::create_folder(&root, Others::StayOut)?;
-        for directory in root.read_dir()? {
-            ended.take(&directory?.path())?;
-        }
         Ok(Self { root, max_age: config.keep_cache_for, ended, caches: Mutex::default() })
+    }
+
+    /// Deletes the caches of an earlier host, whose machine may have lost power or missed a deletion (F6, F7).
+    /// Its supervisors must have exited, because one of them may still be saving a cache.
+    pub fn remove_leftovers(&self) -> io::Result<()> {
+        for entry in self.root.read_dir()? {
+            let directory = entry?.path();
+            if kept_cache::is_cache_directory(&directory) {
+                self.ended.take(&directory)?;
+            }
+        }
+        Ok(())
     }
 
     /// `None` for a compute whose cache is never kept.
