@@ -65,7 +65,14 @@ def test_a_database_gives_way_by_its_tier(cluster: Cluster):
     """Linux gives a process a quarter more than one that is nicer by one: 6 steps are a quarter, 3 a half."""
     shop = cluster.ogel("project", "create", "shop")
     usual, steps = os.getpriority(os.PRIO_PROCESS, 0), {"warm": 6, "hot": 3, "persistent": 0}
-    with psycopg.connect(shop["connection_string"], autocommit=True) as early:
+    other = cluster.ogel("project", "create", "other")["connection_string"]
+    with psycopg.connect(shop["connection_string"], autocommit=True) as early, psycopg.connect(other) as neighbor:
+        neighbor.execute("SELECT")
+
+        def is_lowered() -> bool:
+            return os.getpriority(os.PRIO_PROCESS, row(early, "SELECT pg_backend_pid()")[0]) > usual
+
+        wait_until(lambda: is_lowered() == may_raise_priorities(), "the host sees two computes in use")
         for tier in ("warm", "persistent", "hot", "auto"):
             cluster.ogel("tier", "set", "shop", tier)
             share = {"hot": 50, "persistent": 100}.get(tier, 25) if may_raise_priorities() else 100
@@ -76,6 +83,9 @@ def test_a_database_gives_way_by_its_tier(cluster: Cluster):
                 for client in (early, late):
                     nice = os.getpriority(os.PRIO_PROCESS, row(client, "SELECT pg_backend_pid()")[0]) - usual
                     assert nice == (steps.get(tier, 6) if may_raise_priorities() else 0)
+        neighbor.close()
+        cluster.ogel("compute", "stop", "-p", "other")
+        wait_until(lambda: not is_lowered(), "the only compute in use has the normal priority")
 
 
 @pytest.mark.usefixtures("short_minutes")

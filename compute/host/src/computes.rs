@@ -95,7 +95,7 @@ pub struct Host {
     computes: Mutex<BTreeMap<String, Arc<Entry>>>,
     /// Starts and stops of one compute come one after the other.
     turns: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    clients: Clients,
+    pub clients: Clients,
     /// What computes run.
     pub installations: Installations,
     /// Some computes may get less of the processors than others.

@@ -1,7 +1,8 @@
 //! What a compute gets of busy processors: kept for its later processes, which begin with all.
 //!
 //! The system shares processors out by process. Where computes have no control groups, one with many busy sessions would make all others slow: so
-//! whoever has used much lately gives way to those who have not. That costs it nothing while nobody else wants a processor.
+//! whoever has used much lately gives way to those who have not.
+//! Shares apply only under [contention](super::contention).
 
 use std::{
     cell::LazyCell,
@@ -21,7 +22,7 @@ const RESTS_FOR: Duration = Duration::from_secs(10);
 /// What it gets then, beside those who have used little. They use less than half a processor each, so much is left for it all the same.
 const YIELDING_PERCENT: u32 = 5;
 /// Who uses more than this may have begun new processes, which have to be given their share.
-const ACTIVE: f64 = 0.05;
+pub const ACTIVE: f64 = 0.05;
 
 /// Of one compute, whose process may be another one after a crash.
 #[derive(Default)]
@@ -37,6 +38,7 @@ struct State {
     /// Sessions of its processes still have what it had before.
     is_owed: bool,
     is_active: bool,
+    is_contended: bool,
 }
 
 impl State {
@@ -52,6 +54,10 @@ impl CpuShare {
         self.0.lock().percent = Some(percent);
     }
 
+    pub fn set_contended(&self, is_contended: bool) {
+        self.0.lock().is_contended = is_contended;
+    }
+
     /// It has kept so many processors busy since the last look.
     pub fn note_use(&self, processors: f64, now: Instant) {
         let state = &mut *self.0.lock();
@@ -65,10 +71,10 @@ impl CpuShare {
     /// Gives it to this process and those below, unless they have it. `processes` are read when they are needed, once for all computes.
     pub fn give(&self, pid: i32, processes: &LazyCell<Processes>) {
         let state = &mut *self.0.lock();
-        let wanted = state.wanted();
+        let wanted = if state.is_contended { state.wanted() } else { FULL_PERCENT };
         let has = state.given.filter(|(given_to, _)| *given_to == pid).map_or(FULL_PERCENT, |(_, percent)| percent);
         if has != wanted {
-            state.is_owed = !priority::give(pid, wanted, state.yields.is_some());
+            state.is_owed = !priority::give(pid, wanted, state.is_contended && state.yields.is_some());
             state.given = Some((pid, wanted));
         } else if state.is_owed || wanted != FULL_PERCENT && state.is_active {
             state.is_owed = !priority::give_sessions(&processes.descendants(pid));

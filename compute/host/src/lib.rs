@@ -27,6 +27,7 @@ mod clients;
 mod comparison;
 mod computes;
 pub mod config;
+mod contention;
 pub mod control_group;
 mod counter;
 mod cpu_share;
