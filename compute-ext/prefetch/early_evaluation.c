@@ -189,7 +189,7 @@ is_safe_join(PlanState *node, bool started, Rules *rules)
 		return is_safe_plan(outerPlanState(node), started, rules) &&
 			is_safe_plan(innerPlanState(node), false, rules);
 	/* the hash table is complete */
-	return started && !join->plan.parallel_aware && is_safe(((HashJoin *) join)->hashclauses, rules) &&
+	return started && is_safe(((HashJoin *) join)->hashclauses, rules) &&
 		is_safe_plan(outerPlanState(node), started, rules);
 }
 

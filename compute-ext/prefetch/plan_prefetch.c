@@ -14,6 +14,7 @@
 #include "index_prefetch.h"
 #include "nestloop_prefetch.h"
 #include "nodes/nodeFuncs.h"
+#include "parallel_scan.h"
 #include "plan_prefetch.h"
 #include "relation_fill.h"
 #include "toast_prefetch.h"
@@ -107,7 +108,10 @@ prepare_node(PlanState *node, bool runs_to_end)
 	else if (IsA(node, BitmapIndexScanState))
 		index_prefetch_prepare(((BitmapIndexScanState *) node)->biss_RelationDesc);
 	else if (IsA(node, SeqScanState) && runs_to_end)
+	{
 		relation_fill_expect_scan(((ScanState *) node)->ss_currentRelation->rd_locator.relNumber);
+		parallel_scan_prepare((ScanState *) node);
+	}
 	else
 	{
 		Parent		parent = {node, drains_input(node, runs_to_end)};

@@ -47,6 +47,7 @@
 #include "page_client.h"
 #include "page_connection.h"
 #include "page_message.h"
+#include "parallel_scan.h"
 #include "port/pg_bitutils.h"
 #include "readahead.h"
 #include "storage/buf_internals.h"
@@ -523,6 +524,8 @@ find_stream(const RelFork *key)
 }
 
 /*
+ * For scans that parallel_scan.c does not know, such as those of index builds.
+ *
  * The processes of a parallel scan take chunks of the table in turn.  What
  * lies behind the end of a chunk is another's, and asking for it would be in
  * vain, so the length of the chunks is learned: the shortest run seen since
@@ -706,6 +709,8 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 
 	if (ogel_readahead == 0 || key->fork != MAIN_FORKNUM)
 		return false;
+	if (IsInParallelMode() && parallel_scan_advance(key, begin, limit, widest_window()))
+		return true;
 
 	stream = find_stream(key);
 	if (!IsInParallelMode())

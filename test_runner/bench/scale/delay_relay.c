@@ -10,6 +10,7 @@
  *-------------------------------------------------------------------------
  */
 #define _GNU_SOURCE
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <poll.h>
@@ -65,15 +66,20 @@ delay_requests(int client, int server, long delay_us)
 	}
 }
 
+/* Through a pipe, which avoids copying: a real network takes no CPU time between its ends. */
 static void
-copy_responses(int server, int client)
+forward_responses(int server, int client)
 {
-	static char data[1 << 20];
+	int			ends[2];
 	ssize_t		size;
 
-	while ((size = read(server, data, sizeof(data))) > 0)
-		if (send(client, data, size, MSG_NOSIGNAL) != size)
-			return;
+	if (pipe(ends) != 0)
+		return;
+	fcntl(ends[1], F_SETPIPE_SZ, 1 << 20);
+	while ((size = splice(server, NULL, ends[1], NULL, 1 << 20, 0)) > 0)
+		for (ssize_t sent; size > 0; size -= sent)
+			if ((sent = splice(ends[0], NULL, client, NULL, size, 0)) <= 0)
+				return;
 }
 
 static int
@@ -89,7 +95,7 @@ serve(int client, int port, long delay_us)
 	setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 	setsockopt(server, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
 	if ((child = fork()) == 0)
-		copy_responses(server, client);
+		forward_responses(server, client);
 	else if (child > 0)
 		delay_requests(client, server, delay_us);
 	shutdown(client, SHUT_RDWR);
@@ -103,6 +109,7 @@ main(int argc, char **argv)
 	int			client;
 
 	signal(SIGCHLD, SIG_IGN);
+	signal(SIGPIPE, SIG_IGN);
 	while (argc == 3 && (client = accept(STDIN_FILENO, NULL, NULL)) >= 0)
 	{
 		if (fork() == 0)
