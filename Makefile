@@ -21,7 +21,7 @@ EACH_MAJOR = set -e; for major in $(sort $(PG_MAJOR) $(PG_MAJORS)); do export OG
 export OGEL_PG_MAJOR := $(PG_MAJOR)
 PYTHON = $(shell test_runner/venv path)
 MODULE = PYTHONPATH=test_runner $(PYTHON) -m
-TWIN = $(MODULE) twin $(if $(FILE_CACHE),--file-cache $(FILE_CACHE))
+TWIN = $(MODULE) twin $(if $(FILE_CACHE)$(KEPT_CACHES),--file-cache $(or $(FILE_CACHE),64MB))
 PYTEST_ARGS ?=
 SEED ?=
 N ?= 2000
@@ -192,7 +192,7 @@ test-console: console-check build ## The console in Chromium, with recorded resp
 test-own-writes: postgres ext build-rust ## Read-your-writes consistency on a replica, through the proxy (N=20000, SEED=)
 	N=$(if $(filter file,$(origin N)),20000,$(N)) $(PYTHON) -m pytest test_runner/tests/test_own_writes.py -m heavy -s $(PYTEST_ARGS)
 
-chaos: postgres-all ext build-rust ## Killed, frozen and wiped processes under load
+chaos: postgres-all ext build-rust ## Killed, frozen and wiped processes under load (KEPT_CACHES=1 adds suspensions)
 	$(PYTHON) -m pytest test_runner -m chaos $(PYTEST_ARGS)
 
 moves: postgres ext build-rust ## Moves between pageservers under load, and a crash at each step (MOVES=100, SEED=)
@@ -222,7 +222,7 @@ tap: postgres ext build-rust ## PostgreSQL 17's TAP tests on a compute, and agai
 	OGEL_PG_MAJOR=17 $(MODULE) suites.tap $(SUITES)
 	OGEL_PG_MAJOR=17 $(MODULE) suites.tap --kill --caches tiny $(or $(SUITES),contrib modules recovery subscription)
 
-twin: postgres-all ext build-rust ## Random workloads with crashes, compared with stock PostgreSQL: N=200 seeds from FIRST=1, or one SEED= (STATEMENTS=, FILE_CACHE=8MB)
+twin: postgres-all ext build-rust ## Random workloads with crashes, compared with stock PostgreSQL: N=200 seeds from FIRST=1, or one SEED= (STATEMENTS=, FILE_CACHE=8MB, KEPT_CACHES=1)
 	$(TWIN) $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 twin-proxy: postgres ext build-rust ## Random driver sessions, directly and through a proxy that keeps changing their server (N=500, FIRST=, SEED=, STATEMENTS=)
@@ -237,7 +237,7 @@ twin-replica: postgres-all ext build-rust ## Random workloads on a replica, comp
 restless: postgres-all ext build-rust ## Random workloads with page evictions, cancellations and branching (N=200, FIRST=, SEED=, STATEMENTS=)
 	$(TWIN) --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
-pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs
+pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs (KEPT_CACHES=1 adds suspensions)
 	$(CARGO) build --profile $(OGEL_PROFILE) -p walcheck
 	$(MODULE) suites.pagecheck
 
@@ -334,11 +334,12 @@ bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase b
 bench-commit: postgres-all ext build-rust ## Commit latency, compared with stock synchronous replication
 bench-compute: postgres-all ext build-rust ## Bulk load, cached reads, index build and cold scan, compared with stock PostgreSQL (BENCH_ARGS="--scale 10")
 bench-project: postgres-all ext build-rust ## TPC-H, access paths and sysbench on a default project, compared with stock: on a new branch, warm, and after a wake (BENCH_ARGS=--help)
+bench-project-release: postgres ext build-rust ## Wakes, branches, commits, small caches and 20 projects in one cache budget, compared with 0.4, which is built once
 bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-like workload on a large database, compared with stock; BENCH_ARGS=--help lists the options
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption failover tenants wake replica coldstart commit compute project scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

@@ -30,7 +30,7 @@ if worker := os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw"):
     os.environ["OGEL_PORT_RANGE"] = f"{first}-{first + 1499}"
 
 # Many tests suspend a compute to make it read from the pageserver. Set the variable to run them with kept caches.
-os.environ.setdefault("OGEL_KEEP_CACHE_S", "0")
+os.environ.setdefault("OGEL_KEEP_CACHE_S", "3600" if os.environ.get("KEPT_CACHES") == "1" else "0")
 
 PROJECT_NAMES = (f"project{number}" for number in itertools.count(1))
 

@@ -57,7 +57,8 @@ file_cache_shmem_request(void)
 	{
 		char		text[16];
 
-		snprintf(text, sizeof(text), "%d", Min(Max(2 * ogel_file_cache_size, 1024), LARGEST_FILE_CACHE_MB));
+		/* All powers of two have one layout, so a kept cache fits. */
+		snprintf(text, sizeof(text), "%u", Min(pg_nextpower2_32(Max(2 * ogel_file_cache_size, 1024)), LARGEST_FILE_CACHE_MB));
 		SetConfigOption("ogel.file_cache_max_size", text, PGC_POSTMASTER, PGC_S_DYNAMIC_DEFAULT);
 	}
 	RequestAddinShmemSpace(shmem_size());

@@ -11,6 +11,7 @@ import psycopg
 
 from harness.bank import Bank
 from harness.cluster import Cluster, wait_until
+from harness.kept_caches import KEPT_CACHES, suspend_main
 
 SAFEKEEPERS = ["safekeeper-1", "safekeeper-2", "safekeeper-3"]
 COMPUTE = "compute-main"
@@ -40,6 +41,10 @@ class Chaos:
     def round(self) -> list[str]:
         """One to four faults, overlapping; then everything is mended, every client commits and the books are checked."""
         self.done = []
+        if KEPT_CACHES:
+            # The clients wake it, so the first fault can interrupt the adoption.
+            suspend_main(self.cluster)
+            self._dwell()
         for _ in range(self.dice.randint(1, 4)):
             name = self.dice.choice(list(self._possible()))
             target = self._possible()[name]

@@ -15,11 +15,14 @@ import shutil
 import subprocess
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Callable, Iterator
 
+import psycopg
+
 from harness.cluster import RELEASE, Cluster, lsn, pg_bin, pg_manifest, pgbench, wait_until
+from harness.kept_caches import KEPT_CACHES, assert_adopted, suspend_main
 from harness.levels import DEEP_TREE, check_levels
 from harness.postgres_user import run_user, unprivileged
 
@@ -86,9 +89,10 @@ def sampled(cluster: Cluster, every_s: float) -> Iterator[list[str]]:
     done = threading.Event()
 
     def sample() -> None:
-        with cluster.connect() as connection:
-            while not done.wait(every_s):
-                positions.append(connection.execute("SELECT pg_current_wal_insert_lsn()::text").fetchone()[0])
+        while not done.is_set():
+            with suppress(psycopg.OperationalError), cluster.connect() as connection:
+                while not done.wait(every_s):
+                    positions.append(connection.execute("SELECT pg_current_wal_insert_lsn()::text").fetchone()[0])
 
     thread = threading.Thread(target=sample)
     thread.start()
@@ -234,7 +238,12 @@ def regression(cluster: Cluster) -> None:
 def bench(cluster: Cluster) -> None:
     """TPC-B with an update-heavy table and a vacuum."""
     pgbench(cluster, "-i", "-s", "5", "-q")
-    pgbench(cluster, "-n", "-c", "4", "-j", "2", "-T", "20")
+    for _ in range(5):
+        pgbench(cluster, "-n", "-c", "4", "-j", "2", "-T", "4")
+        if KEPT_CACHES:
+            suspend_main(cluster)
+    if KEPT_CACHES:
+        assert_adopted(cluster)
     subprocess.run([pg_bin("psql"), "-q", "-c", "VACUUM", cluster.url()], check=True)
 
 

@@ -16,6 +16,7 @@ from harness.bank import Bank
 from harness.chaos import Chaos, seed_from_environment
 from harness.cluster import RELEASE, Cluster, lsn, wait_until
 from harness.exported import assert_same_dump, export
+from harness.kept_caches import KEPT_CACHES, assert_adopted
 from harness.levels import DEEP_TREE, check_levels
 from harness.namespaces import SpreadCluster
 from harness.project import Project
@@ -80,6 +81,8 @@ def run_chaos(cluster: Cluster, rounds: int, under_load: Callable[[], object] = 
     recorder.stop().check()
     bank.stop().check(everything=True)
     check_levels(cluster)
+    if KEPT_CACHES:
+        assert_adopted(cluster)
     assert bank.acknowledged() > rounds * 20 and recorder.count() > rounds * 10
     return bank
 

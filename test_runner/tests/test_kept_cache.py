@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.api import Api
 from harness.cluster import Cluster, wait_until
 from harness.project import MakeProject, Project, project_cluster
 from test_cache_resize import SETTINGS, TABLE, pages_fetched, wait_for_size
@@ -137,6 +138,28 @@ def test_a_cache_belongs_to_one_branch_and_is_deleted_with_it(shop: Project) -> 
         file = of_main / "ogel_file_cache"
         uid = file.stat().st_uid
         assert subprocess.run(["test", "-r", file], user=uid, group=uid, extra_groups=[]).returncode == 1
+
+
+def test_a_branch_of_the_local_project_keeps_its_cache(shared_cluster: Cluster) -> None:
+    cluster, api = shared_cluster, Api(shared_cluster)
+    cluster.ogel("branch", "create", "dev")
+    cluster.sql(f"CREATE EXTENSION ogel; {TABLE.format(PAGES)}", branch="dev")
+    (path,) = api.catalog(
+        "SELECT '/projects/' || branch.project || '/endpoints/' || endpoint.id"
+        " FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE branch.name = 'dev'"
+    )
+    for action in ("suspend", "restart"):
+        api.ask("POST", f"{path}/{action}")
+        assert cluster.sql("SELECT count(v) FROM t", branch="dev") == [(PAGES,)]
+        ((pages,),) = cluster.sql("SELECT sum(pages) FROM ogel.request_counts()", branch="dev")
+        assert (pages < PAGES) == (action == "suspend")
+    cache = cluster.dir / "host/caches/compute-dev"
+    for command in ("compute stop dev", "branch reset dev --from main", "branch delete dev"):
+        cluster.ogel("compute", "start", "dev")
+        api.ask("POST", f"{path}/suspend")
+        assert cache.exists()
+        cluster.ogel(*command.split())
+        assert not cache.exists(), command
 
 
 def test_a_cache_keeps_no_rows_of_a_dropped_table(shop: Project) -> None:

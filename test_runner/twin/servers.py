@@ -13,6 +13,7 @@ from pathlib import Path
 from harness.api import Api
 from harness.attribute_versions import remove_versions
 from harness.cluster import PG_MAJOR, Cluster, OgelError, pg_manifest, wait_until
+from harness.kept_caches import KEPT_CACHES, assert_adopted, suspend_main
 from harness.levels import check_levels
 from harness.postgres_user import unprivileged
 
@@ -59,6 +60,9 @@ class Ours:
         return f"host=127.0.0.1 port={port} user=postgres dbname={database} connect_timeout=30"
 
     def stop(self, how: str) -> None:
+        if how == "restart" and KEPT_CACHES:
+            suspend_main(self.cluster)
+            return
         self.cluster.ogel("compute", {"kill": "kill", "restart": "stop"}[how], "main")
 
     def start(self) -> None:
@@ -211,6 +215,8 @@ def both(major: int = PG_MAJOR, limits: dict[str, str] | None = None) -> Iterato
         stock = Stock(major=major)
         try:
             yield ours, stock
+            if KEPT_CACHES:
+                assert_adopted(ours.cluster)
             if limits:
                 check_levels(ours.cluster)
         finally:

@@ -447,12 +447,19 @@ impl Host {
         let _one_at_a_time = turn.lock().await;
         if !options.keep_cache {
             self.kept_caches.delete(id).context("could not delete the kept file cache")?;
-        } else if let Some(entry) = self.find(id).filter(|entry| self.kept_caches.directory(entry).is_some()) {
+        } else if let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) {
+            self.request_kept_cache(&entry).await;
+        }
+        self.end(id, options).await
+    }
+
+    /// Begins a shutdown that saves the file cache, if this compute keeps one.
+    pub async fn request_kept_cache(&self, entry: &Entry) {
+        if self.kept_caches.directory(entry).is_some() {
             entry.measure().await;
             let (http, request) = (self.http.within(KEEP_REQUEST_TIMEOUT), json!({ "keep_cache": true }));
             let _a_signal_follows = http.post::<Value>(&entry.address(), "/v1/stop", &request).await;
         }
-        self.end(id, options).await
     }
 
     /// Stops a compute unless it has a client. PostgreSQL accepts no connection during the check, so a client either
@@ -478,6 +485,7 @@ impl Host {
             (Some(port), true) => {
                 self.note_suspended(port, request);
                 entry.node.stop(false).await?;
+                self.kept_caches.keep(&entry)?;
             }
             // Polls miss short sessions.
             (Some(port), false) => {

@@ -17,7 +17,7 @@ import psycopg
 from bench.proxy import answers, pgbouncer
 from bench.scale.systems import STOP_TIMEOUT_S, Stock, start_relay
 from harness.api import Api, read_url
-from harness.cluster import PG_MAJOR, RELEASE, Cluster, wait_until
+from harness.cluster import PG_MAJOR, Cluster, wait_until
 from harness.read_counts import read_counts
 
 PROJECT = "bench"
@@ -67,13 +67,14 @@ class Project:
         with socket.create_server(("127.0.0.1", 0)) as listener:
             relay_port = listener.getsockname()[1]
             self.relay = start_relay(self.scratch, listener, port, self.options.network_ms)
+        build = self.cluster.programs
         programs = self.cluster.programs = self.scratch / "programs"
         programs.mkdir()
-        for path in RELEASE.iterdir():
+        for path in build.iterdir():
             if path.name not in ("ogel", "compute"):
                 (programs / path.name).symlink_to(path)
-        shutil.copy(RELEASE / "ogel", programs)
-        program = shlex.quote(str(RELEASE / "compute"))
+        shutil.copy(build / "ogel", programs)
+        program = shlex.quote(str(build / "compute"))
         (programs / "compute").write_text(COMPUTE_WRAPPER.format(program=program, port=port, relay_port=relay_port))
         (programs / "compute").chmod(0o755)
 

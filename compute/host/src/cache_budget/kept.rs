@@ -33,6 +33,7 @@ struct Kept {
     timeline: TimelineId,
     size_mb: u64,
     since: Instant,
+    has_direct_port: bool,
 }
 
 pub struct CacheStore {
@@ -64,7 +65,7 @@ impl CacheStore {
 
     /// `None` for a compute whose cache is never kept.
     pub fn directory(&self, entry: &Entry) -> Option<PathBuf> {
-        let is_exempt = entry.direct.is_some() || entry.spec.follows || entry.spec.settings.contains_key(DISPOSABLE);
+        let is_exempt = entry.spec.follows || entry.spec.settings.contains_key(DISPOSABLE);
         (!is_exempt && !self.max_age.is_zero()).then(|| self.root.join(&entry.id))
     }
 
@@ -75,13 +76,19 @@ impl CacheStore {
 
     /// Deletes what a compute has not adopted, or has left behind.
     pub fn clear(&self, entry: &Entry) -> io::Result<()> {
+        self.delete(&entry.id)?;
         self.ended.take(&self.root.join(&entry.id))
     }
 
     /// Lists the cache of a suspended compute, if it has saved one.
     pub fn keep(&self, entry: &Entry) -> io::Result<()> {
         let Some(bytes) = kept_cache::size_bytes(&self.root.join(&entry.id)) else { return self.clear(entry) };
-        let kept = Kept { timeline: entry.spec.timeline, size_mb: bytes.div_ceil(1 << 20), since: Instant::now() };
+        let kept = Kept {
+            timeline: entry.spec.timeline,
+            size_mb: bytes.div_ceil(1 << 20),
+            since: Instant::now(),
+            has_direct_port: entry.direct.is_some(),
+        };
         self.caches.lock().insert(entry.id.clone(), kept);
         Ok(())
     }
@@ -124,8 +131,11 @@ pub fn routes() -> Routes<Arc<Host>> {
     )
 }
 
+/// Omits the computes with a direct port, whose changes this host cannot miss.
 async fn list(State(host): State<Arc<Host>>) -> Json<KeptCaches> {
-    Json(KeptCaches { caches: host.kept_caches.list() })
+    let mut caches = host.kept_caches.list();
+    caches.retain(|cache| host.kept_caches.caches.lock().get(&cache.id).is_some_and(|kept| !kept.has_direct_port));
+    Json(KeptCaches { caches })
 }
 
 async fn delete_one(host: State<Arc<Host>>, Path(id): Path<String>) -> Result<Json<KeptCaches>, ApiError> {

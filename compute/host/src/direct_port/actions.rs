@@ -64,10 +64,17 @@ impl Host {
         }
         self.save_run_states();
         match action {
-            DoorAction::Kill | DoorAction::Forget => entry.node.kill(*action == DoorAction::Forget).await,
-            DoorAction::Freeze => entry.node.freeze().await,
-            _ => entry.shut_down().await,
+            DoorAction::Kill | DoorAction::Forget => entry.node.kill(*action == DoorAction::Forget).await?,
+            DoorAction::Freeze => return entry.node.freeze().await,
+            DoorAction::Sleep if entry.is_dormant() => return entry.shut_down().await,
+            DoorAction::Sleep if entry.phase() == Phase::Running => {
+                self.request_kept_cache(entry).await;
+                entry.shut_down().await?;
+                return Ok(self.kept_caches.keep(entry)?);
+            }
+            _ => entry.shut_down().await?,
         }
+        Ok(self.kept_caches.clear(entry)?)
     }
 
     /// Starts the compute unless it is running. The caller holds its lock.
@@ -91,6 +98,7 @@ impl Host {
             let mut state = port.0.lock();
             state.started_with = state.wanted.settings.clone();
         }
+        self.kept_caches.hand_over(&entry.id);
         self.launch(entry).await?;
         entry.pid().inspect(|pid| entry.counter.begin(*pid, Instant::now()));
         port.set_does(Does::Run, because);

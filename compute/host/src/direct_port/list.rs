@@ -150,6 +150,7 @@ impl Host {
             entry.node.kill(false).await?;
         }
         self.discard(entry).await?;
+        self.kept_caches.clear(entry).context("could not delete the kept file cache")?;
         if is_point_in_time(&entry.id) {
             let _may_not_exist = [entry.log(), &log::rotated(entry.log())].map(fs::remove_file);
         }

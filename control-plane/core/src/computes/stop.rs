@@ -40,9 +40,11 @@ impl Stopper {
         self.slots.look_at(&found, true).await?;
         let reason = ComputeReason::UserSuspended.text();
         if self.hosts.is_door(id) {
-            return self
-                .stop((self.direct_ports.order(project, &found, DoorAction::Sleep, reason).await?, branch), options)
-                .await;
+            let suspended = self.direct_ports.order(project, &found, DoorAction::Sleep, reason).await?;
+            if !options.keep_cache {
+                self.hosts.delete_local_cache(id).await?;
+            }
+            return self.stop((suspended, branch), options).await;
         }
         let wanted = self.want_asleep(project, id, Some(reason.into())).await?;
         self.activity.put_away(id, Timestamp::now(), false).await?;

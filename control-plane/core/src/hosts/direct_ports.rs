@@ -103,4 +103,11 @@ impl Hosts {
         let ordered = client::doors::order(&self.http, self.door_host(), &name, action, because).await;
         ordered.map_err(|refusal| Problem::not_now(refusal.error))
     }
+
+    /// Deletes the kept file cache of a suspended compute that has a direct port.
+    pub async fn delete_local_cache(&self, id: &str) -> Result<(), Problem> {
+        let name = self.door_name(id).unwrap_or_else(|| id.to_owned());
+        let path = format!("{}/{name}", ogel_api::host::KEPT_CACHES_PATH);
+        Ok(self.http.delete::<serde::de::IgnoredAny>(self.door_host(), &path).await.map(drop)?)
+    }
 }
