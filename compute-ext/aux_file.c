@@ -57,20 +57,33 @@ aux_files_begin(StringInfo record)
 	append_number(record, MESSAGE_VERSION, 1);
 }
 
+static void
+append_put(StringInfo record, const char *path, int method, size_t raw_size, const char *stored, size_t size)
+{
+	append_entry(record, ENTRY_PUT, path);
+	append_number(record, 5 + size, 4);
+	append_number(record, method, 1);
+	append_number(record, raw_size, 4);
+	appendBinaryStringInfo(record, stored, size);
+}
+
+/* For contents that do not compress */
+void
+aux_files_put_raw(StringInfo record, const char *path, const char *content, size_t size)
+{
+	append_put(record, path, CONTENT_RAW, size, content, size);
+}
+
 void
 aux_files_put(StringInfo record, const char *path, const char *content, size_t size)
 {
 	char	   *packed = palloc(PGLZ_MAX_OUTPUT(size));
 	int32		packed_size = pglz_compress(content, size, packed, PGLZ_strategy_default);
 
-	append_entry(record, ENTRY_PUT, path);
-	append_number(record, 5 + (packed_size < 0 ? size : packed_size), 4);
-	append_number(record, packed_size < 0 ? CONTENT_RAW : CONTENT_PGLZ, 1);
-	append_number(record, size, 4);
 	if (packed_size < 0)
-		appendBinaryStringInfo(record, content, size);
+		aux_files_put_raw(record, path, content, size);
 	else
-		appendBinaryStringInfo(record, packed, packed_size);
+		append_put(record, path, CONTENT_PGLZ, size, packed, packed_size);
 	pfree(packed);
 }
 

@@ -14,6 +14,7 @@
 /* a record under construction: all its files change together */
 extern void aux_files_begin(StringInfo record);
 extern void aux_files_put(StringInfo record, const char *path, const char *content, size_t size);
+extern void aux_files_put_raw(StringInfo record, const char *path, const char *content, size_t size);
 extern void aux_files_remove(StringInfo record, const char *path);
 extern XLogRecPtr aux_files_log(StringInfo record);
 

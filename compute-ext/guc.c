@@ -24,6 +24,7 @@
 #include "publish.h"
 #include "read_after.h"
 #include "session_report.h"
+#include "unlogged_tables.h"
 #include "utils/guc.h"
 #include "utils/pg_lsn.h"
 
@@ -258,5 +259,6 @@ guc_define(void)
 	publish_define();
 	read_after_define();
 	session_report_define();
+	unlogged_tables_define();
 	MarkGUCPrefixReserved("ogel");
 }

@@ -61,6 +61,7 @@
 #include "storage/lwlock.h"
 #include "storage/shmem.h"
 #include "supervisor.h"
+#include "unlogged_tables.h"
 #include "upgrade.h"
 #include "utility.h"
 #include "wal_arrival.h"
@@ -205,6 +206,7 @@ shmem_startup(void)
 	first_pages_shmem_init();
 	replay_wait_shmem_init();
 	shutdown_checkpoint_shmem_init();
+	unlogged_tables_shmem_init();
 	LWLockRelease(AddinShmemInitLock);
 	if (!IsUnderPostmaster)
 		wal_arrival_await();

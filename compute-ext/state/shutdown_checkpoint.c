@@ -17,7 +17,7 @@
 #include "shutdown_checkpoint.h"
 #include "storage/shmem.h"
 
-static const ControlFileData *control_file = NULL;
+static ControlFileData *control_file = NULL;
 
 void
 shutdown_checkpoint_shmem_init(void)
@@ -27,6 +27,12 @@ shutdown_checkpoint_shmem_init(void)
 	control_file = ShmemInitStruct("Control File", sizeof(ControlFileData), &found);
 	if (!found)
 		elog(FATAL, "could not find the control file data in shared memory");
+}
+
+ControlFileData *
+shared_control_file(void)
+{
+	return control_file;
 }
 
 /* No lock: the checkpointer sets that state itself. */

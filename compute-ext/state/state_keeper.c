@@ -39,6 +39,7 @@
 #include "storage/smgr.h"
 #include "unlogged_sequence.h"
 #include "unlogged_state.h"
+#include "unlogged_tables.h"
 #include "utils/backend_status.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
@@ -168,6 +169,7 @@ save_before_stop(uint32 wait_event)
 	unlogged_sequences_save();
 	hot_pages_log();
 	save_statistics();
+	unlogged_tables_save(alone);
 }
 
 void

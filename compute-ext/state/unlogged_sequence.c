@@ -13,26 +13,12 @@
  */
 #include "postgres.h"
 
-#include <sys/stat.h>
-
 #include "access/xloginsert.h"
-#include "catalog/pg_tablespace_d.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
-#include "storage/fd.h"
-#include "storage/reinit.h"
+#include "unlogged_files.h"
 #include "unlogged_sequence.h"
 #include "unlogged_state.h"
-
-static bool
-has_one_page(RelFileLocator rlocator, const char *suffix)
-{
-	char		path[MAXPGPATH];
-	struct stat st;
-
-	snprintf(path, sizeof(path), "base/%u/%u%s", rlocator.dbOid, rlocator.relNumber, suffix);
-	return stat(path, &st) == 0 && st.st_size == BLCKSZ;
-}
 
 static Buffer
 lock_first_page(RelFileLocator rlocator, ForkNumber fork)
@@ -65,37 +51,15 @@ save_if_sequence(RelFileLocator rlocator)
 	UnlockReleaseBuffer(main_buffer);
 }
 
-static void
-save_database(Oid database)
-{
-	char	   *path = GetDatabasePath(database, DEFAULTTABLESPACE_OID);
-	DIR		   *directory = AllocateDir(path);
-	struct dirent *entry;
-
-	while ((entry = ReadDirExtended(directory, path, LOG)) != NULL)
-	{
-		RelFileLocator rlocator = {DEFAULTTABLESPACE_OID, database, InvalidRelFileNumber};
-		ForkNumber	fork;
-		unsigned	segment;
-
-		if (parse_filename_for_nontemp_relation(entry->d_name, &rlocator.relNumber, &fork, &segment) &&
-			fork == INIT_FORKNUM && has_one_page(rlocator, "_init") && has_one_page(rlocator, ""))
-			save_if_sequence(rlocator);
-	}
-	FreeDir(directory);
-}
-
 /* Takes no relation locks, so all sessions must have ended. */
 void
 unlogged_sequences_save(void)
 {
-	DIR		   *directory = AllocateDir("base");
-	struct dirent *entry;
+	List	   *relations = unlogged_relations();
 
-	while ((entry = ReadDirExtended(directory, "base", LOG)) != NULL)
+	foreach_ptr(RelFileLocator, relation, relations)
 	{
-		if (OidIsValid(atooid(entry->d_name)))
-			save_database(atooid(entry->d_name));
+		if (unlogged_blocks(*relation, INIT_FORKNUM) == 1 && unlogged_blocks(*relation, MAIN_FORKNUM) == 1)
+			save_if_sequence(*relation);
 	}
-	FreeDir(directory);
 }

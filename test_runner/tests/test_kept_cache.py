@@ -57,7 +57,7 @@ def test_a_default_project_wakes_with_its_cache_and_restarts_without(project: Pr
     cache = project.cluster.dir / "host/caches" / project.endpoint()
     wait_until((cache / "marker.json").exists, "the idle compute is suspended")
     project.api.ask("PATCH", endpoint_path(project), {"endpoint": {"suspend_timeout_seconds": 0}})
-    assert project.sql("SELECT nextval('s'), (SELECT count(*) FROM u)") == [(2, 0)]
+    assert project.sql("SELECT nextval('s'), (SELECT count(*) FROM u)") == [(2, 1)]
     # This run has not read the table's part of the cache, but must pass it on.
     suspend(project)
     all_fetched = "SELECT sum(pages) FROM ogel.request_counts()"

@@ -376,7 +376,7 @@ def test_the_regression_database_is_the_same_afterwards(make_cluster: Callable[.
     # The library of 18's suite lacks these.
     gone = ["ttdummy()", "set_ttdummy(integer)", "autoinc()", "check_foreign_key()", "check_primary_key()"]
     run(url, *(f"DROP FUNCTION IF EXISTS {function} CASCADE" for function in gone))
-    # Unlogged tables are emptied by any start.
+    # Unlogged tables are emptied by an upgrade.
     cluster.ogel("compute", "stop", "main")
     cluster.ogel("compute", "start", "main")
     old, new = (f"{pg_manifest(major)['patched']}/suites" for major in (OLD, NEW))

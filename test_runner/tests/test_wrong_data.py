@@ -196,7 +196,7 @@ def test_a_copied_database_has_its_unlogged_tables_and_its_maps(cluster: Cluster
     with database(cluster, "copy") as connection:
         assert connection.execute(summary).fetchone() == visible
         assert value(connection, "SELECT count(*) FROM t") == 5000
-        assert value(connection, "SELECT count(*) FROM u") == 0, "unlogged tables begin empty, but work"
+        assert value(connection, "SELECT count(*) FROM u") == 3000
 
 
 def test_an_upsert_survives_that_its_page_leaves_memory(roomy: Cluster, background: Callable[..., Future]):

@@ -180,17 +180,21 @@ class Stock:
     def stop(self, how: str) -> None:
         self.pg_ctl("stop", "-m", {"kill": "immediate", "restart": "fast"}[how])
         if how == "restart":
-            self.empty_unlogged()
+            self.save_unlogged_sequences()
 
     def start(self) -> None:
         self.pg_ctl("start", "-l", str(self.dir / "log"))
 
+    def save_unlogged_sequences(self) -> None:
+        """After a crash, ours resume from the last clean stop."""
+        for init in self.data.glob("base/*/*_init"):
+            if init.read_bytes()[8184:] == SEQUENCE_MAGIC:
+                shutil.copyfile(init.with_name(init.name.removesuffix("_init")), init)
+
     def empty_unlogged(self) -> None:
-        """A compute's disk does not outlive it, so a clean stop empties unlogged tables. It saves sequences."""
+        """As our major upgrade does."""
         for init in self.data.glob("base/*/*_init"):
             main = init.with_name(init.name.removesuffix("_init"))
-            if init.read_bytes()[8184:] == SEQUENCE_MAGIC:
-                shutil.copyfile(main, init)
             for path in [*init.parent.glob(f"{main.name}_[fv]*"), *init.parent.glob(f"{main.name}.*")]:
                 path.unlink()
             shutil.copyfile(init, main)

@@ -140,6 +140,16 @@ impl Key {
         Key(bytes)
     }
 
+    /// A part of the archive of unlogged tables. These files are large, so they sort after all other auxiliary files.
+    pub const fn unlogged_part(number: u32) -> Key {
+        Key::new(KeyKind::AuxFile, u32::MAX, u32::MAX, u32::MAX, u8::MAX, number)
+    }
+
+    /// The key of the auxiliary file at `path`, if that is such a part.
+    pub fn of_unlogged_part(path: &str) -> Option<Key> {
+        path.strip_prefix("ogel_unlogged/")?.parse().ok().map(Key::unlogged_part)
+    }
+
     /// Takes stored bytes as they are; an unknown kind is seen when the key is looked at.
     pub const fn from_bytes(bytes: [u8; KEY_SIZE]) -> Key {
         Key(bytes)

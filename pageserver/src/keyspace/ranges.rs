@@ -114,16 +114,11 @@ impl KeyRange {
         KeyRange::inclusive(Key::origin(0), Key::origin(u16::MAX))
     }
 
-    /// All auxiliary files.
+    /// All auxiliary files, except the parts of the archive of unlogged tables.
     pub fn aux_files() -> KeyRange {
-        let first = |kind: KeyKind| {
-            let mut bytes = [0; KEY_SIZE];
-            bytes[0] = kind as u8;
-            bytes
-        };
-        let mut last = first(KeyKind::AuxFile);
-        last[1..].fill(0xff);
-        KeyRange::inclusive(Key::from_bytes(first(KeyKind::AuxFile)), Key::from_bytes(last))
+        let mut first = [0; KEY_SIZE];
+        first[0] = KeyKind::AuxFile as u8;
+        KeyRange { start: Key::from_bytes(first), end: Key::unlogged_part(0) }
     }
 
     /// Whether the key lies in the range.

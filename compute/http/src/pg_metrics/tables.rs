@@ -46,9 +46,10 @@ const fn plain(name: &'static str, help: &'static str) -> Column {
 }
 
 /// Read in this order, up to the first that fails: the last one needs the pageserver.
-pub const TABLES: [Table; 8] = [DATABASES, ACTIVITY, MAINTENANCE, SETTINGS, WRITER, REPLICATION, WRAPAROUND, SIZES];
+pub const TABLES: [Table; 9] =
+    [DATABASES, ACTIVITY, MAINTENANCE, UNLOGGED, SETTINGS, WRITER, REPLICATION, WRAPAROUND, SIZES];
 /// Those that tell what goes on. They ask nothing of the storage, unlike the sizes of databases.
-pub const OF_WORK: [Table; 2] = [ACTIVITY, MAINTENANCE];
+pub const OF_WORK: [Table; 3] = [ACTIVITY, MAINTENANCE, UNLOGGED];
 
 /// Those with most transactions, where there are many.
 const DATABASES: Table = Table {
@@ -114,6 +115,18 @@ const MAINTENANCE: Table = Table {
                    greatest(coalesce(extract(epoch FROM max(clock_timestamp() - coalesce(query_start, xact_start))), 0), 0)
             FROM pg_stat_activity LEFT JOIN own USING (pid) LEFT JOIN reported USING (pid)
             WHERE coalesce(own.pid, reported.pid) IS NOT NULL GROUP BY 1, 2 ORDER BY 3 DESC, 1, 2 LIMIT 20",
+};
+
+const UNLOGGED: Table = Table {
+    prefix: "pg_unlogged",
+    labels: &[],
+    columns: &[
+        gauge("bytes", "Size of unlogged tables and their indexes"),
+        gauge("save_limit_bytes", "Largest size of unlogged tables that a shutdown preserves"),
+    ],
+    query: "SELECT current_setting('ogel.unlogged_bytes'),
+                   CASE WHEN pg_is_in_recovery() THEN 0
+                   ELSE pg_size_bytes(current_setting('ogel.unlogged_save_limit')) END",
 };
 
 /// Of several hundred those that dashboards and alerts compare something with.

@@ -335,10 +335,14 @@ impl<'a> EffectWriter<'a> {
                 self.batch.erase(KeyRange::single(Key::origin(origin)), self.lsn);
             }
             Effect::AuxFile { path, content: Some(packed) } => {
-                self.put_image(Key::aux_file(path), &AuxFile::encode(path, self.lsn, packed));
+                let key = Key::of_unlogged_part(path).unwrap_or_else(|| Key::aux_file(path));
+                self.put_image(key, &AuxFile::encode(path, self.lsn, packed));
             }
             Effect::AuxFile { path, content: None } => {
-                self.batch.erase(KeyRange::single(Key::aux_file(path)), self.lsn);
+                // During an upgrade, an earlier release may have stored a part under the hash of its path.
+                for key in Key::of_unlogged_part(path).into_iter().chain([Key::aux_file(path)]) {
+                    self.batch.erase(KeyRange::single(key), self.lsn);
+                }
             }
             Effect::CommitTime { at_us } => {
                 self.taken.news = News { committed_at: Some(Timestamp(at_us)) };

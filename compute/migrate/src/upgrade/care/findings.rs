@@ -124,7 +124,7 @@ const OF_A_DATABASE: [Case; 5] = [
         kind: "unlogged_table",
         is_refusal: false,
         query: "SELECT NULL, oid::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'",
-        message: "The unlogged table {} will be empty after the upgrade, as after every restart.",
+        message: "The unlogged table {} will be empty after the upgrade.",
     },
 ];
 

@@ -66,7 +66,13 @@ impl BackgroundJob for SuspendIdle {
         let is_early = sleepers.is_empty();
         if is_early {
             let because = "its host was low on memory, and this compute was the least likely to be needed soon";
-            sleepers.extend(self.expected_last(&poll, &persistent, now).map(|id| (id, Some(because.into()))));
+            while let Some(id) = self.expected_last(&poll, &persistent, now) {
+                if !self.maintenance.would_lose_rows(&id).await {
+                    sleepers.push((id, Some(because.into())));
+                    break;
+                }
+                persistent.insert(id);
+            }
         }
         let all = stream::iter(sleepers)
             .map(|(id, because)| async move { this.fall_asleep(&id, now, because, is_early).await });

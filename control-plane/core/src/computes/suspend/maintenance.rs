@@ -35,6 +35,8 @@ struct Maintained {
     rule: Maintenance,
     /// What goes on, and when that was looked at, while it keeps the compute awake.
     seen: Option<(String, Timestamp)>,
+    /// A suspension would empty its unlogged tables, so it is postponed without a time limit.
+    holds_unlogged_rows: bool,
 }
 
 pub struct MaintenanceWatch {
@@ -90,6 +92,14 @@ impl MaintenanceWatch {
         }
         // Where visits are short, what has begun a moment ago would begin anew with each of them.
         let busy = timeout(PATIENCE, self.hosts.busy(id, true)).await.ok().and_then(Result::ok);
+        // A compute that does not respond has probably not emptied its tables meanwhile.
+        let was_held = self.maintained.lock().get(id).is_some_and(|one| one.holds_unlogged_rows);
+        if busy.as_ref().map_or(was_held, |busy| busy.excess_unlogged_mb.is_some()) {
+            let seen = Some(("unlogged tables".into(), now));
+            let held = Maintained { seen, holds_unlogged_rows: true, ..Maintained::default() };
+            self.maintained.lock().insert(id.clone(), held);
+            return Next::Stays;
+        }
         let work = busy.and_then(|busy| busy.maintenance).map(|work| work.name);
         let mut all = self.maintained.lock();
         let maintained = all.entry(id.clone()).or_default();
@@ -104,11 +114,16 @@ impl MaintenanceWatch {
                 "postponing the suspension of a compute until its maintenance finishes"
             );
         }
-        maintained.seen = seen;
+        (maintained.seen, maintained.holds_unlogged_rows) = (seen, false);
         if maintained.rule == Maintenance::default() {
             all.remove(id);
         }
         next
+    }
+
+    /// Whether a compute's unlogged tables are too large to survive a suspension.
+    pub async fn would_lose_rows(&self, id: &str) -> bool {
+        matches!(timeout(PATIENCE, self.hosts.busy(id, true)).await, Ok(Ok(busy)) if busy.excess_unlogged_mb.is_some())
     }
 
     /// Whether nothing but its maintenance keeps a compute awake.

@@ -14,6 +14,11 @@ fn sentence(busy: Busy, now: Timestamp, maintained_until: Option<Timestamp>, zon
     if let Some(Ongoing { name, age_s }) = busy.open_transaction {
         return Some(format!("`{name}` has left a transaction open since {}", ago(age_s)?));
     }
+    if let Some(size_mb) = busy.excess_unlogged_mb {
+        return Some(format!(
+            "its unlogged tables ({size_mb} MB) exceed ogel.unlogged_save_limit, and would be emptied"
+        ));
+    }
     match busy.statements {
         0 => {
             let (until, Ongoing { name, age_s }) = (maintained_until?, busy.maintenance?);

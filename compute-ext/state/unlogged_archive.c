@@ -1,0 +1,183 @@
+/*-------------------------------------------------------------------------
+ *
+ * unlogged_archive.c
+ *	  Copies the pages of unlogged relations into the WAL, and back into files.
+ *
+ * The archive is a series of auxiliary files, which docs/formats.md describes.
+ * Pages that the next start would create from an init fork anyway are omitted.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+#include <zstd.h>
+
+#include "aux_file.h"
+#include "local_pages.h"
+#include "storage/bufmgr.h"
+#include "storage/fd.h"
+#include "unlogged_archive.h"
+#include "unlogged_files.h"
+
+#define PART_PAGES	256
+#define PART_BYTES	(PART_PAGES * sizeof(SavedPage))
+#define PART_PATH	UNLOGGED_DIRECTORY "/%u"
+
+typedef struct SavedPage
+{
+	RelFileLocator relation;
+	int32		fork;
+	uint64		block;
+	PGAlignedBlock contents;
+} SavedPage;
+
+StaticAssertDecl(sizeof(SavedPage) == 24 + BLCKSZ, "the format has no padding");
+
+typedef struct Archive
+{
+	uint32		nparts;
+	int			npages;
+	SavedPage	pages[PART_PAGES];
+	char		compressed[ZSTD_COMPRESSBOUND(PART_BYTES)];
+} Archive;
+
+static void
+copy_page(RelFileLocator relation, ForkNumber fork, BlockNumber block, PGAlignedBlock *copy)
+{
+	Buffer		buffer = ReadBufferWithoutRelcache(relation, fork, block, RBM_NORMAL, NULL, false);
+
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	memcpy(copy->data, BufferGetPage(buffer), BLCKSZ);
+	UnlockReleaseBuffer(buffer);
+}
+
+/* A sequence's position is saved in its init fork. */
+static bool
+differs_from_init_fork(RelFileLocator relation)
+{
+	uint64		nblocks = unlogged_blocks(relation, MAIN_FORKNUM);
+	PGAlignedBlock current;
+	PGAlignedBlock initial;
+
+	if (nblocks != unlogged_blocks(relation, INIT_FORKNUM))
+		return true;
+	for (BlockNumber block = 0; block < nblocks; block++)
+	{
+		copy_page(relation, MAIN_FORKNUM, block, &current);
+		copy_page(relation, INIT_FORKNUM, block, &initial);
+		if (memcmp(current.data, initial.data, BLCKSZ) != 0)
+			return nblocks > 1 || !page_is_sequence(current.data);
+	}
+	return false;
+}
+
+static void
+end_part(Archive *archive)
+{
+	size_t		size = ZSTD_compress(archive->compressed, sizeof(archive->compressed),
+									 archive->pages, archive->npages * sizeof(SavedPage), 1);
+	StringInfoData record;
+
+	if (ZSTD_isError(size))
+		elog(ERROR, "could not compress unlogged tables: %s", ZSTD_getErrorName(size));
+	aux_files_begin(&record);
+	aux_files_put_raw(&record, psprintf(PART_PATH, archive->nparts++), archive->compressed, size);
+	aux_files_log(&record);
+	archive->npages = 0;
+}
+
+static void
+add_fork(Archive *archive, RelFileLocator relation, ForkNumber fork)
+{
+	uint64		nblocks = unlogged_blocks(relation, fork);
+
+	for (BlockNumber block = 0; block < nblocks; block++)
+	{
+		SavedPage  *page = &archive->pages[archive->npages++];
+
+		page->relation = relation;
+		page->fork = fork;
+		page->block = block;
+		copy_page(relation, fork, block, &page->contents);
+		PageSetChecksumInplace(page->contents.data, block);
+		if (archive->npages == PART_PAGES)
+			end_part(archive);
+	}
+}
+
+uint32
+unlogged_archive_write(List *relations)
+{
+	Archive    *archive = palloc(sizeof(Archive));
+
+	archive->nparts = archive->npages = 0;
+	foreach_ptr(RelFileLocator, relation, relations)
+	{
+		if (differs_from_init_fork(*relation))
+			for (int fork = MAIN_FORKNUM; fork < INIT_FORKNUM; fork++)
+				add_fork(archive, *relation, fork);
+	}
+	if (archive->npages > 0)
+		end_part(archive);
+	return archive->nparts;
+}
+
+static void
+fail_extraction(const char *path)
+{
+	ereport(FATAL,
+			(errcode_for_file_access(),
+			 errmsg("could not restore unlogged tables: file \"%s\": %m", path),
+			 errhint("To start with empty unlogged tables, set \"%s\" to 0.", "ogel.unlogged_save_limit")));
+}
+
+static int
+read_part(const char *path, SavedPage *pages)
+{
+	StringInfoData content;
+	size_t		size;
+
+	if (!aux_files_read(path, &content) || truncate(path, 0) != 0)
+		fail_extraction(path);
+	size = ZSTD_decompress(pages, PART_BYTES, content.data, content.len);
+	pfree(content.data);
+	errno = EBADMSG;
+	if (ZSTD_isError(size) || size % sizeof(SavedPage) != 0)
+		fail_extraction(path);
+	return size / sizeof(SavedPage);
+}
+
+void
+unlogged_archive_extract(uint32 nparts)
+{
+	SavedPage  *pages = palloc(PART_BYTES);
+	char	   *path = pstrdup("");
+	int			file = -1;
+
+	for (uint32 part = 0; part < nparts; part++)
+	{
+		int			npages = read_part(psprintf(PART_PATH, part), pages);
+
+		for (SavedPage *page = pages; page < pages + npages; page++)
+		{
+			if (page->block == 0)
+			{
+				if (file >= 0 && close(file) != 0)
+					fail_extraction(path);
+				pfree(path);
+				path = unlogged_path(page->relation, page->fork);
+				if ((file = BasicOpenFile(path, O_WRONLY | O_CREAT | O_TRUNC | PG_BINARY)) < 0)
+					fail_extraction(path);
+			}
+			/* A short write sets no error. */
+			errno = ENOSPC;
+			if (write(file, page->contents.data, BLCKSZ) != BLCKSZ)
+				fail_extraction(path);
+		}
+	}
+	if (file >= 0 && close(file) != 0)
+		fail_extraction(path);
+	pfree(pages);
+}

@@ -1,0 +1,91 @@
+"""Unlogged tables survive a clean stop, as on stock PostgreSQL, and never revert to an earlier state."""
+
+from collections.abc import Callable
+
+import pytest
+
+from harness.cluster import wait_until
+from harness.project import MakeProject, Project
+from harness.servers import Servers
+from test_kept_cache import endpoint_path, suspend
+from test_kept_cache_hosts import suspend as suspend_on_host
+from test_kept_cache_hosts import unreachable
+
+TABLE = """
+    CREATE UNLOGGED TABLE u (id serial PRIMARY KEY, place point, tags int[], body text);
+    CREATE INDEX ON u USING gist (place); CREATE INDEX ON u USING gin (tags); CREATE INDEX ON u USING hash (id)"""
+INSERT = """
+    INSERT INTO u (place, tags, body) SELECT point(random(), random()), ARRAY[0, i], (
+        SELECT string_agg(gen_random_uuid()::text, '') FROM generate_series(0, i % {1}))
+    FROM generate_series(1, {0}) i"""
+CONTENTS = "SELECT count(*), sum(hashtext(u::text)) FROM u"
+EMPTY = [(0, None)]
+
+
+@pytest.mark.parametrize("rows", [1000, pytest.param(22_000, marks=pytest.mark.slow, id="64MB")])
+def test_rows_survive_clean_stops_but_no_crash(project: Project, rows: int) -> None:
+    project.sql(f"{TABLE}; {INSERT.format(rows, 170)}")
+    expected = project.sql(CONTENTS)
+    suspend(project)
+    project.ogel("branch", "create", "while-suspended")
+    assert project.sql(CONTENTS) == expected
+    # The second restart follows a run without clients.
+    project.restart_compute()
+    project.restart_compute()
+    assert project.sql(CONTENTS) == expected
+    project.sql("DELETE FROM u WHERE id > 10")
+    project.restart_compute("kill")
+    project.ogel("branch", "create", "later")
+    for branch in ("main", "while-suspended", "later"):
+        assert project.sql(CONTENTS, branch=branch) == EMPTY, branch
+    project.sql("INSERT INTO u DEFAULT VALUES", branch="while-suspended")
+    suspend(project, "while-suspended")
+    assert project.sql("SELECT id FROM u", branch="while-suspended") == [(rows + 1,)]
+
+
+def test_a_crash_without_any_write_empties_the_tables(project: Project) -> None:
+    """Otherwise a write whose asynchronous commit is lost would be undone."""
+    project.sql(f"{TABLE}; {INSERT.format(10, 1)}")
+    suspend(project)
+    project.restart_compute("kill")
+    assert project.sql(CONTENTS) == EMPTY
+
+
+def test_indexes_stay_correct_across_suspensions(project: Project) -> None:
+    project.sql(TABLE)
+    for total in (3000, 6000, 9000):
+        project.sql(INSERT.format(3000, 1))
+        project.sql("VACUUM u")
+        suspend(project)
+        with project.connect(options="-c enable_seqscan=off -c statement_timeout=60s") as connection:
+            for condition in ("place <@ box '0,0,1,1'", "tags @> '{0}'", "id > 0"):
+                assert connection.execute(f"SELECT count(*) FROM u WHERE {condition}").fetchall() == [(total,)]
+    project.sql("TRUNCATE u")
+    suspend(project)
+    assert project.sql(CONTENTS) == EMPTY
+
+
+def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakeProject) -> None:
+    large, small = (make_project(**{"ogel.unlogged_save_limit": limit}) for limit in ("1MB", "64MB"))
+
+    def is_suspended(project: Project) -> bool:
+        return bool(project.api.ask("GET", endpoint_path(project))["endpoint"]["current_state"] == "idle")
+
+    for project, seconds in ((large, 1), (small, 4)):
+        project.sql(f"{TABLE}; {INSERT.format(1000, 170)}")
+        project.api.ask("PATCH", endpoint_path(project), {"endpoint": {"suspend_timeout_seconds": seconds}})
+    wait_until(lambda: is_suspended(small), "the project with the longer timeout is suspended")
+    assert not is_suspended(large)
+    wait_until(lambda: "ogel.unlogged_save_limit" in large.run("why").stdout, "the reason is shown")
+    assert large.sql(CONTENTS)[0][0] == small.sql(CONTENTS)[0][0] == 1000
+    large.restart_compute()
+    assert large.sql(CONTENTS) == EMPTY
+
+
+@pytest.mark.slow
+def test_rows_survive_a_move_to_another_host(make_servers: Callable[..., Servers]) -> None:
+    servers = make_servers(pageservers=1, hosts=2)
+    servers.start().sql(f"{TABLE}; {INSERT.format(1000, 170)}")
+    expected, url = servers.sql(CONTENTS), servers.ogel("url")["connection_string"]
+    with unreachable(servers, suspend_on_host(servers, url)):
+        assert servers.sql(CONTENTS, url) == expected
