@@ -22,6 +22,7 @@
 #include "commands/defrem.h"
 #include "file_cache.h"
 #include "local_pages.h"
+#include "locales.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
@@ -70,7 +71,7 @@ refuse_alter_system(void)
 			 errhint("Use ALTER DATABASE ... SET or ALTER ROLE ... SET. For server-wide settings, use \"ogel compute start --pg-setting NAME=VALUE\", or OGEL_PG_SETTING in the compute's environment.")));
 }
 
-static DefElem *
+DefElem *
 find_option(List *options, const char *name)
 {
 	foreach_node(DefElem, option, options)
@@ -178,7 +179,11 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 				refuse_tablespace("ALTER DATABASE SET TABLESPACE");
 			break;
 		case T_CreatedbStmt:
-			pstmt = without_file_copy(pstmt);
+			pstmt = with_locale_provider(without_file_copy(pstmt));
+			break;
+		case T_AlterCollationStmt:
+			if (refresh_predefined_collation(castNode(AlterCollationStmt, pstmt->utilityStmt)))
+				return;
 			break;
 		case T_DropdbStmt:
 			dropped = InvalidOid;

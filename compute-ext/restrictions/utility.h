@@ -8,9 +8,11 @@
 #ifndef OGEL_UTILITY_H
 #define OGEL_UTILITY_H
 
+#include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 
 extern void utility_install(void);
+extern DefElem *find_option(List *options, const char *name);
 
 /* Removes the column option pg_attver from an ALTER TABLE statement. */
 extern PlannedStmt *without_marks(PlannedStmt *pstmt);

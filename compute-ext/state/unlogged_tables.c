@@ -22,6 +22,7 @@
 #include "guc.h"
 #include "miscadmin.h"
 #include "replication/syncrep.h"
+#include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "shutdown_checkpoint.h"
 #include "storage/fd.h"

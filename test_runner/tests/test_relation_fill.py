@@ -8,7 +8,8 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, row, wait_until
-from harness.project import Project
+from harness.project import MakeProject, Project
+from harness.read_counts import read_counts
 from test_cache_resize import SETTINGS, TABLE
 from test_extent_fill import OWN_REQUESTS, read
 
@@ -48,6 +49,20 @@ def test_few_lookups_and_partial_scans_start_none(cold: psycopg.Connection) -> N
     read(cold, list(range(0, PAGES, 40)))
     cold.execute(f"SELECT v FROM t LIMIT {PAGES // 2}")
     assert row(cold, "SELECT writes FROM ogel.file_cache")[0] < PAGES / 2 + PAGES / 40 + CATALOGS
+
+
+def test_a_parallel_scan_requests_its_own_pages_in_large_batches(make_project: MakeProject) -> None:
+    # Without a file cache, no process finds a page that another has fetched.
+    project = make_project(**{"ogel.file_cache_size": "0", "ogel.hot_pages": "0", "parallel_setup_cost": "0"})
+    project.sql(f"CREATE EXTENSION ogel; {TABLE.format(PAGES)}; ANALYZE t")
+    project.restart_compute()
+    with project.connect() as connection:
+        assert "Parallel Seq Scan" in str(connection.execute("EXPLAIN SELECT count(v) FROM t").fetchall())
+        before = read_counts(connection)
+        assert row(connection, "SELECT count(v) FROM t") == (PAGES,)
+        after = read_counts(connection)
+    assert after["pages"] - before["pages"] < PAGES + CATALOGS
+    assert after["requests"] - before["requests"] < PAGES / 20
 
 
 def test_lookups_in_a_scanned_table_do_not_stop_its_readahead(cold: psycopg.Connection) -> None:

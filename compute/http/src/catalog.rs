@@ -66,6 +66,9 @@ pub async fn change(
         for statement in statements {
             client.simple_query(&statement).await.map_err(refused)?;
         }
+        if let (Change::CreateDatabase { name, .. }, Some(socket)) = (change, socket) {
+            super::collations::refresh_unused(&mut client, socket, name).await.map_err(refused)?;
+        }
         if matches!(change, Change::CreateRole { .. }) {
             compute::postgres::log_parameters::grant_to_owners(&mut client).await;
             compute::postgres::publishers::let_owners_replicate(&mut client).await.map_err(refused)?;

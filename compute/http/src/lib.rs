@@ -11,6 +11,7 @@
 pub mod access;
 pub mod authority;
 pub mod catalog;
+mod collations;
 pub mod pg_metrics;
 mod privileges;
 pub mod publishing;

@@ -65,7 +65,9 @@ impl Build<'_> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let make = |target: &[&str]| {
             let mut make = self.there("make", &tree);
-            make.arg(format!("PG_CONFIG={}", pg_config.display()))
+            // Without USE_PGXS, a makefile in the style of contrib expects PostgreSQL's source tree.
+            make.env("USE_PGXS", "1")
+                .arg(format!("PG_CONFIG={}", pg_config.display()))
                 .args(self.recipe.map_or(&[][..], |recipe| recipe.make));
             make.args(target);
             make
