@@ -9,14 +9,17 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, OgelError, pg_manifest, wait_until
+from harness.project import Project
 
 MAKEFILE = """
 MODULES = answer
 EXTENSION = answer
 DATA = answer--1.0.sql
 PG_CONFIG = pg_config
+ifdef USE_PGXS
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
+endif
 """
 SOURCE = """
 #include "postgres.h"
@@ -152,3 +155,19 @@ def test_an_extension_is_there_for_each_version_that_it_builds_for(make_cluster,
     assert [one["pg_versions"] for one in cluster.ogel("extension", "list")["extensions"]] == [[17, 18]]
     cluster.ogel("extension", "remove", "answer", "--force")
     assert not list(cluster.dir.glob("ogel-postgresql*/**/answer*"))
+
+
+def test_an_extension_that_a_project_may_use_is_not_removed(cluster: Cluster, source: Path) -> None:
+    with (source / "answer.control").open("a") as control:
+        control.write("trusted = true\n")
+    cluster.ogel("extension", "add", str(source))
+    shop = Project(cluster, "shop")
+    shop.sql("CREATE EXTENSION answer")
+    assert cluster.ogel("extension", "list")["extensions"][0]["used_by"] == ["shop of shop/main"]
+    assert cluster.run("extension", "remove", "answer").returncode == 1
+    shop.ogel("compute", "stop")
+    assert cluster.ogel("extension", "list")["asleep"] == ["shop/main"]
+    assert cluster.run("extension", "remove", "answer").returncode == 1
+    shop.ogel("compute", "start")
+    shop.sql("DROP EXTENSION answer")
+    assert cluster.ogel("extension", "remove", "answer") == {"removed": "answer"}

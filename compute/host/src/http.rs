@@ -15,7 +15,7 @@ use ogel_api::{
     catalog::{Authority, Catalog, CatalogQuery, Changes},
     host::{
         Compute, ComputeSpec, Computes, CpuShare, DumpSize, FileCacheQuery, FileCacheSize, OLDER_PAGESERVER, Settings,
-        StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
+        StopOptions, Stopped, Suspend, TICKET_SECRET, Used, UsedExtensions,
     },
     proxy::TicketSecret,
 };
@@ -71,6 +71,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/suspend", post("Stops a compute unless it has a client.", suspend))
         .at("/v1/computes/{id}/file_cache", put("Resizes the file cache of a compute.", resize_cache))
         .at("/v1/computes/{id}/cpu_share", put("Sets the CPU share that a compute gets under contention.", share_cpu))
+        .at("/v1/computes/{id}/extensions", get("Lists the extensions of each database of a compute.", extensions))
         .at("/v1/computes/{id}/schema", get("Returns the schema of a database, as written by pg_dump.", dump_schema))
         .at("/v1/computes/{id}/dump_size", get("Dumps a database, and returns only the size of the dump.", dump_size))
         .at(
@@ -253,6 +254,10 @@ async fn resize_cache(
     let size = body.read(r#"send {"size_mb": 256}"#)?;
     let FileCacheQuery { tier } = asked(query, "set tier to true or false")?;
     host.http.put(&entry.address(), &format!("/v1/file_cache?tier={tier}"), &size).await.map(Json)
+}
+
+async fn extensions(State(host): Server, Path(id): Path<String>) -> Result<Json<UsedExtensions>, ApiError> {
+    host.http.get(&host.running(&id)?.address(), "/v1/extensions").await.map(Json)
 }
 
 async fn share_cpu(

@@ -23,7 +23,7 @@ use compute::{
 };
 use ogel_api::{
     catalog::{Authority, Catalog, CatalogQuery, Changes},
-    host::{FileCacheQuery, Lag, Switched},
+    host::{FileCacheQuery, Lag, Switched, UsedExtensions},
 };
 use ogel_ids::{Lsn, Term};
 use ogel_service::{
@@ -147,6 +147,7 @@ pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Rout
     let routes = routes
         .at("/v1/status", get("Returns the state of the compute and its WAL positions.", status))
         .at("/v1/startup", get("Returns the duration of each phase of the last start.", startup))
+        .at("/v1/extensions", get("Lists the extensions of each database.", extensions))
         .at("/v1/stop", post("Stops the compute.", stop))
         .at("/v1/file_cache", put("Resizes the local file cache; 0 turns it off.", resize_file_cache))
         .at(
@@ -251,6 +252,13 @@ async fn switch_pageserver(Shared(surface): Shared<Surface>) -> Result<Json<Swit
         .read_file()
         .map_err(|error| ApiError::conflict(format!("{error:#}"), "write HOST:PORT into that file"))?;
     Ok(Json(surface.switch.outcome().await))
+}
+
+async fn extensions(Shared(surface): Shared<Surface>) -> Result<Json<UsedExtensions>, ApiError> {
+    let unknown = || ApiError::unavailable("could not list the databases", "wait until postgres accepts connections");
+    let socket = surface.board.shown().socket.ok_or_else(unknown)?;
+    let used = compute::life::missing_extensions::used(&socket).await.map_err(crate::sql::refused)?;
+    Ok(Json(UsedExtensions { extensions: used.ok_or_else(unknown)? }))
 }
 
 async fn read_catalog(

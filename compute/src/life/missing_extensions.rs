@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ogel_api::host::UsedExtension;
 use ogel_pgwire::WireError;
 
 use crate::{
@@ -19,8 +20,10 @@ const LACKING: &str =
 /// Looks into each database once, and shows what is missing.
 pub async fn look(socket: std::path::PathBuf, board: Board) {
     tokio::time::sleep(DELAY).await;
-    let missing = match find(&socket).await {
-        Ok(missing) => missing,
+    let missing: Vec<_> = match find(&socket, NOT_SYSTEM_TEMPLATE, MAX_DATABASES, LACKING).await {
+        Ok(found) => {
+            found.into_iter().flatten().map(|one| format!("{} (database {})", one.name, one.database)).collect()
+        }
         // It stops, or is gone.
         Err(error) => return tracing::debug!(%error, "could not check for missing extensions"),
     };
@@ -34,17 +37,28 @@ pub async fn look(socket: std::path::PathBuf, board: Board) {
     }
 }
 
-async fn find(socket: &Path) -> Result<Vec<String>, WireError> {
-    let Some(mut client) = session::connect(socket).await? else { return Ok(Vec::new()) };
-    let query = &format!("SELECT datname FROM pg_database WHERE datallowconn AND {NOT_SYSTEM_TEMPLATE} ORDER BY oid");
+/// The extensions of all databases that accept connections, or `None` if the databases cannot be listed.
+pub async fn used(socket: &Path) -> Result<Option<Vec<UsedExtension>>, WireError> {
+    find(socket, "true", usize::MAX, "SELECT extname FROM pg_extension ORDER BY oid").await
+}
+
+/// Runs the query for `names` in the first databases that meet the `condition`.
+async fn find(
+    socket: &Path,
+    condition: &str,
+    limit: usize,
+    names: &str,
+) -> Result<Option<Vec<UsedExtension>>, WireError> {
+    let Some(mut client) = session::connect(socket).await? else { return Ok(None) };
+    let query = &format!("SELECT datname FROM pg_database WHERE datallowconn AND {condition} ORDER BY oid");
     let databases = client.simple_query(query).await?.rows;
     // Whoever drops this database now waits for the session to end, and has those wait who connect to it.
     drop(client);
-    let mut missing = Vec::new();
-    for database in databases.into_iter().filter_map(|mut row| row.pop()?).take(MAX_DATABASES) {
+    let mut found = Vec::new();
+    for database in databases.into_iter().filter_map(|mut row| row.pop()?).take(limit) {
         let Some(mut client) = session::connect_to(socket, &database).await? else { continue };
-        let lacking = client.simple_query(LACKING).await?.rows.into_iter().filter_map(|mut row| row.pop()?);
-        missing.extend(lacking.map(|name| format!("{name} (database {database})")));
+        let names = client.simple_query(names).await?.rows.into_iter().filter_map(|mut row| row.pop()?);
+        found.extend(names.map(|name| UsedExtension { name, database: database.clone() }));
     }
-    Ok(missing)
+    Ok(Some(found))
 }

@@ -137,6 +137,22 @@ pub struct StopOptions {
     pub keep_cache: bool,
 }
 
+/// The extensions that have been created in a compute's databases.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UsedExtensions {
+    /// In the order of the databases.
+    pub extensions: Vec<UsedExtension>,
+}
+
+/// An extension in one database.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UsedExtension {
+    /// As in `CREATE EXTENSION`.
+    pub name: String,
+    /// The database's name.
+    pub database: String,
+}
+
 /// Where a host lists its [`KeptCaches`].
 pub const KEPT_CACHES_PATH: &str = "/v1/kept_caches";
 

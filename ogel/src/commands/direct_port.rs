@@ -2,7 +2,6 @@
 
 use anyhow::{Context, anyhow};
 use ogel_api::{catalog::Catalog, client::http::Http};
-use ogel_pgwire::{Address, Endpoint, scram::Verifier};
 use ogel_service::auth::TokenSource;
 use reqwest::{Method, StatusCode, Url};
 
@@ -24,18 +23,6 @@ pub async fn connection_string(layout: &Layout, branch: &Branch) -> anyhow::Resu
     let password = password(layout, branch).await?;
     url.set_password(password.as_deref()).map_err(|()| anyhow!("the connection string has no host"))?;
     Ok(url.into())
-}
-
-/// The port of a running compute, for this program's own client, which needs the keys of the password.
-pub async fn endpoint(layout: &Layout, cluster: &Cluster, branch: &Branch) -> anyhow::Result<Endpoint> {
-    let address = Address::Tcp(format!("127.0.0.1:{}", branch.sql_port));
-    let Some(password) = password(layout, branch).await?.or(std::env::var("PGPASSWORD").ok()) else {
-        return Ok(address.into());
-    };
-    let verifier = verifier(layout, cluster, branch).await?.and_then(|text| text.parse::<Verifier>().ok());
-    let keys = verifier.and_then(|verifier| verifier.keys_of(&password));
-    let requires_password = cluster.listen.is_set() || cluster.environment().asks_for_passwords();
-    Ok(keys.filter(|_| requires_password).map_or(address.clone().into(), |keys| Endpoint::with_keys(address, keys)))
 }
 
 /// The superuser's password, if the port requires one because of `--listen`. An unknown password is only a warning,

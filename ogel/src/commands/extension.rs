@@ -1,25 +1,20 @@
 //! `ogel extension …`.
 
-use std::{collections::BTreeMap, io::IsTerminal, path::PathBuf, process::ExitCode, time::Duration};
+use std::{io::IsTerminal, path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::Subcommand;
 use ogel_api::postgres::PgMajor;
-use ogel_pgwire::{ConnectOptions, Endpoint, WireError};
 use serde_json::{Value, json};
 
 use super::{print, say, text::columns};
 use crate::{
     client::Client,
     cluster::Cluster,
-    extensions::{self, Added, Kept, Source},
+    extensions::{self, Added, Kept, Source, usage::Users},
     install::Install,
     layout::Layout,
-    protocol::{Request, answers::Status},
 };
-
-/// A compute that does not answer within this time is not asked further.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of `ogel extension`.
 #[derive(clap::Args)]
@@ -81,12 +76,12 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
         Verb::List => {
             Cluster::load_existing(layout)?;
-            let (kept, users) = (extensions::all(layout)?, users(layout).await?);
+            let (kept, users) = (extensions::all(layout)?, Users::find(layout).await?);
             let list: Vec<Value> = by_name(&kept).map(|builds| shown(builds, &users)).collect();
             print(json, &json!({ "extensions": list, "asleep": users.asleep }), |_| table(&kept, &users));
         }
         Verb::Remove { name, force } => {
-            let users = users(layout).await?;
+            let users = Users::find(layout).await?;
             let kept =
                 extensions::all(layout)?.into_iter().find(|one| one.name == *name || one.provides.contains_key(name));
             let used: Vec<String> = kept.iter().flat_map(|one| users.of(one)).collect();
@@ -169,60 +164,6 @@ fn preloaded(cluster: &Cluster, library: &str) -> String {
     let others =
         set.iter().flat_map(|set| set.split(',')).map(str::trim).filter(|one| *one != library && !one.is_empty());
     others.chain([library]).collect::<Vec<_>>().join(",")
-}
-
-/// Which databases use which extensions.
-#[derive(Default)]
-struct Users {
-    /// By extension: the databases, with their branches.
-    found: BTreeMap<String, Vec<String>>,
-    /// Branches that could not be asked.
-    asleep: Vec<String>,
-}
-
-impl Users {
-    fn of(&self, kept: &Kept) -> Vec<String> {
-        kept.provides.keys().filter_map(|name| self.found.get(name)).flatten().cloned().collect()
-    }
-}
-
-/// Asks the computes of all branches that run; nobody is woken.
-async fn users(layout: &Layout) -> anyhow::Result<Users> {
-    let cluster = Cluster::load_existing(layout)?;
-    let mut users = Users::default();
-    let status: Status = Client::ask_if_running(layout, &Request::Status, say).await?.unwrap_or_default();
-    for branch in &cluster.local.branches {
-        if !status.is_running(&branch.node()) {
-            users.asleep.push(branch.name.clone());
-            continue;
-        }
-        let server = super::direct_port::endpoint(layout, &cluster, branch).await?;
-        let found =
-            in_databases(&server).await.with_context(|| format!("could not query the compute of {}", branch.name))?;
-        for (extension, database) in found {
-            users.found.entry(extension).or_default().push(format!("{database} of {}", branch.name));
-        }
-    }
-    Ok(users)
-}
-
-/// All extensions of all databases of a compute.
-async fn in_databases(server: &Endpoint) -> Result<Vec<(String, String)>, WireError> {
-    let ask = async |database: &str, query: &str| {
-        let mut options = ConnectOptions::new(server.clone())
-            .parameter("user", "postgres")
-            .parameter("database", database)
-            .parameter("application_name", "ogel extension");
-        options.timeout = TIMEOUT;
-        let rows = ogel_pgwire::Client::connect(&options).await?.simple_query(query).await?.rows;
-        Ok::<Vec<String>, WireError>(rows.into_iter().filter_map(|mut row| row.pop()?).collect())
-    };
-    let mut found = Vec::new();
-    for database in ask("postgres", "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid").await? {
-        let extensions = ask(&database, "SELECT extname FROM pg_extension").await?;
-        found.extend(extensions.into_iter().map(|extension| (extension, database.clone())));
-    }
-    Ok(found)
 }
 
 /// The builds of each extension, oldest PostgreSQL first.

@@ -12,6 +12,7 @@
 //! - [`source`]: where they come from.
 //! - [`build`]: how they are built.
 //! - [`trust`]: who may create them.
+//! - [`usage`]: which databases use them.
 
 mod build;
 pub mod link;
@@ -19,6 +20,7 @@ mod recipes;
 mod server;
 mod source;
 mod trust;
+pub mod usage;
 
 use std::{
     collections::BTreeMap,
