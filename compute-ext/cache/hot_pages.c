@@ -18,6 +18,7 @@
 #include "postgres.h"
 
 #include "access/transam.h"
+#include "access/xact.h"
 #include "aux_file.h"
 #include "file_cache.h"
 #include "first_pages.h"
@@ -42,8 +43,10 @@
 
 #define MISSED_RELATIONS	1024
 
-/* Pages of relations that no statement reads at random wait this long after each miss. */
-#define YIELD_MS		20
+/* Pauses before a batch of a relation that no statement reads at random */
+#define PAUSE_AFTER_READ_MS		20
+#define PAUSE_AFTER_SCAN_MS		200
+#define PAUSE_STEP_MS			10
 
 /* Pages in the buffer pool are worth more than any in the file cache. */
 #define BUFFER_WORTH	8
@@ -58,7 +61,8 @@ typedef struct HotPagesState
 	Latch	   *keeper;			/* the state keeper's */
 
 	/* While loading; without a lock, because they only order the work */
-	uint32		misses;
+	bool		has_read;
+	bool		has_scanned;	/* pages from the pageserver */
 	bool		has_new_relation;
 	bool		is_missed[MISSED_RELATIONS];	/* by relation number */
 } HotPagesState;
@@ -99,6 +103,8 @@ hot_pages_touched(const RelFork *key)
 {
 	Latch	   *keeper;
 
+	if (unlikely(state->loading) && !state->has_read && IsTransactionState())
+		state->has_read = true;
 	if (likely(state->touched) || key->relNumber < FirstNormalObjectId)
 		return;
 	state->touched = true;
@@ -109,11 +115,11 @@ hot_pages_touched(const RelFork *key)
 }
 
 void
-hot_pages_missed(const RelFork *key, bool is_random)
+hot_pages_missed(const RelFork *key, bool is_random, bool is_scan)
 {
 	if (!state->loading)
 		return;
-	state->misses++;
+	state->has_scanned |= is_scan;
 	if (is_random && !state->is_missed[key->relNumber % MISSED_RELATIONS])
 		state->is_missed[key->relNumber % MISSED_RELATIONS] = state->has_new_relation = true;
 }
@@ -303,16 +309,18 @@ is_urgent(const HotRun *run)
 	return run->relNumber < FirstNormalObjectId || state->is_missed[run->relNumber % MISSED_RELATIONS];
 }
 
-/* Leaves the pageserver to statements that need other relations (hazard F3). */
+/* Leaves the pageserver and the CPUs to statements that need other relations (hazard F3). */
 static void
 yield_to_statements(const HotRun *run)
 {
-	static uint32 seen = 0;
-	bool		is_busy = state->misses != seen;
+	int			pause_ms = state->has_scanned ? PAUSE_AFTER_SCAN_MS : state->has_read ? PAUSE_AFTER_READ_MS : 0;
 
-	seen = state->misses;
-	if (is_busy && !is_urgent(run))
-		pg_usleep(YIELD_MS * 1000L);
+	state->has_scanned = state->has_read = false;
+	for (; pause_ms > 0 && !is_urgent(run) && !state->has_new_relation; pause_ms -= PAUSE_STEP_MS)
+	{
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(PAUSE_STEP_MS * 1000L);
+	}
 }
 
 /*

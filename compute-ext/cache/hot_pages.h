@@ -45,6 +45,6 @@ extern void hot_pages_begin_if_due(void);
 extern void hot_pages_log(void);
 
 /* A statement has read from the pageserver. */
-extern void hot_pages_missed(const RelFork *key, bool is_random);
+extern void hot_pages_missed(const RelFork *key, bool is_random, bool is_scan);
 
 #endif							/* OGEL_HOT_PAGES_H */

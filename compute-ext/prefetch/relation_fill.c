@@ -258,7 +258,7 @@ relation_fill_waited(const RelFork *key, BlockNumber blocknum, uint64 waited_us)
 	TimestampTz now;
 	bool		launches;
 
-	hot_pages_missed(key, ended.misses > 0 && !scanned);
+	hot_pages_missed(key, ended.misses > 0 && !scanned, scanned);
 	if (ogel_follows || key->relNumber < FirstNormalObjectId || ended.misses == 0 ||
 		!has_room() || !relsize_lookup(key, &size) || blocknum >= size.logged ||
 		size.logged < MIN_BLOCKS || (uint64) size.logged * BLCKSZ > (uint64) ogel_file_cache_max_size << 20)

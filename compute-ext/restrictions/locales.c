@@ -27,7 +27,7 @@
 static const char *
 option_value(List *options, const char *name)
 {
-	DefElem    *option = find_option(options, name);
+	DefElem    *option = statement_option(options, name);
 
 	return option != NULL && option->arg != NULL ? defGetString(option) : NULL;
 }
@@ -61,7 +61,7 @@ with_locale_provider(PlannedStmt *pstmt)
 
 	/* Other templates allow no change of the locale. */
 	if (template == NULL || strcmp(template, "template0") != 0 || !has_builtin_provider(template) ||
-		find_option(options, "locale_provider") || find_option(options, "builtin_locale"))
+		statement_option(options, "locale_provider") || statement_option(options, "builtin_locale"))
 		return pstmt;
 	if (locale != NULL && strcmp(locale, "PG_UNICODE_FAST") == 0)
 		return pstmt;

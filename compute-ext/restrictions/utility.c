@@ -72,7 +72,7 @@ refuse_alter_system(void)
 }
 
 DefElem *
-find_option(List *options, const char *name)
+statement_option(List *options, const char *name)
 {
 	foreach_node(DefElem, option, options)
 	{
@@ -88,7 +88,7 @@ without_file_copy(PlannedStmt *pstmt)
 {
 	DefElem    *strategy;
 
-	strategy = find_option(castNode(CreatedbStmt, pstmt->utilityStmt)->options, "strategy");
+	strategy = statement_option(castNode(CreatedbStmt, pstmt->utilityStmt)->options, "strategy");
 	if (strategy == NULL || pg_strcasecmp(defGetString(strategy), "file_copy") != 0)
 		return pstmt;
 
@@ -96,7 +96,7 @@ without_file_copy(PlannedStmt *pstmt)
 			(errmsg("strategy FILE_COPY is replaced by WAL_LOG"),
 			 errdetail("Relations are stored by the page server and have no files to copy.")));
 	pstmt = copyObject(pstmt);
-	strategy = find_option(castNode(CreatedbStmt, pstmt->utilityStmt)->options, "strategy");
+	strategy = statement_option(castNode(CreatedbStmt, pstmt->utilityStmt)->options, "strategy");
 	strategy->arg = (Node *) makeString(pstrdup("wal_log"));
 	return pstmt;
 }
@@ -175,7 +175,7 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 			refuse_tablespace("CREATE TABLESPACE");
 			break;
 		case T_AlterDatabaseStmt:
-			if (find_option(castNode(AlterDatabaseStmt, pstmt->utilityStmt)->options, "tablespace"))
+			if (statement_option(castNode(AlterDatabaseStmt, pstmt->utilityStmt)->options, "tablespace"))
 				refuse_tablespace("ALTER DATABASE SET TABLESPACE");
 			break;
 		case T_CreatedbStmt:

@@ -12,7 +12,7 @@
 #include "nodes/plannodes.h"
 
 extern void utility_install(void);
-extern DefElem *find_option(List *options, const char *name);
+extern DefElem *statement_option(List *options, const char *name);
 
 /* Removes the column option pg_attver from an ALTER TABLE statement. */
 extern PlannedStmt *without_marks(PlannedStmt *pstmt);

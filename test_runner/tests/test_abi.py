@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.cluster import ROOT, pg_manifest
+from harness.cluster import ROOT, ext_dir, pg_manifest
 
 HEADERS = "include/postgresql/server"
 # Patterns and replacements for the two intended differences.
@@ -68,9 +68,20 @@ def test_patches_only_add_declarations(major: int, tmp_path: Path) -> None:
         assert before != after and changed(before, after) == set(), name
 
 
-def test_the_server_exports_every_stock_symbol() -> None:
-    def symbols(build: str) -> set[str]:
-        command = ["nm", "--dynamic", "--defined-only", "--format=just-symbols", f"{pg_manifest()[build]}/bin/postgres"]
-        return {name for name in subprocess.check_output(command, text=True).split() if "@" not in name}
+def symbols(*arguments: str) -> set[str]:
+    output = subprocess.check_output(["nm", "--defined-only", "--format=just-symbols", *arguments], text=True)
+    return {name for name in output.split() if "@" not in name}
 
-    assert "smgropen" in symbols("stock") and symbols("stock") - symbols("patched") == set()
+
+def exported(build: str) -> set[str]:
+    return symbols("--dynamic", f"{pg_manifest()[build]}/bin/postgres")
+
+
+def test_the_server_exports_every_stock_symbol() -> None:
+    assert "smgropen" in exported("stock") and exported("stock") - exported("patched") == set()
+
+
+def test_the_extension_redefines_no_symbol_of_the_server() -> None:
+    """The linker would silently bind the extension's calls of PostgreSQL's function to our own."""
+    ours = symbols("--extern-only", *map(str, ext_dir().glob("obj/*.o")))
+    assert "_PG_init" in ours and ours & exported("patched") == set()

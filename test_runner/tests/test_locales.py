@@ -7,8 +7,8 @@ from harness.cluster import Cluster, row
 from harness.project import Project
 
 REFRESH = 'ALTER COLLATION "de-x-icu" REFRESH VERSION'
-OUTDATE = "UPDATE pg_collation SET collversion = '1' WHERE collname IN ('de-x-icu', 'sv-x-icu')"
-OUTDATED = "SELECT collname FROM pg_collation WHERE collversion = '1'"
+OUTDATE = "UPDATE pg_collation SET collversion = 'old' WHERE collname IN ('de-x-icu', 'sv-x-icu')"
+OUTDATED = "SELECT collname FROM pg_collation WHERE collversion = 'old'"
 
 
 def test_the_locale_of_a_new_database_is_honored(project: Project) -> None:
