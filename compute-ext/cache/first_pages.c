@@ -21,6 +21,7 @@
 #include "access/transam.h"
 #include "first_pages.h"
 #include "guc.h"
+#include "kept_cache.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "readahead.h"
@@ -31,6 +32,12 @@
 /* Pages asked for at most: what a connection and its first statement need */
 #define LARGEST_QUESTION	160
 
+/* With fewer runs, the list does not describe a connection to the database. */
+#define MIN_OWN_RUNS		32
+
+/* The supervisor checks the server, and reads the roles of a new branch. */
+#define STARTUP_SESSIONS	2
+
 /* Of a sequence of pages, the others are the readahead's affair */
 #define SEQUENCE_BEGINNING	3
 
@@ -38,6 +45,7 @@ typedef struct FirstPagesState
 {
 	pg_atomic_uint32 npages;	/* may count more than there is room for */
 	pg_atomic_uint32 session_asked;
+	pg_atomic_uint32 supervisor_sessions;
 	HotPage		pages[FIRST_PAGES];
 } FirstPagesState;
 
@@ -94,38 +102,61 @@ read_runs(HotRun *runs)
 	return nruns;
 }
 
-/* Asks for those of this database, and for those that all share. */
+/* Requests a page of the shared catalogs, or the same page of this database's.  False if that is needless. */
+static bool
+request(RelFork key, BlockNumber block)
+{
+	if (OidIsValid(key.dbOid))
+		key.dbOid = MyDatabaseId;
+	if (readahead_is_wanted(&key, block) || !readahead_is_remote(&key, block))
+		return false;
+	readahead_want(&key, block);
+	return true;
+}
+
+/*
+ * Requests the listed pages of this database and of the shared catalogs.  The
+ * list lacks a database that the previous server created, and a branch of a
+ * running parent may have no list.  All databases descend from one template, so
+ * the pages that were read in others are then the best guess.
+ */
 static void
 ask(void)
 {
 	HotRun		runs[FIRST_PAGES];
+	HotPage		noted[FIRST_PAGES];
 	int			nruns = read_runs(runs);
+	int			nnoted = nruns == 0 && ogel_hot_pages > 0 ? first_pages_list(noted) : 0;
 	int			nasked = 0;
+	int			nown = 0;
+	HotRun	   *end = runs;
 
-	for (int i = 0; i < nruns; i++)
+	/* behind them are the others, by relation */
+	for (; end < runs + nruns && end->relNumber < FirstNormalObjectId && end->fork == MAIN_FORKNUM; end++)
+		nown += end->dbOid == MyDatabaseId;
+	for (HotRun *run = runs; run < end; run++)
 	{
-		RelFileLocator rlocator = {runs[i].spcOid, runs[i].dbOid, runs[i].relNumber};
-		RelFork		key;
+		RelFileLocator rlocator = {run->spcOid, run->dbOid, run->relNumber};
 
-		/* behind them are the others, by relation */
-		if (runs[i].relNumber >= FirstNormalObjectId || runs[i].fork != MAIN_FORKNUM)
-			break;
-		if (runs[i].dbOid != MyDatabaseId && runs[i].dbOid != InvalidOid)
+		if (nown >= MIN_OWN_RUNS && run->dbOid != MyDatabaseId && run->dbOid != InvalidOid)
 			continue;
-		key = relfork_make(rlocator, MAIN_FORKNUM);
-		for (uint32 block = 0; block < runs[i].nblocks && nasked < LARGEST_QUESTION; block++, nasked++)
-			readahead_want(&key, runs[i].first + block);
+		for (uint32 block = 0; block < run->nblocks && nasked < LARGEST_QUESTION; block++)
+			nasked += request(relfork_make(rlocator, MAIN_FORKNUM), run->first + block);
 	}
+	for (int i = 0; i < nnoted && nasked < LARGEST_QUESTION; i++)
+		nasked += request(noted[i].key, noted[i].blocknum);
 	readahead_send();
 }
 
 /*
  * The catalog loader runs no statement, so the first session still needs the
- * pages for that.
+ * pages for that.  The supervisor's sessions precede it, in another database.
  */
 static bool
 take_first_sessions_turn(void)
 {
+	if (supervisor_session)
+		return pg_atomic_fetch_add_u32(&state->supervisor_sessions, 1) < STARTUP_SESSIONS;
 	return MyBackendType == B_BACKEND && pg_atomic_exchange_u32(&state->session_asked, 1) == 0;
 }
 
@@ -141,7 +172,7 @@ first_pages_read(const RelFork *key, BlockNumber first, uint64 blocks)
 		return;
 
 	/* once they are built, a file spares the next connection most of this */
-	if (!asked && OidIsValid(MyDatabaseId) && key->dbOid == MyDatabaseId &&
+	if (!asked && OidIsValid(MyDatabaseId) && key->dbOid == MyDatabaseId && !kept_cache_is_adopted() &&
 		(take_first_sessions_turn() || !criticalRelcachesBuilt))
 	{
 		asked = true;

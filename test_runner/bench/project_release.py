@@ -133,7 +133,7 @@ def many_projects(systems: list[Project], count: int, rounds: int) -> None:
     """The data is five times the budget. The baseline has no budget, so it gets fixed caches of the same total."""
     urls: dict[Project, list[str]] = {system: [] for system in systems}
     for system, settings in zip(systems, ({}, {"ogel.file_cache_size": f"{SHARE_MB}MB"}), strict=True):
-        system.cluster.ogel("project", "delete", PROJECT)
+        system.cluster.ogel("project", "delete", PROJECT, "--yes")
         for number in range(count):
             defaults = {"pg_settings": settings, "suspend_timeout_seconds": -1}
             project = {"name": f"p{number}", "default_endpoint_settings": defaults}

@@ -50,6 +50,14 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
     assert single_questions("--pg-setting", "ogel.hot_pages=0") > 80
 
 
+def test_a_new_project_prefetches_the_catalogs_of_its_own_database(project: Project) -> None:
+    """Its first server has created them, so the saved list names only those of other databases."""
+    project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
+    project.restart_compute()
+    query = "SELECT pages FROM ogel.request_counts(true) WHERE kind = 'prefetch'"
+    assert project.sql(query)[0][0] > 40
+
+
 def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:
     """Its catalogs are described in the file that spares each connection most of its work."""
     project = make_project()

@@ -54,9 +54,9 @@ def test_few_lookups_and_partial_scans_start_none(cold: psycopg.Connection) -> N
 def test_a_parallel_scan_requests_its_own_pages_in_large_batches(make_project: MakeProject) -> None:
     # Without a file cache, no process finds a page that another has fetched.
     project = make_project(**{"ogel.file_cache_size": "0", "ogel.hot_pages": "0", "parallel_setup_cost": "0"})
-    project.sql(f"CREATE EXTENSION ogel; {TABLE.format(PAGES)}; ALTER TABLE t SET (parallel_workers = 2); ANALYZE t")
+    project.sql(f"CREATE EXTENSION ogel; {TABLE.format(PAGES)}; ANALYZE t")
     project.restart_compute()
-    with project.connect() as connection:
+    with project.connect(options="-c seq_page_cost=0") as connection:
         assert "Parallel Seq Scan" in str(connection.execute("EXPLAIN SELECT count(v) FROM t").fetchall())
         before = read_counts(connection)
         assert row(connection, "SELECT count(v) FROM t") == (PAGES,)
