@@ -132,7 +132,9 @@ def one_project(systems: list[Project], rounds: int) -> None:
 def many_projects(systems: list[Project], count: int, rounds: int) -> None:
     """The data is five times the budget. The baseline has no budget, so it gets fixed caches of the same total."""
     urls: dict[Project, list[str]] = {system: [] for system in systems}
-    for system, settings in zip(systems, ({}, {"ogel.file_cache_size": f"{SHARE_MB}MB"}), strict=True):
+    # The size is rounded up to a sixteenth of the maximum.
+    fixed = dict.fromkeys(("ogel.file_cache_size", "ogel.file_cache_max_size"), f"{SHARE_MB}MB")
+    for system, settings in zip(systems, ({}, fixed), strict=True):
         system.cluster.ogel("project", "delete", PROJECT, "--yes")
         for number in range(count):
             defaults = {"pg_settings": settings, "suspend_timeout_seconds": -1}
@@ -150,7 +152,7 @@ def many_projects(systems: list[Project], count: int, rounds: int) -> None:
         peaks[system] = max(peaks[system], sum(file.stat().st_blocks for file in files) >> 11)
         return {f"tps of project {number}": rate for number, rate in enumerate(rates)} | {"tps of all": sum(rates)}
 
-    compare(systems, measure, rounds)
+    compare(systems, measure, 2 * rounds)
     print(f"caches: at most {peaks[systems[0]]} MB; {BASELINE}: {peaks[systems[1]]} MB; budget {count * SHARE_MB} MB")
 
 

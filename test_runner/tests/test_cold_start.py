@@ -54,8 +54,8 @@ def test_a_new_project_prefetches_the_catalogs_of_its_own_database(project: Proj
     """Its first server has created them, so the saved list names only those of other databases."""
     project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
     project.restart_compute()
-    query = "SELECT pages FROM ogel.request_counts(true) WHERE kind = 'prefetch'"
-    assert project.sql(query)[0][0] > 40
+    query = "SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+    assert project.sql(query)[0][0] > 10
 
 
 def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:

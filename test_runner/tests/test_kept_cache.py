@@ -148,12 +148,13 @@ def test_a_branch_of_the_local_project_keeps_its_cache(shared_cluster: Cluster) 
         "SELECT '/projects/' || branch.project || '/endpoints/' || endpoint.id"
         " FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE branch.name = 'dev'"
     )
+    cache = cluster.dir / "host/caches/compute-dev"
     for action in ("suspend", "restart"):
         api.ask("POST", f"{path}/{action}")
         assert cluster.sql("SELECT count(v) FROM t", branch="dev") == [(PAGES,)]
         ((pages,),) = cluster.sql("SELECT sum(pages) FROM ogel.request_counts()", branch="dev")
         assert (pages < PAGES) == (action == "suspend")
-    cache = cluster.dir / "host/caches/compute-dev"
+        assert not (cache / "marker.json").exists()
     for command in ("compute stop dev", "branch reset dev --from main", "branch delete dev"):
         cluster.ogel("compute", "start", "dev")
         api.ask("POST", f"{path}/suspend")
