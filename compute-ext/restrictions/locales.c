@@ -57,6 +57,8 @@ with_locale_provider(PlannedStmt *pstmt)
 	List	   *options = castNode(CreatedbStmt, pstmt->utilityStmt)->options;
 	const char *template = option_value(options, "template");
 	const char *locale = option_value(options, "locale");
+	const char *collate = option_value(options, "lc_collate");
+	const char *ctype = option_value(options, "lc_ctype");
 	CreatedbStmt *stmt;
 
 	/* Other templates allow no change of the locale. */
@@ -65,8 +67,9 @@ with_locale_provider(PlannedStmt *pstmt)
 		return pstmt;
 	if (locale != NULL && strcmp(locale, "PG_UNICODE_FAST") == 0)
 		return pstmt;
-	if ((is_default_locale(locale) || strcmp(locale, "C") == 0) &&
-		is_default_locale(option_value(options, "lc_collate")) && is_default_locale(option_value(options, "lc_ctype")))
+	if (locale != NULL && strcmp(locale, "C") == 0 && collate == NULL && ctype == NULL)
+		return pstmt;
+	if (is_default_locale(locale) && is_default_locale(collate) && is_default_locale(ctype))
 		return pstmt;
 	pstmt = copyObject(pstmt);
 	stmt = castNode(CreatedbStmt, pstmt->utilityStmt);

@@ -170,6 +170,8 @@ save_before_stop(uint32 wait_event)
 	hot_pages_log();
 	save_statistics();
 	unlogged_tables_save(alone);
+	/* A blocked WAL sender can prevent the shutdown checkpoint. */
+	XLogFlush(lsn_insert_position());
 }
 
 void

@@ -44,7 +44,8 @@ typedef struct Manifest
 	uint32		version;
 	uint32		nparts;
 	char		timeline[32];
-	uint64		next_xid;		/* reveals writes by an earlier release, which ignores the archive */
+	uint64		next_xid;		/* reveals writes by an earlier release, which
+								 * ignores the archive */
 	XLogRecPtr	unlogged_lsn;	/* GiST pages hold values of this counter */
 } Manifest;
 

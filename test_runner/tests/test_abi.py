@@ -54,7 +54,10 @@ def test_a_break_is_detected_but_no_addition(stock: str, patched: str) -> None:
 @pytest.mark.parametrize("major", [17, 18])
 def test_patches_only_add_declarations(major: int, tmp_path: Path) -> None:
     """Reverses the patches in a copy of the installed headers, because CI builds only one stock version."""
-    installed, patches = Path(pg_manifest(major)["patched"]) / HEADERS, sorted(ROOT.glob(f"pgxn/patches/{major}/*.patch"))
+    installed, patches = (
+        Path(pg_manifest(major)["patched"]) / HEADERS,
+        sorted(ROOT.glob(f"pgxn/patches/{major}/*.patch")),
+    )
     touched = set(re.findall(r"^--- a/(\S+)", "".join(patch.read_text() for patch in patches), re.MULTILINE))
     # Headers are generated from these.
     assert not [name for name in touched if name.endswith((".dat", ".y", ".txt", ".in"))]

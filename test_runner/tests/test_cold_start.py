@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, has_ended, process_status, wait_until
-from harness.project import MakeProject
+from harness.project import MakeProject, Project
 
 
 def test_a_start_touches_little_of_its_shared_memory(make_project: MakeProject) -> None:

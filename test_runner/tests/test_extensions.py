@@ -170,4 +170,9 @@ def test_an_extension_that_a_project_may_use_is_not_removed(cluster: Cluster, so
     assert cluster.run("extension", "remove", "answer").returncode == 1
     shop.ogel("compute", "start")
     shop.sql("DROP EXTENSION answer")
+    shop.sql("CREATE DATABASE closed ALLOW_CONNECTIONS false")
+    assert cluster.run("extension", "remove", "answer").returncode == 1
+    cluster.ogel("project", "delete", "shop", "--yes")
+    assert cluster.run("extension", "remove", "answer").returncode == 1
+    shop.remove()
     assert cluster.ogel("extension", "remove", "answer") == {"removed": "answer"}

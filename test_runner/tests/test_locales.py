@@ -15,6 +15,7 @@ def test_the_locale_of_a_new_database_is_honored(project: Project) -> None:
     for options, expected in {
         "": ("b", "É"),
         "LOCALE 'C'": ("b", "é"),
+        "LOCALE 'C' LC_CTYPE 'C.UTF-8'": ("c", "É"),
         "LOCALE 'POSIX'": ("c", "é"),
         "LC_COLLATE 'C'": ("c", "É"),
         "LC_COLLATE 'C' LC_CTYPE 'C'": ("c", "é"),

@@ -81,3 +81,17 @@ def test_wal_sender_timeout_applies_to_consumers_only(cluster: Cluster, tmp_path
         wait_until(lambda: shop.sql(advanced) == [(2,)], "both consumers confirm")
         freeze(proxied.process.pid, direct.process.pid)
         wait_until(lambda: shop.sql(holders) == supervisor, "the slots of silent consumers are released")
+
+
+@pytest.mark.slow
+def test_a_blocked_consumer_costs_no_unlogged_rows(cluster: Cluster, tmp_path: Path) -> None:
+    """It prevents the shutdown checkpoint, so the supervisor kills PostgreSQL."""
+    shop = Publisher(cluster, "blocked")
+    shop.sql(f"{SEQUENCES}; INSERT INTO cache VALUES (1); CREATE TABLE wide (body text)")
+    with Recvlogical(shop, tmp_path, "frozen", url=shop.direct()) as consumer:
+        shop.wait_until_read("frozen")
+        freeze(consumer.process.pid)
+        shop.sql("INSERT INTO wide SELECT repeat('x', 1000) FROM generate_series(1, 15000)")
+        cluster.ogel("compute", "stop", "-p", "blocked")
+    cluster.ogel("compute", "start", "-p", "blocked")
+    assert shop.sql(f"{NEXT}, (TABLE cache)") == [(2, 1, 50, 8, 1)]

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.cluster import wait_until
+from harness.cluster import Cluster, wait_until
 from harness.project import MakeProject, Project
 from harness.servers import Servers
 from test_kept_cache import endpoint_path, suspend
@@ -80,6 +80,14 @@ def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakePro
     assert large.sql(CONTENTS)[0][0] == small.sql(CONTENTS)[0][0] == 1000
     large.restart_compute()
     assert large.sql(CONTENTS) == EMPTY
+
+
+@pytest.mark.slow
+def test_a_local_branch_says_why_it_keeps_running(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster(**{"ogel.unlogged_save_limit": "1MB"}).up()
+    cluster.ogel("branch", "create", "dev")
+    cluster.sql(f"{TABLE}; {INSERT.format(1000, 170)}", branch="dev")
+    wait_until(lambda: "ogel.unlogged_save_limit" in cluster.run("why", "dev").stdout, "the reason is shown", 30)
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ from typing import Callable
 from psycopg.pq import TransactionStatus
 
 from harness.cluster import wait_until
+from harness.kept_caches import KEPT_CACHES
 from twin import transactions
 from twin.pair import Difference, Lost, Pair, Runner, Waiting, connect
 from twin.queries import query
@@ -57,6 +58,8 @@ class Life:
         self.counts = Counts()
         steps = range(statements // 5, statements)
         self.breaks = {step: self.random.choice(("kill", "kill", "restart", "pageserver")) for step in self.random.sample(steps, min(len(steps), self.random.randrange(1, 4)))}
+        if KEPT_CACHES:
+            self.breaks = dict.fromkeys(steps[::40], "restart") | self.breaks
 
     def live(self) -> Counts:
         """Raises `Difference` when our server is not the twin's."""

@@ -255,7 +255,7 @@ async fn switch_pageserver(Shared(surface): Shared<Surface>) -> Result<Json<Swit
 }
 
 async fn extensions(Shared(surface): Shared<Surface>) -> Result<Json<UsedExtensions>, ApiError> {
-    let unknown = || ApiError::unavailable("could not list the databases", "wait until postgres accepts connections");
+    let unknown = || ApiError::unavailable("could not connect to every database", "allow connections and try again");
     let socket = surface.board.shown().socket.ok_or_else(unknown)?;
     let used = compute::life::missing_extensions::used(&socket).await.map_err(crate::sql::refused)?;
     Ok(Json(UsedExtensions { extensions: used.ok_or_else(unknown)? }))

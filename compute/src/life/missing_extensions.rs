@@ -37,8 +37,13 @@ pub async fn look(socket: std::path::PathBuf, board: Board) {
     }
 }
 
-/// The extensions of all databases that accept connections, or `None` if the databases cannot be listed.
+/// The extensions of all databases, or `None` if one of them refuses connections.
 pub async fn used(socket: &Path) -> Result<Option<Vec<UsedExtension>>, WireError> {
+    let Some(mut client) = session::connect(socket).await? else { return Ok(None) };
+    let closed = "SELECT 1 FROM pg_database WHERE NOT datallowconn AND datname <> 'template0'";
+    if !client.simple_query(closed).await?.rows.is_empty() {
+        return Ok(None);
+    }
     find(socket, "true", usize::MAX, "SELECT extname FROM pg_extension ORDER BY oid").await
 }
 

@@ -1,6 +1,6 @@
 //! `ogel extension …`.
 
-use std::{io::IsTerminal, path::PathBuf, process::ExitCode};
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -92,10 +92,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
                     used.join(", ")
                 );
             }
-            if !force && !users.asleep.is_empty() {
+            if !force && kept.is_some() && !users.asleep.is_empty() {
                 let asleep = users.asleep.join(", ");
                 bail!(
-                    "could not check whether {name} is in use on branches that are not running: {asleep}; hint: \
+                    "could not check whether {name} is in use on branches that accept no connections: {asleep}; hint: \
                      start their computes, or add --force"
                 );
             }
@@ -190,9 +190,8 @@ fn table(kept: &[Kept], users: &Users) -> String {
         let used = Some(users.of(one).join(", ")).filter(|used| !used.is_empty()).unwrap_or("-".into());
         [one.name.clone(), provides.join(", "), one.pg_version.0.to_string(), used]
     };
-    let mut lines = vec![columns(["extension", "CREATE EXTENSION", "postgres", "used by"], kept.iter().map(row))];
-    if !users.asleep.is_empty() && std::io::stdout().is_terminal() {
-        lines.push(format!("not checked, because their computes are not running: {}", users.asleep.join(", ")));
+    if !users.asleep.is_empty() {
+        say(&format!("not checked, because they accept no connections: {}", users.asleep.join(", ")));
     }
-    lines.join("\n")
+    columns(["extension", "CREATE EXTENSION", "postgres", "used by"], kept.iter().map(row))
 }

@@ -6,6 +6,7 @@ use std::{path::PathBuf, sync::atomic::AtomicBool, time::Duration};
 use anyhow::{anyhow, bail};
 use nix::sys::signal::Signal;
 use ogel_api::{
+    busy::Busy,
     client,
     doors::{Door, DoorAction, Doors, Reason},
     platform::Why,
@@ -123,6 +124,11 @@ impl Daemon {
         let branch = self.current().await.branch(branch)?.clone();
         let door = self.door(&branch).await;
         let (Reason { text: reason, since }, is_awake) = (door.explain(self.began), door.process.phase.is_awake());
+        let path = format!("/v1/computes/{}/busy", branch.node());
+        let busy: Busy = match is_awake && branch.sleeps_after_s.is_some() {
+            true => self.http.within(ANSWER_TIMEOUT).get(&local(self.host.port), &path).await.unwrap_or_default(),
+            false => Busy::default(),
+        };
         let why = Why {
             endpoint: branch.node(),
             branch: branch.name,
@@ -134,7 +140,9 @@ impl Daemon {
             since,
             sleeps_after_s: branch.sleeps_after_s,
             outlook: None,
-            busy: None,
+            busy: busy
+                .excess_unlogged_mb
+                .map(|mb| format!("{mb} MB of unlogged tables exceed ogel.unlogged_save_limit")),
             trouble: None,
         };
         Ok(WhyAnswer { why, wakes: !is_awake && door.wakes })

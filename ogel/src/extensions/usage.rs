@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ogel_api::{client::http::Http, host::UsedExtensions};
+use ogel_api::{client::http::Http, deleted::DeletedKind, host::UsedExtensions};
 use ogel_service::auth::TokenSource;
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use super::Kept;
 use crate::{
     cluster::Cluster,
     layout::Layout,
-    platform::{Api, is_of_ogel_up},
+    platform::{Api, deleted::Bin, is_of_ogel_up},
 };
 
 /// For all databases of one compute.
@@ -73,6 +73,11 @@ async fn project_branches(api: &Api) -> anyhow::Result<Vec<(String, Option<Strin
             let name = format!("{}/{}", text(&project["name"]), text(&branch["name"]));
             all.push((name, primary.map(|endpoint| text(&endpoint["id"]))));
         }
+    }
+    // These can be undeleted.
+    for kind in [DeletedKind::Project, DeletedKind::Branch] {
+        let deleted = Bin::open(api, kind, None).await?.deleted;
+        all.extend(deleted.iter().map(|one| (format!("deleted {kind} {}", one.name), None)));
     }
     Ok(all)
 }
