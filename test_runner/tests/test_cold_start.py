@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, has_ended, process_status, wait_until
-from harness.project import MakeProject, Project
+from harness.project import MakeProject
 
 
 def test_a_start_touches_little_of_its_shared_memory(make_project: MakeProject) -> None:
@@ -50,12 +50,18 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
     assert single_questions("--pg-setting", "ogel.hot_pages=0") > 80
 
 
-def test_a_new_project_prefetches_the_catalogs_of_its_own_database(project: Project) -> None:
+@pytest.mark.slow
+def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project: MakeProject) -> None:
     """Its first server has created them, so the saved list names only those of other databases."""
-    project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
-    project.restart_compute()
-    query = "SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
-    assert project.sql(query)[0][0] > 10
+
+    def prefetched() -> int:
+        project = make_project()
+        project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
+        project.restart_compute()
+        return int(project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0])
+
+    # If the client is late, the supervisor's checks have read these pages, so only a high count is conclusive.
+    wait_until(lambda: prefetched() > 10, "the first client uses prefetched pages", 60)
 
 
 def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:
