@@ -14,7 +14,7 @@ import pytest
 
 from harness.bank import Bank
 from harness.chaos import Chaos, seed_from_environment
-from harness.cluster import RELEASE, Cluster, lsn, wait_until
+from harness.cluster import NO_CACHES, RELEASE, Cluster, lsn, wait_until
 from harness.exported import assert_same_dump, export
 from harness.kept_caches import KEPT_CACHES, assert_adopted
 from harness.levels import DEEP_TREE, check_levels
@@ -30,6 +30,8 @@ pytestmark = pytest.mark.chaos
 def scaled_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in DEEP_TREE.items():
         monkeypatch.setenv(name, value)
+    if KEPT_CACHES:
+        monkeypatch.setitem(NO_CACHES, "ogel.file_cache_size", "64MB")
 
 
 @pytest.mark.parametrize("tampering, says", [
