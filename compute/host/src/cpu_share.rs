@@ -1,7 +1,7 @@
 //! What a compute gets of busy processors: kept for its later processes, which begin with all.
 //!
 //! The system shares processors out by process. Where computes have no control groups, one with many busy sessions would make all others slow: so
-//! whoever has used much lately gives way to those who have not.
+//! a compute with high recent CPU usage gets a lower priority.
 //! Shares apply only under [contention](super::contention).
 
 use std::{
