@@ -29,6 +29,7 @@ typedef struct Rules
 	EState	   *estate;
 	bool		allow_arithmetic;	/* the caller catches data exceptions */
 	bool		allow_filters;	/* the next row may take arbitrarily long */
+	PlanState  *unprojected;	/* its target list does not run early */
 } Rules;
 
 static bool
@@ -205,7 +206,7 @@ is_safe_plan(PlanState *node, bool started, Rules *rules)
 
 	check_stack_depth();
 	if ((!started && plan->initPlan != NIL) || (!rules->allow_filters && plan->qual != NIL) ||
-		!is_safe(plan->qual, rules) || !is_safe(plan->targetlist, rules))
+		!is_safe(plan->qual, rules) || (node != rules->unprojected && !is_safe(plan->targetlist, rules)))
 		return false;
 	switch (nodeTag(plan))
 	{
@@ -255,6 +256,15 @@ bool
 plan_may_run_early(PlanState *node, bool runs_to_end)
 {
 	Rules		rules = {.estate = node->state,.allow_filters = runs_to_end};
+
+	return is_safe_plan(node, true, &rules);
+}
+
+/* The same for a scan that runs to its end, and whose projection the caller defers. */
+bool
+scan_may_run_early(PlanState *node)
+{
+	Rules		rules = {.estate = node->state,.allow_filters = true,.unprojected = node};
 
 	return is_safe_plan(node, true, &rules);
 }

@@ -13,5 +13,6 @@
 extern bool function_is_harmless(Oid function);
 extern bool key_may_run_early(Expr *key, EState *estate);
 extern bool plan_may_run_early(PlanState *node, bool runs_to_end);
+extern bool scan_may_run_early(PlanState *node);
 
 #endif							/* OGEL_EARLY_EVALUATION_H */

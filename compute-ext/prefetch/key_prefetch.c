@@ -176,9 +176,9 @@ descend(Batch *batch, uint32 level)
 	readahead_send();
 }
 
-/* Stores the heap blocks of the key's first matches on a leaf page, and returns how many. */
+/* Stores the heap blocks of key n's first matches on a leaf page, and returns how many. */
 static int
-matching_blocks(KeyLookup *lookup, Page page, BlockNumber *blocks)
+matching_blocks(KeyLookup *lookup, int n, Page page, BlockNumber *blocks)
 {
 	int			limit = lookup->first_match ? 1 : HEAP_PAGES_PER_KEY;
 	int			count = 0;
@@ -193,6 +193,8 @@ matching_blocks(KeyLookup *lookup, Page page, BlockNumber *blocks)
 		ItemPointer tids = posting ? BTreeTupleGetPosting(tuple) : &tuple->t_tid;
 		int			ntids = posting ? BTreeTupleGetNPosting(tuple) : 1;
 
+		if (count == 0 && lookup->first_rows != NULL && !ItemIdIsDead(item))
+			lookup->first_rows[n] = tids[0];
 		for (int i = 0; i < ntids && count < limit && !ItemIdIsDead(item); i++)
 			if (count == 0 || blocks[count - 1] != ItemPointerGetBlockNumber(&tids[i]))
 				blocks[count++] = ItemPointerGetBlockNumber(&tids[i]);
@@ -216,7 +218,7 @@ request_heap_pages(Batch *batch)
 
 		if (!BufferIsValid(buffer))
 			continue;
-		nblocks += matching_blocks(lookup, BufferGetPage(buffer), blocks + nblocks);
+		nblocks += matching_blocks(lookup, n, BufferGetPage(buffer), blocks + nblocks);
 		UnlockReleaseBuffer(buffer);
 	}
 	for (int i = 0; i < nblocks; i++)

@@ -25,6 +25,7 @@ typedef struct KeyLookup
 	Relation	heap;			/* NULL: prefetch index pages only */
 	bool		index_only;		/* skip heap pages that are all-visible */
 	bool		first_match;	/* the scan may stop after one row per key */
+	ItemPointer first_rows;		/* optional: receives each key's first match */
 
 	/* Stores key number n in the sk_argument fields; false skips the key. */
 	bool		(*load) (void *arg, int n, ScanKey columns);

@@ -12,8 +12,15 @@
  */
 #include "postgres.h"
 
+#include "access/parallel.h"
 #include "executor/executor.h"
 #include "node_hook.h"
+
+typedef struct Restorer
+{
+	NodeHook	hook;
+	NodeHook   *lost;
+} Restorer;
 
 /* Most recently used first */
 static dlist_head hooks = DLIST_STATIC_INIT(hooks);
@@ -56,4 +63,35 @@ node_hook_state(PlanState *node, ExecProcNodeMtd wrapper)
 		}
 	}
 	elog(ERROR, "plan node %d has no prefetch state", node->plan->plan_node_id);
+}
+
+static TupleTableSlot *
+restore_hook(PlanState *node)
+{
+	Restorer   *state = node_hook_state(node, restore_hook);
+	NodeHook   *lost = state->lost;
+
+	if (lost->node->ExecProcNodeReal != lost->wrapper)
+	{
+		lost->wrapped = lost->node->ExecProcNodeReal;
+		ExecSetExecProcNode(lost->node, lost->wrapper);
+	}
+	ExecSetExecProcNode(node, state->hook.wrapped);
+	return state->hook.wrapped(node);
+}
+
+/*
+ * A parallel hash join replaces its function when the leader starts the
+ * workers.  The first row of the join's input restores the hook, which must be
+ * the only one of its node.
+ */
+void
+node_hook_keep_in_leader(NodeHook *hook)
+{
+	PlanState  *input = hook->node;
+
+	while (IsA(input, HashJoinState) && input->plan->parallel_aware)
+		input = outerPlanState(input);
+	if (input != hook->node && !IsParallelWorker())
+		((Restorer *) node_hook_install(input, restore_hook, sizeof(Restorer)))->lost = hook;
 }

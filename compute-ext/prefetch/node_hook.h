@@ -23,6 +23,7 @@ typedef struct NodeHook
 
 /* For a node that has not run yet.  Returns zeroed state of the given size. */
 extern void *node_hook_install(PlanState *node, ExecProcNodeMtd wrapper, Size size);
+extern void node_hook_keep_in_leader(NodeHook *hook);
 extern void *node_hook_state(PlanState *node, ExecProcNodeMtd wrapper);
 
 #endif							/* OGEL_NODE_HOOK_H */

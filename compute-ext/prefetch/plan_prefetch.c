@@ -17,6 +17,7 @@
 #include "parallel_scan.h"
 #include "plan_prefetch.h"
 #include "relation_fill.h"
+#include "subquery_prefetch.h"
 #include "toast_prefetch.h"
 #include "utils/rel.h"
 
@@ -122,9 +123,11 @@ prepare_node(PlanState *node, bool runs_to_end)
 			bitmap_prefetch_prepare((BitmapHeapScanState *) node);
 		else if (IsA(node, NestLoopState))
 			prepare_join(node, runs_to_end);
-		else if (IsA(node, AggState) && drains_input(node, false))
+		else if (IsA(node, AggState) && drains_input(node, false) && !subquery_prefetch_prepare(node))
 			toast_prefetch_prepare(outerPlanState(node), (AggState *) node);
 	}
+	if (runs_to_end && !IsA(node, AggState))
+		(void) subquery_prefetch_prepare(node);
 }
 
 static void

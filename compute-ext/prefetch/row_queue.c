@@ -14,10 +14,10 @@
 
 /*
  * Queues the row and those after it, within work_mem.  Expressions accept a
- * virtual slot in place of any other kind.
+ * virtual slot in place of any other kind.  The type must not be reference-counted.
  */
 void
-row_queue_fill(RowQueue * queue, NodeHook *hook, MemoryContext memory, TupleTableSlot *row, int size)
+row_queue_fill(RowQueue * queue, NodeHook *hook, MemoryContext memory, TupleDesc type, TupleTableSlot *row, int size)
 {
 	MemoryContextReset(memory);
 	queue->rows = MemoryContextAlloc(memory, size * sizeof(TupleTableSlot *));
@@ -25,7 +25,7 @@ row_queue_fill(RowQueue * queue, NodeHook *hook, MemoryContext memory, TupleTabl
 	while (!TupIsNull(row))
 	{
 		MemoryContext caller = MemoryContextSwitchTo(memory);
-		TupleTableSlot *copy = MakeTupleTableSlot(ExecGetResultType(hook->node), &TTSOpsVirtual);
+		TupleTableSlot *copy = MakeTupleTableSlot(type, &TTSOpsVirtual);
 
 		MemoryContextSwitchTo(caller);
 		queue->rows[queue->count++] = ExecCopySlot(copy, row);

@@ -24,7 +24,7 @@ typedef struct RowQueue
 	KeyPace		pace;
 }			RowQueue;
 
-extern void row_queue_fill(RowQueue * queue, NodeHook *hook, MemoryContext memory, TupleTableSlot *row, int size);
+extern void row_queue_fill(RowQueue * queue, NodeHook *hook, MemoryContext memory, TupleDesc type, TupleTableSlot *row, int size);
 
 /* An ExprContext callback whose argument is the queue */
 extern void row_queue_reset(Datum arg);

@@ -4,7 +4,7 @@
  *	  Prefetching for the TOAST values of rows that are returned or aggregated.
  *
  * While the consumer of a node's rows misses pages, a wrapper reads rows ahead,
- * and passes their TOAST pointers to key_prefetch.c.  early_evaluation.c decides
+ * and passes their TOAST pointers to toast_values.c.  early_evaluation.c decides
  * where that is safe.  The wrapper removes itself when it is of no use, so other
  * scans pay only for their first rows.
  *
@@ -12,9 +12,6 @@
  */
 #include "postgres.h"
 
-#include "access/detoast.h"
-#include "access/table.h"
-#include "access/toast_internals.h"
 #include "early_evaluation.h"
 #include "executor/executor.h"
 #include "guc.h"
@@ -22,7 +19,7 @@
 #include "readahead.h"
 #include "row_queue.h"
 #include "toast_prefetch.h"
-#include "utils/fmgroids.h"
+#include "toast_values.h"
 #include "utils/memutils.h"
 
 /* By the planner's estimate */
@@ -44,40 +41,19 @@ typedef struct ToastPrefetch
 								 * aggregate */
 }			ToastPrefetch;
 
-/* Values in one TOAST table */
-typedef struct Values
-{
-	Oid			table;
-	int			count;
-	Oid			ids[MAX_READAHEAD];
-	int			rows[MAX_READAHEAD];	/* positions in the queue */
-}			Values;
-
 static void
-collect_values(ToastPrefetch * state, int position, Values * values)
+collect_values(ToastPrefetch * state, int position, ToastValues * values)
 {
 	TupleTableSlot *row = state->queue.rows[position];
 
-	for (int i = 0; i < row->tts_nvalid && values->count < MAX_READAHEAD; i++)
-	{
-		struct varatt_external pointer;
-
-		if (row->tts_isnull[i] || TupleDescAttr(row->tts_tupleDescriptor, i)->attlen != -1 ||
-			!VARATT_IS_EXTERNAL_ONDISK(DatumGetPointer(row->tts_values[i])) ||
-			(state->aggregate != NULL && !bms_is_member(i + 1 - FirstLowInvalidHeapAttributeNumber, state->columns)))
-			continue;
-		VARATT_EXTERNAL_GET_POINTER(pointer, DatumGetPointer(row->tts_values[i]));
-		if (values->count > 0 && pointer.va_toastrelid != values->table)
-			continue;
-		values->table = pointer.va_toastrelid;
-		values->ids[values->count] = pointer.va_valueid;
-		values->rows[values->count++] = position;
-	}
+	for (AttrNumber column = 1; column <= row->tts_nvalid; column++)
+		if (state->aggregate == NULL || bms_is_member(column - FirstLowInvalidHeapAttributeNumber, state->columns))
+			toast_values_add(values, row, column, position);
 }
 
 /* Values that were stored one after the other are left to sequential readahead. */
 static bool
-are_scattered(const Values * values)
+are_scattered(const ToastValues * values)
 {
 	for (int i = 1; i < values->count; i++)
 		if (values->ids[i] - values->ids[i - 1] > 2)
@@ -85,47 +61,11 @@ are_scattered(const Values * values)
 	return false;
 }
 
-static bool
-load_key(void *arg, int n, ScanKey columns)
-{
-	columns[0].sk_argument = ObjectIdGetDatum(((Values *) arg)->ids[n]);
-	return true;
-}
-
-/* Returns for how many values the pages were requested. */
-static int
-request_values(Values * values, KeyPace *pace)
-{
-	Relation	table = try_table_open(values->table, AccessShareLock);
-	Relation   *indexes;
-	int			nindexes;
-	int			valid;
-	int			done = values->count;
-	ScanKeyData key;
-	KeyLookup	lookup;
-
-	/* A function can return pointers into a table that it has dropped. */
-	if (table == NULL)
-		return done;
-	valid = toast_open_indexes(table, AccessShareLock, &indexes, &nindexes);
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(InvalidOid));
-	if (key_prefetch_init(&lookup, indexes[valid], &key, 1))
-	{
-		lookup.heap = table;
-		lookup.load = load_key;
-		lookup.arg = values;
-		done = key_prefetch_run(&lookup, pace, values->count);
-	}
-	toast_close_indexes(indexes, nindexes, AccessShareLock);
-	table_close(table, AccessShareLock);
-	return done;
-}
-
 static void
 prefetch_rows(ToastPrefetch * state)
 {
 	RowQueue   *queue = &state->queue;
-	Values		values = {0};
+	ToastValues values = {0};
 	int			done;
 
 	while (queue->prefetched < queue->count && values.count < MAX_READAHEAD)
@@ -136,7 +76,7 @@ prefetch_rows(ToastPrefetch * state)
 		queue->pace.pause = IDLE_ROWS / 2;
 		return;
 	}
-	done = request_values(&values, &queue->pace);
+	done = toast_values_request(&values, &queue->pace);
 	if (done < values.count)
 		queue->prefetched = Max(values.rows[done], queue->next + 1);
 }
@@ -179,7 +119,7 @@ read_ahead(ToastPrefetch * state, PlanState *node)
 	{
 		if (state->row_memory == NULL)
 			set_up(state);
-		row_queue_fill(queue, &state->hook, state->row_memory, row, size);
+		row_queue_fill(queue, &state->hook, state->row_memory, ExecGetResultType(node), row, size);
 	}
 	/* The node's own misses do not count. */
 	queue->pace.misses = readahead_misses;

@@ -41,6 +41,7 @@ EVICT = """SELECT count(pg_buffercache_evict(bufferid)) FROM pg_buffercache
     WHERE relfilenode >= 16384 AND relforknumber = 0"""
 BITMAP = "SET LOCAL enable_bitmapscan = on; SET LOCAL enable_indexscan = off;"
 JOIN = "FROM o JOIN t ON id = ref"
+LOOKUP = "(SELECT name FROM t WHERE id = ref)"
 
 BATCHED = {
     "bitmap scan": f"{BITMAP} SELECT name FROM t WHERE k < 400",
@@ -57,6 +58,11 @@ BATCHED = {
     "two joins": f"SELECT n, u.name {JOIN} JOIN t u ON u.id = t.k WHERE n <> 9",
     "TOAST values": "SELECT body FROM documents WHERE id <= 300",
     "aggregated TOAST values": "SELECT unnest(array_agg(md5(body))) FROM documents WHERE id <= 300",
+    "subquery": f"SELECT n, {LOOKUP} FROM o",
+    "two subqueries": f"SELECT {LOOKUP}, (SELECT max(name) FROM t WHERE k = ref) FROM o WHERE n <> 9",
+    "subquery after a sort": f"SELECT {LOOKUP} FROM (SELECT * FROM o ORDER BY label LIMIT 250) o",
+    "aggregated subquery": f"SELECT unnest(array_agg({LOOKUP})) FROM o",
+    "TOAST values of a subquery": "SELECT (SELECT md5(body) FROM documents WHERE id = n) FROM o",
     "update": "UPDATE t SET filler = label FROM o WHERE id = ref RETURNING id, filler",
 }
 UNCHANGED = {
@@ -84,6 +90,19 @@ UNCHANGED = {
         FETCH ALL c; FETCH BACKWARD 30 c; MOVE ABSOLUTE 0 c; FETCH 9 c;
         DELETE FROM documents WHERE CURRENT OF c RETURNING id""",
     "TOAST values of a dropped table": "SELECT count(gone), sum(hashtext(kept)) FROM with_dropped()",
+    "subquery beside volatile columns": f"""
+        SELECT array_agg(x - currval('calls') || name) FROM (SELECT nextval('calls') AS x, {LOOKUP} FROM o) o""",
+    "subquery with a volatile filter": f"""SELECT setval('calls', 1);
+        SELECT currval('calls'), {LOOKUP} FROM o WHERE nextval('calls') > 0""",
+    "subquery whose key fails": "SELECT (SELECT name FROM t WHERE id = ref + 1 / (n - 40)) FROM o",
+    "subquery beside altered columns": f"SELECT extra, {LOOKUP} FROM altered",
+    "subquery beside system columns": f"SELECT ctid, a, {LOOKUP} FROM altered a",
+    "subquery in an index-only scan": "SELECT (SELECT name FROM t WHERE k = u.id LIMIT 1) FROM t u WHERE id < 200",
+    "rescan of a subquery": """SELECT (SELECT max((SELECT name FROM t WHERE id = ref + g)) FROM o),
+        ARRAY(SELECT (SELECT name FROM t WHERE id = ref - g) FROM o ORDER BY 1) FROM generate_series(1, 300, 100) g""",
+    "subquery in a cursor": f"""DECLARE c SCROLL CURSOR FOR SELECT n, {LOOKUP} FROM o;
+        FETCH ALL c; {EVICT} HAVING count(pg_buffercache_evict(bufferid)) < 0; FETCH BACKWARD 30 c; FETCH 9 c;
+        DELETE FROM o WHERE CURRENT OF c RETURNING n""",
     "row locks": f"SELECT n, name {JOIN} FOR UPDATE",
     "parallel join": """SET LOCAL max_parallel_workers_per_gather = 1; SET LOCAL parallel_setup_cost = 0;
         SET LOCAL enable_seqscan = on;
