@@ -209,7 +209,8 @@ look_ahead(IndexScanDesc scan, ScanDirection dir, const IndexMethod *method, See
 	seen->ahead = Max(seen->ahead, target);
 	if (target == seen->left)
 	{
-		if (seen->next_page != InvalidBlockNumber)
+		/* in a parallel scan, another process will probably read that page */
+		if (seen->next_page != InvalidBlockNumber && scan->parallel_scan == NULL)
 			wanted |= !BufferIsValid(PrefetchBuffer(scan->indexRelation, MAIN_FORKNUM, seen->next_page).recent_buffer);
 		if (method->queue)
 			wanted |= want_queued(method, scan, seen, &map);

@@ -27,6 +27,7 @@
 #include "kept_cache.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
+#include "readahead.h"
 #include "storage/buf_internals.h"
 #include "storage/bufmgr.h"
 #include "storage/ipc.h"
@@ -48,6 +49,9 @@
 #define PAUSE_AFTER_SCAN_MS		200
 #define PAUSE_STEP_MS			10
 
+/* A statement that has scanned a table usually goes on to sort or join. */
+#define PAUSES_PER_SCAN			4
+
 /* Pages in the buffer pool are worth more than any in the file cache. */
 #define BUFFER_WORTH	8
 #define NWORTHS			(2 * BUFFER_WORTH)
@@ -62,7 +66,7 @@ typedef struct HotPagesState
 
 	/* While loading; without a lock, because they only order the work */
 	bool		has_read;
-	bool		has_scanned;	/* pages from the pageserver */
+	int			scan_pauses;	/* left since a scan missed pages */
 	bool		has_new_relation;
 	bool		is_missed[MISSED_RELATIONS];	/* by relation number */
 } HotPagesState;
@@ -119,7 +123,8 @@ hot_pages_missed(const RelFork *key, bool is_random, bool is_scan)
 {
 	if (!state->loading)
 		return;
-	state->has_scanned |= is_scan;
+	if (is_scan)
+		state->scan_pauses = PAUSES_PER_SCAN;
 	if (is_random && !state->is_missed[key->relNumber % MISSED_RELATIONS])
 		state->is_missed[key->relNumber % MISSED_RELATIONS] = state->has_new_relation = true;
 }
@@ -306,21 +311,23 @@ hot_pages_log(void)
 static bool
 is_urgent(const HotRun *run)
 {
-	return run->relNumber < FirstNormalObjectId || state->is_missed[run->relNumber % MISSED_RELATIONS];
+	return run->relNumber < FirstNormalObjectId ? state->scan_pauses <= 0 : state->is_missed[run->relNumber % MISSED_RELATIONS];
 }
 
 /* Leaves the pageserver and the CPUs to statements that need other relations (hazard F3). */
 static void
 yield_to_statements(const HotRun *run)
 {
-	int			pause_ms = state->has_scanned ? PAUSE_AFTER_SCAN_MS : state->has_read ? PAUSE_AFTER_READ_MS : 0;
+	int			pause_ms = state->scan_pauses > 0 ? PAUSE_AFTER_SCAN_MS : state->has_read ? PAUSE_AFTER_READ_MS : 0;
 
-	state->has_scanned = state->has_read = false;
+	state->has_read = false;
 	for (; pause_ms > 0 && !is_urgent(run) && !state->has_new_relation; pause_ms -= PAUSE_STEP_MS)
 	{
 		CHECK_FOR_INTERRUPTS();
 		pg_usleep(PAUSE_STEP_MS * 1000L);
 	}
+	if (pause_ms <= 0 && state->scan_pauses > 0)
+		state->scan_pauses--;
 }
 
 /*
@@ -328,7 +335,7 @@ yield_to_statements(const HotRun *run)
  * if the relation is gone, or shorter than it was.
  */
 static void
-load_batch(HotRun *run, void **buffers)
+load_run(HotRun *run, void **buffers)
 {
 	RelFileLocator rlocator = {run->spcOid, run->dbOid, run->relNumber};
 	BlockNumber nblocks = Min(run->nblocks, LOAD_BLOCKS);
@@ -351,6 +358,23 @@ load_batch(HotRun *run, void **buffers)
 	PG_END_TRY();
 }
 
+/* Loads up to LOAD_BLOCKS of one fork, from this run and the next ones, in one request. */
+static void
+load_batch(HotRun *run, HotRun *end, void **buffers)
+{
+	RelFork		key = relfork_make((RelFileLocator) {run->spcOid, run->dbOid, run->relNumber}, run->fork);
+	HotRun	   *last = run;
+	uint64		total = run->nblocks;
+
+	while (last + 1 < end && memcmp(run, last + 1, offsetof(HotRun, first)) == 0 && total + last[1].nblocks <= LOAD_BLOCKS)
+		total += (++last)->nblocks;
+	for (HotRun *one = run; last > run && one <= last; one++)
+		readahead_advise(&key, one->first, one->nblocks);
+	for (; run <= last; run++)
+		if (run->nblocks > 0)
+			load_run(run, buffers);
+}
+
 static void
 load_runs(HotRun *runs, int nruns, void **buffers)
 {
@@ -361,14 +385,14 @@ load_runs(HotRun *runs, int nruns, void **buffers)
 			state->has_new_relation = false;
 			for (HotRun *run = &runs[i]; run < runs + nruns; run++)
 				while (run->nblocks > 0 && is_urgent(run))
-					load_batch(run, buffers);
+					load_batch(run, runs + nruns, buffers);
 		}
 		else if (runs[i].nblocks == 0)
 			i++;
 		else
 		{
 			yield_to_statements(&runs[i]);
-			load_batch(&runs[i], buffers);
+			load_batch(&runs[i], runs + nruns, buffers);
 		}
 	}
 }

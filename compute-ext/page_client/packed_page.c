@@ -9,6 +9,9 @@
  * what it only passes on, less goes through the network, and here the page is
  * unpacked right into the buffer that it was read for.
  *
+ * Most heap pages get one more record after a bulk load: VACUUM marks them
+ * all-visible.  Its LSN then precedes the page, in a frame that zstd skips.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -18,6 +21,22 @@
 #include "hint_bits.h"
 #include "packed_page.h"
 #include "port/pg_bswap.h"
+#include "storage/bufpage.h"
+
+/* Replays XLOG_HEAP2_VISIBLE, as the pageserver would. */
+static void
+apply_visible_mark(const char *packed, uint16 size, char *page)
+{
+	static const char header[8] = {0x50, 0x2A, 0x4D, 0x18, sizeof(XLogRecPtr)};
+	XLogRecPtr	lsn;
+
+	if (size == BLCKSZ || size < sizeof(header) + sizeof(lsn) || memcmp(packed, header, sizeof(header)) != 0)
+		return;
+	memcpy(&lsn, packed + sizeof(header), sizeof(lsn));
+	PageSetAllVisible(page);
+	if (!PageIsNew(page))
+		PageSetLSN(page, pg_ntoh64(lsn));
+}
 
 bool
 packed_page_read(const char *packed, char *page)
@@ -34,6 +53,7 @@ packed_page_read(const char *packed, char *page)
 	else if ((context == NULL && (context = ZSTD_createDCtx()) == NULL) ||
 			 ZSTD_decompressDCtx(context, page, BLCKSZ, packed, size) != BLCKSZ)
 		return false;
+	apply_visible_mark(packed, size, page);
 	hint_bits_restore(page);
 	return true;
 }

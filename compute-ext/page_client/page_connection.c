@@ -191,11 +191,11 @@ establish(const char *local_socket, TimestampTz deadline)
 	const char *const keywords[] = {"host", "hostaddr", "port", "user", "dbname",
 		"application_name", "client_encoding", "sslmode", "gssencmode",
 		"keepalives_idle", "keepalives_interval", "keepalives_count",
-	"tcp_user_timeout", "password", NULL};
+	"tcp_user_timeout", "password", "options", NULL};
 	const char *const values[] = {local_socket ? local_socket : host,
 		local_socket ? "" : page_address_numeric(), port, "ogel", "ogel",
 		"ogel compute", "UTF8", "disable", "disable",
-	"10", "5", "3", "30000", page_token(), NULL};
+	"10", "5", "3", "30000", page_token(), "-c visible_marks=on", NULL};
 
 	if (local_socket == NULL)
 		address_generation = page_address_generation();

@@ -75,6 +75,9 @@
 /* After scattered advice, so many consecutive or unadvised blocks resume guessing */
 #define SUSPENDED_BLOCKS	8
 
+/* After so many guessed pages that another process has read, a parallel query stops guessing */
+#define MAX_OVERLAPS	3
+
 typedef enum SlotState
 {
 	SLOT_FREE,
@@ -117,6 +120,7 @@ typedef struct Stream
 	int			suspended;		/* blocks until guessing resumes */
 	BlockNumber length;			/* of the reads without a gap up to next */
 	int			short_runs;		/* in a row: sequences below SHORT_RUN blocks */
+	int			overlaps;		/* see is_shared() */
 
 	/* A sequence that other reads of the same fork have interrupted */
 	BlockNumber paused_next;	/* 0 = none */
@@ -678,6 +682,24 @@ switch_sequence(Stream *stream, BlockNumber begin, BlockNumber end)
 	stream->length += end - begin;
 }
 
+/*
+ * Do the processes of a parallel query take turns within one sequence, such as
+ * the leaves of an index?  Each would prefetch all of it.  Extent fills serve
+ * them better, because those go to the file cache.
+ */
+static bool
+is_shared(Stream *stream, BlockNumber begin, BlockNumber end)
+{
+	const RelFork *key = &stream->key;
+
+	if (!IsInParallelMode() || end - begin > 1 || stream->chunk > 0)
+		stream->overlaps = 0;
+	else if (stream->overlaps < MAX_OVERLAPS && begin > stream->next &&
+			 find_slot(key, stream->next) != NULL && !readahead_is_remote(key, stream->next))
+		stream->overlaps++;
+	return stream->overlaps == MAX_OVERLAPS && file_cache_has_room(key, begin);
+}
+
 /* A long scan keeps several batches in flight, so that the pageserver never waits for it. */
 static int
 widest_window(void)
@@ -715,7 +737,7 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 	stream = find_stream(key);
 	if (!IsInParallelMode())
 		switch_sequence(stream, begin, end);
-	advised = follow_advice(stream, begin, end);
+	advised = follow_advice(stream, begin, end) || is_shared(stream, begin, end);
 	if (!advised && (IsParallelWorker() || IsInParallelMode()))
 		chunked = enter_chunk(stream, begin);
 	else

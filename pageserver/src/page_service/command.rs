@@ -21,6 +21,8 @@ pub struct Dialect {
     pub checksums: bool,
     /// Pages come with their length, and may be packed: since version 3.
     pub packed: bool,
+    /// The client can mark a compressed page all-visible. Set by a startup option, which older servers ignore.
+    pub visible_marks: bool,
 }
 
 /// What a client may ask for.
@@ -155,7 +157,7 @@ impl std::str::FromStr for Command {
         };
         match (name, fields) {
             ("pagestream", [tenant, timeline, term]) => Ok(Self::PageStream {
-                dialect: Dialect { checksums: version >= 2, packed: version >= 3 },
+                dialect: Dialect { checksums: version >= 2, packed: version >= 3, visible_marks: false },
                 tenant: field(tenant)?,
                 timeline: field(timeline)?,
                 // No later term fences a replica: it asks for no more than it has replayed.
@@ -291,7 +293,7 @@ mod tests {
         let id = "0123456789abcdef0123456789abcdef";
         for (version, checksums, packed) in [(1, false, false), (2, true, false), (3, true, true)] {
             let command = format!("pagestream {version} {id} {id} 7").parse();
-            let expected = Dialect { checksums, packed };
+            let expected = Dialect { checksums, packed, visible_marks: false };
             assert!(matches!(command, Ok(Command::PageStream { term: Term(7), dialect, .. }) if dialect == expected));
         }
         assert!(matches!(

@@ -306,12 +306,12 @@ impl PageStream<'_> {
 
     fn put_answer(&mut self, asked: &Asked, lsn: Lsn, pages: &mut PageMaker<'_>) {
         let Some((_, blocks)) = asked.pages() else { unreachable!("only requests for pages are read together") };
-        let (id, metrics, packed) = (asked.header.id, self.source.pageserver.metrics(), self.dialect.packed);
+        let (id, metrics, dialect) = (asked.header.id, self.source.pageserver.metrics(), self.dialect);
         self.put(|out| {
             let start = out.len();
             out.reserve(blocks.len() * (PAGE_SIZE + 2) + ANSWER_HEAD_BYTES);
             Answer::Pages(blocks.len() as u16).put(id, lsn, out);
-            match put_pages(blocks.len(), pages, packed, out) {
+            match put_pages(blocks.len(), pages, dialect, out) {
                 Ok(()) => _ = metrics.pages_served.inc_by(blocks.len() as u64),
                 Err(error) => {
                     metrics.request_errors.inc();
@@ -356,14 +356,15 @@ fn read_together(asked: &[Asked], lsn: Lsn) -> usize {
 
 /// Writes the next pages of the batch; the first failure counts, but all are taken, so that the next request finds its
 /// own.
-fn put_pages(count: usize, pages: &mut PageMaker<'_>, packed: bool, out: &mut BytesMut) -> Result<(), ReadError> {
+fn put_pages(count: usize, pages: &mut PageMaker<'_>, dialect: Dialect, out: &mut BytesMut) -> Result<(), ReadError> {
+    let Dialect { packed, visible_marks, .. } = dialect;
     let mut outcome = Ok(());
     for _ in 0..count {
         let start = out.len();
         if packed {
             out.put_u16(0);
         }
-        let made = pages.next_onto(out, packed);
+        let made = pages.next_onto(out, packed, visible_marks);
         if packed {
             let length = (out.len() - start - 2) as u16;
             out[start..start + 2].copy_from_slice(&length.to_be_bytes());

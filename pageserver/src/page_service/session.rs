@@ -82,7 +82,8 @@ async fn query(
         return connection.refuse(&refusal.with_hint("Use a token for this tenant.")).await;
     }
     match command {
-        Ok(Command::PageStream { tenant, timeline, term, dialect }) => {
+        Ok(Command::PageStream { tenant, timeline, term, mut dialect }) => {
+            dialect.visible_marks = connection.startup().setting("visible_marks") == Some("on");
             match pageserver.attached(tenant, timeline).await {
                 Ok(timeline) => pagestream::run(connection, pageserver, pool, timeline, (term, dialect)).await,
                 Err(error) => connection.refuse(&unavailable(&error)).await,

@@ -87,9 +87,14 @@ class Project:
     def finish_load(self) -> None:
         self.suspend()
 
+    def has_no_old_cache(self) -> bool:
+        """A host deletes it in the background. Stock's old files are also deleted before its run is timed."""
+        return not any(path.endswith("/ended") for path, _, _ in os.walk(self.cluster.dir))
+
     def new_branch(self) -> None:
         if self.has_branch:
             self.cluster.ogel("branch", "delete", "measured", "-p", PROJECT)
+            wait_until(self.has_no_old_cache, "the removal of the previous branch's file cache", 120)
         if self.options.cold_pageserver:
             self.cluster.ogel("down", timeout_s=STOP_TIMEOUT_S)
             drop_from_kernel_cache(self.cluster.dir)

@@ -31,6 +31,10 @@ const FREEZE_PLAN_SIZE: usize = 12;
 const FREEZE_XVAC: u8 = 0x02;
 const INVALID_XVAC: u8 = 0x04;
 
+pub(super) fn marks_all_visible(info: u8, block_id: u8) -> bool {
+    (info & OPMASK, block_id) == (VISIBLE, 1)
+}
+
 pub(super) fn redo(page: &mut Page, change: &Change<'_>) -> Result<(), Fault> {
     let page = &mut Slotted::new(page);
     match (change.record.info & OPMASK, change.record.page_block_id) {

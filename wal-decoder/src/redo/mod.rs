@@ -116,6 +116,12 @@ pub fn apply(page: &mut Page, delta: &[u8], at: PageRef, end: Lsn) -> Result<(),
     Ok(())
 }
 
+/// Whether applying the delta to a heap page sets only its all-visible flag and its LSN.
+pub fn only_marks_all_visible(delta: &[u8]) -> bool {
+    matches!(DeltaView::parse(delta), Ok(DeltaView::Record(record)) if record.rmid == rmgr::HEAP2
+        && heap2::marks_all_visible(record.info, record.page_block_id))
+}
+
 fn apply_record(page: &mut Page, change: &Change<'_>, end: Lsn) -> Result<(), Fault> {
     match change.record.rmid {
         rmgr::HEAP | rmgr::HEAP2 if change.at.rel.fork == Fork::VisibilityMap => visibility_map::redo(page, change),
