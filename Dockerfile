@@ -9,10 +9,13 @@ ARG ARTIFACTS=build
 FROM ${RUST_IMAGE} AS build
 ENV OGEL_CACHE_DIR=/opt/ogel OGEL_PG_PROFILE=1 DEBIAN_FRONTEND=noninteractive CARGO_TARGET_DIR=/build/target
 WORKDIR /build
+# initdb creates a collation for each locale.
+COPY docker/locales docker/
+RUN docker/locales
 COPY pgxn pgxn
 RUN for major in $(pgxn/pg majors); do OGEL_PG_MAJOR=$major pgxn/pg build patched || exit; done
 COPY . .
-# Extensions for the compute, by name: "pgvector postgis" (docs/settings.md).
+# Extensions to build besides pgvector and pg_cron, such as "postgis hypopg" (docs/extensions.md).
 ARG EXTENSIONS=""
 # The build context has no .git, so these arguments supply the commit hash and the GitHub repository (OWNER/NAME).
 ARG OGEL_COMMIT=""
@@ -75,6 +78,8 @@ ENTRYPOINT ["proxy", "--data-dir", "/data", "--sql-listen", "[::]:55432", "--htt
 FROM base AS compute
 RUN apt-get update && apt-get install -y --no-install-recommends busybox-static libicu72 libssl3 liblz4-1 libzstd1 libreadline8 libxml2 libuuid1 zlib1g \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/*
+COPY docker/locales /tmp/
+RUN /tmp/locales && rm /tmp/locales
 COPY --from=artifacts /out/bin/compute /out/bin/ogel /usr/local/bin/
 # 17 lies where start commands of earlier releases look for it.
 COPY --from=artifacts /out/ext /usr/local/lib/ogel

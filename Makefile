@@ -152,8 +152,11 @@ test-listeners: postgres ext build-rust ## LISTEN and job queues across suspensi
 test-restore: postgres ext build-rust ## Backup, restore, restore tests and pruning
 	$(PYTHON) -m pytest test_runner/tests/test_restore.py $(PYTEST_ARGS)
 
-test-extensions: postgres ext build-rust ## The suites of pgvector and PostGIS, and their indexes after crashes, branching and updates
-	$(PYTHON) -m pytest test_runner/tests/test_extension_suites.py -m heavy $(PYTEST_ARGS)
+test-extensions: package ## All extensions of Debian 13, and the suites of pgvector and PostGIS; needs Docker
+	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_debian_extensions.py test_runner/tests/test_cron.py test_runner/tests/test_extension_suites.py -m heavy -s $(PYTEST_ARGS)
+
+test-apps: package ## Real applications are installed, used, suspended and branched; needs Docker
+	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_apps.py -m heavy $(PYTEST_ARGS)
 
 test-row-history: postgres-all ext build-rust ## Random diffs, undos and merges, compared with full copies; crashes during an undo (N=25, SEED=)
 	N=$(if $(filter file,$(origin N)),25,$(N)) $(PYTHON) -m pytest test_runner/tests/test_row_history_random.py test_runner/tests/test_row_history_faults.py -m heavy -s $(PYTEST_ARGS)

@@ -6,13 +6,17 @@
 
 PG_CONFIG ?= pg_config
 
+# The contrib extensions that project owners may create, although PostgreSQL does not mark them as trusted
+OWNER_EXTENSIONS_FILE := $(dir $(abspath $(lastword $(MAKEFILE_LIST))))owners/owner_extensions.txt
+OWNER_EXTENSIONS := $(shell cat $(OWNER_EXTENSIONS_FILE))
+
 ifndef OGEL_INNER
 
 SOURCE := $(dir $(abspath $(lastword $(MAKEFILE_LIST))))
 SHARE = $(shell $(PG_CONFIG) --sharedir)/extension
 OUT ?= $(SOURCE)../target/compute-ext
-# Owners of databases may count their statements.
-COUNTING := pg_stat_statements.control
+EARTH = $(SHARE)/earthdistance--1.1.sql
+TRUSTED = $(patsubst %,$(SHARE)/%.control,pg_stat_statements $(OWNER_EXTENSIONS))
 
 # For initdb and pg_upgrade. It lies among PostgreSQL's own libraries, where a host looks for it.
 PRELOAD = $(shell $(PG_CONFIG) --pkglibdir)/ogel_upgrade_preload.so
@@ -26,7 +30,9 @@ all install:
 	install -C -m 755 $(OUT)/obj/upgrade_preload.so $(PRELOAD)
 	install -m 644 $(wildcard $(SOURCE)ogel*.sql) $(SHARE)/
 	install -m 644 $(SOURCE)ogel.control $(SHARE)/
-	grep -q '^trusted' $(SHARE)/$(COUNTING) || echo 'trusted = true' >> $(SHARE)/$(COUNTING)
+	@# A literal of a type that an owner has substituted meanwhile would run its domain checks as the superuser.
+	! grep -q "'(0)'::@" $(EARTH) || sed -i "s/'(0)'::\(@extschema:cube@.cube\)/\1('0'::float8)/" $(EARTH)
+	for file in $(TRUSTED); do grep -q '^trusted' $$file || echo 'trusted = true' >> $$file || exit; done
 
 clean:
 	rm -rf $(OUT)/obj $(OUT)/ogel.so
@@ -49,8 +55,9 @@ PGFILEDESC = "ogel - relations kept by a page server"
 # the object folder is kept between builds
 OGEL_HEADERS := $(wildcard $(OGEL_DIRS:%=%*.h)) $(shell $(PG_CONFIG) --includedir-server)/pg_config.h
 $(OBJS): $(OGEL_HEADERS)
+owner_grants.o: $(OWNER_EXTENSIONS_FILE)
 
-PG_CPPFLAGS = $(OGEL_DIRS:%=-I%) -I$(shell $(PG_CONFIG) --includedir)
+PG_CPPFLAGS = $(OGEL_DIRS:%=-I%) -I$(shell $(PG_CONFIG) --includedir) -DOWNER_EXTENSIONS='"$(OWNER_EXTENSIONS)"'
 PG_CFLAGS = -Wall -Werror
 SHLIB_LINK_INTERNAL = $(libpq)
 SHLIB_LINK = -lzstd -lpthread

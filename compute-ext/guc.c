@@ -21,6 +21,7 @@
 #include "fork.h"
 #include "guc.h"
 #include "page_address.h"
+#include "owner_cron.h"
 #include "publish.h"
 #include "read_after.h"
 #include "session_report.h"
@@ -256,6 +257,7 @@ guc_define(void)
 	disposable_define();
 	extension_workers_define();
 	fork_define();
+	owner_cron_define();
 	publish_define();
 	read_after_define();
 	session_report_define();

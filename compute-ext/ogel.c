@@ -32,10 +32,15 @@
 #include "hot_pages.h"
 #include "listen_feed.h"
 #include "local_pages.h"
+#include "loopback.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
 #include "ogel_smgr.h"
 #include "overdue_autovacuum.h"
+#include "owner_cron.h"
+#include "owner_event_triggers.h"
+#include "owner_grants.h"
+#include "owner_settings.h"
 #include "page_address.h"
 #include "page_token.h"
 #include "plan_prefetch.h"
@@ -222,9 +227,12 @@ _PG_init(void)
 
 	prefix_link_follow();
 	upgrade_install();
+	owner_event_triggers_install();
 	guc_define();
 	page_token_receive();
 	ogel_remote = *ogel_page_server != '\0';
+	if (ogel_remote || IsBinaryUpgrade)
+		loopback_install();
 	if (!ogel_remote)
 		return;
 
@@ -245,6 +253,9 @@ _PG_init(void)
 	fork_install();
 	host_limits_install();
 	overdue_autovacuum_install();
+	owner_cron_install();
+	owner_grants_install();
+	owner_settings_install();
 	plan_prefetch_install();
 	publish_install();
 	read_after_install();

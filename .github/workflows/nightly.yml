@@ -94,6 +94,7 @@ jobs:
           - test-export
           - test-changes
           - test-extensions
+          - test-apps
           - test-listeners
           - test-own-writes
           - test-older-program

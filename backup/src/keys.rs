@@ -120,7 +120,9 @@ pub async fn back_up(
 
 /// The changes after an encrypted base are encrypted too.
 async fn are_catalogs_encrypted(carrier: &Carrier, inventory: &Inventory) -> Result<bool, StoreError> {
-    for (name, size) in inventory.control.iter().filter(|(name, _)| !name.ends_with(".wal")) {
+    for (name, size) in
+        inventory.control.iter().filter(|(name, _)| name.starts_with(item::CONTROL) && !name.ends_with(".wal"))
+    {
         match carrier.to.key_number(&ObjectInfo { key: name.clone(), size_bytes: *size, modified_unix_s: 0 }).await {
             Ok(0) | Err(StoreError::NotFound { .. }) => return Ok(false),
             number => number?,

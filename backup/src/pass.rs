@@ -11,6 +11,7 @@ use anyhow::ensure;
 use futures::{StreamExt, TryStreamExt, stream};
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::StoreError;
+use ogel_object_store::item::{CONTROL, EXTENSIONS};
 use pageserver::keyspace::Timestamp;
 
 use super::{
@@ -118,11 +119,16 @@ impl<S: Safekeepers> Pass<'_, S> {
         let folder_of = |key: &String| key.rsplit_once('/').map(|(folder, _)| folder.to_owned()).unwrap_or_default();
         let mut lost = BTreeMap::<String, Objects>::new();
         for (key, size) in self.before.iter().flat_map(|before| &before.control) {
-            lost.entry(folder_of(key)).or_default().insert(key.clone(), *size);
+            // A catalog's extension bundles are kept with it.
+            let catalog = folder_of(key)
+                .strip_prefix(EXTENSIONS)
+                .map_or_else(|| folder_of(key), |name| format!("{CONTROL}{name}"));
+            lost.entry(catalog).or_default().insert(key.clone(), *size);
         }
         for key in inventory.control.keys() {
             lost.remove(&folder_of(key));
         }
+        lost.retain(|_, objects| objects.keys().any(|key| key.starts_with(CONTROL)));
         for (folder, objects) in lost {
             // Those of a local cluster end with its tenant.
             let owner = folder.rsplit(['/', '-']).next().and_then(|name| name.parse::<TenantId>().ok());

@@ -34,6 +34,10 @@ pub fn salvage(inventory: &mut Inventory, corrupt: &Defects, unavailable: &Defec
                 inventory.control.retain(|other, _| !other.starts_with(directory) || other < key);
                 "the names and settings in this and all later catalog objects are omitted"
             }
+            (Some(Item::Extension), _) => {
+                inventory.control.remove(key);
+                "this extension must be added again, and `ogel status` names it"
+            }
             (Some(Item::Key), _) => {
                 inventory.keys.remove(key);
                 let Some(lost) = KeyName::parse(key) else { continue };

@@ -6,7 +6,7 @@ use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectInfo, ObjectStore, StoreError,
     encryption::split_key_number,
-    item::{Item, wal},
+    item::{EXTENSIONS, Item, wal},
 };
 use pageserver::{
     manifest::{Manifest, TimelineState},
@@ -74,7 +74,7 @@ fn sizes(listed: Vec<ObjectInfo>) -> Objects {
 }
 
 /// Of each catalog the newest object that has all of it, and the changes behind that, up to the first one that is missing. Also returns the problem
-/// of each catalog that has lost one.
+/// of each catalog that has lost one. Includes the extension bundles.
 pub async fn catalogs(store: &ObjectStore) -> Result<(Objects, Vec<String>), SurveyError> {
     let mut logs = BTreeMap::<String, Vec<(u32, String, u64)>>::new();
     for (key, size) in sizes(store.list_all(CATALOGS).await?) {
@@ -121,6 +121,10 @@ pub async fn catalogs(store: &ObjectStore) -> Result<(Objects, Vec<String>), Sur
             }
         }
     }
+    // A bundle is stored before a catalog names it, so this listing comes last.
+    objects.extend(
+        sizes(store.list_all(EXTENSIONS).await?).into_iter().filter(|(key, _)| Item::of(key) == Some(Item::Extension)),
+    );
     Ok((objects, problems))
 }
 

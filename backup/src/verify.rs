@@ -176,6 +176,7 @@ fn verify(key: &str, bytes: &[u8]) -> Result<(), String> {
         Some(Item::Catalog) => {
             outcome(zstd::stream::copy_decode(bytes.get(CATALOG_WRITER_BYTES..).unwrap_or_default(), std::io::sink()))
         }
+        Some(Item::Extension) => outcome(zstd::stream::copy_decode(bytes, std::io::sink())),
         // The records in uncompressed WAL are verified when they are decoded.
         Some(Item::Segment | Item::Tail | Item::WalPrefix | Item::Identity | Item::Probe | Item::DamageReport)
         | None => Ok(()),

@@ -4,7 +4,7 @@
  *	  Finds extensions through the link by which the server was started.
  *
  * "ogel extension add" installs into a private copy of PostgreSQL, and points a
- * symbolic link at that copy (ogel/src/extensions/link.rs).  PostgreSQL resolves
+ * symbolic link at that copy (libs/extensions/src/server.rs).  PostgreSQL resolves
  * links in its own path once, at startup, so a running server would not notice.
  * This restores the unresolved path, from which the directories of control files
  * and libraries are derived.
@@ -19,7 +19,7 @@
 #include "miscadmin.h"
 #include "prefix_link.h"
 
-/* Also in ogel/src/layout.rs */
+/* Also in libs/extensions/src/server.rs */
 #define LINKED_PROGRAM	"/extension/postgresql-" PG_MAJORVERSION "/bin/postgres"
 
 void

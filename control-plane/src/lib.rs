@@ -92,6 +92,14 @@ async fn open_catalog(
     Store::open(&path, Some(sender))
 }
 
+async fn open_parts(config: &Config, store: Store, objects: Option<ObjectStore>) -> anyhow::Result<Arc<Parts>> {
+    let parts = Parts::open(config.clone(), store).await?;
+    if let Some(objects) = objects {
+        parts.hosts.bundles.objects.get_or_init(|| objects);
+    }
+    Ok(parts)
+}
+
 async fn run(config: Config) -> anyhow::Result<()> {
     config.user.switch(&config.data_dir)?;
     let shutdown = Shutdown::on_signals().context("could not install signal handlers")?;
@@ -103,7 +111,7 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let objects = config.remote.remote.is_some().then(|| ObjectStore::open(&config.remote, &config.data_dir, requests));
     let objects = objects.transpose()?;
     let Some((other, store)) = config.standby.as_ref().zip(objects.clone()) else {
-        let parts = Parts::open(config.clone(), open_catalog(&config, objects, None).await?).await?;
+        let parts = open_parts(&config, open_catalog(&config, objects.clone(), None).await?, objects).await?;
         return work(parts, platform, listener, registry, None, shutdown).await;
     };
     let standby = Standby::new(&config, other, store, &shutdown)?;
@@ -115,9 +123,9 @@ async fn run(config: Config) -> anyhow::Result<()> {
         () = shutdown.wait() => return shutdown.result(),
     }
     let worked = async {
-        let store = open_catalog(&config, objects, Some(standby.clone())).await?;
+        let store = open_catalog(&config, objects.clone(), Some(standby.clone())).await?;
         standby.check_passwords_key(&store).await?;
-        let parts = Parts::open(config.clone(), store.clone()).await?;
+        let parts = open_parts(&config, store.clone(), objects).await?;
         shutdown.spawn_lasting(Job::continuous("copy_watch"), standby.clone().watch_copy(parts.pending.clone()));
         standby.begin_to_serve(standby_server).await?;
         let worked = work(parts, platform, listener, registry, Some(&standby), shutdown.clone()).await;

@@ -41,6 +41,7 @@ use std::{
 
 use anyhow::Context;
 use ogel_api::postgres::PgMajor;
+use ogel_extensions::server::{LINKS, Server};
 use ogel_util::quote;
 
 /// The node that runs the computes.
@@ -98,12 +99,12 @@ impl Layout {
 
     /// The cluster's own PostgreSQL of a version, if it has extensions.
     pub fn server(&self, version: PgMajor) -> PathBuf {
-        self.root.join(server_name(version))
+        Server::new(&self.root, version).copy()
     }
 
     /// Whether a folder of this name is such a PostgreSQL.
     pub fn is_server(name: &str) -> bool {
-        PgMajor::ALL.into_iter().any(|version| server_name(version) == name)
+        PgMajor::ALL.iter().any(|version| Server::new(Path::new(""), *version).copy() == Path::new(name))
     }
 
     /// What was added to that, a folder each. Its name is nobody else's: a cluster may lie in a folder with other things.
@@ -163,12 +164,7 @@ impl Layout {
 
     /// A copy of the extension, where PostgreSQL's own user cannot reach the original.
     pub fn extension(&self) -> PathBuf {
-        self.root.join("extension")
-    }
-
-    /// The symbolic link to the PostgreSQL that computes run. `compute-ext/host/prefix_link.c` recognizes this path.
-    pub fn server_link(&self, version: PgMajor) -> PathBuf {
-        self.extension().join(format!("postgresql-{version}"))
+        self.root.join(LINKS)
     }
 
     /// Decrypts the passwords of projects' roles. It outlives the control plane's folder.
@@ -217,10 +213,6 @@ impl Layout {
         let path = PathBuf::from(format!("/proc/self/fd/{}/ogel.sock", folder.as_raw_fd()));
         Ok((folder, path))
     }
-}
-
-fn server_name(version: PgMajor) -> String {
-    if version.is_default() { "ogel-postgresql".to_owned() } else { format!("ogel-postgresql-{version}") }
 }
 
 /// The folder that was named for this command, if the next command would not find it by itself.

@@ -211,7 +211,6 @@ impl Command {
                 | Self::Store(_)
                 | Self::Backup(_)
                 | Self::Encryption(_)
-                | Self::Extension(_)
                 | Self::Safekeeper(_)
                 | Self::Service(_)
                 | Self::Chaos(_)
@@ -249,7 +248,7 @@ pub fn main(commit: Option<&'static str>, repository: Option<&str>) -> ExitCode 
 /// Finds the cluster directory, and tells a user who is logged in elsewhere that the command applies to it.
 fn local_layout(cli: &Cli) -> anyhow::Result<layout::Layout> {
     let layout = layout::Layout::new(&cli.dir)?;
-    if cli.command.is_local()
+    if (cli.command.is_local() || matches!(&cli.command, Command::Extension(args) if args.is_local(&layout)))
         && let Ok(Some(login)) = platform::Login::current()
     {
         layout.name_in_advice();

@@ -194,6 +194,13 @@ impl Api {
         Ok(())
     }
 
+    /// As [`Self::put_bytes`], but without a time limit. Returns the response.
+    pub async fn put_slowly(&self, path: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+        self.read(
+            &self.send(self.request(Method::PUT, path, None).body(body).timeout(LONGEST_HELD)).await?.bytes().await?,
+        )
+    }
+
     fn read(&self, text: &[u8]) -> anyhow::Result<Value> {
         let mut answer = serde_json::from_slice(text).context(NOT_UNDERSTOOD)?;
         if let Some(sql) = self.sql.as_ref().filter(|sql| sql.is_far) {

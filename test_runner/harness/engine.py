@@ -19,7 +19,6 @@ from harness.cluster import ROOT, wait_until
 
 IMAGES = "ogelbase-test"
 TARGETS = ["safekeeper", "pageserver", "control-plane", "proxy", "compute"]
-BASE_IMAGE = "debian:bookworm-slim"
 # Left out of the distribution's slim image too.
 NOT_IN_SLIM = ["doc", "man", "locale", "info", "groff", "lintian"]
 
@@ -99,7 +98,7 @@ class Engine:
 
     def build(self, targets: list[str] = TARGETS) -> dict[str, int]:
         """Builds the images of this checkout; their sizes in bytes. What is compiled already is taken as it is where the image's system is ours."""
-        self._provide_base_image()
+        self.provide_debian("bookworm")
         arguments = ["--build-arg", f"ARTIFACTS={self._artifacts()}"] if runs_the_base_image() else []
         for target in targets:
             self.run("build", *arguments, "--target", target, "-t", f"{IMAGES}/{target}", str(ROOT), timeout_s=3600)
@@ -122,18 +121,19 @@ class Engine:
                 tar.add(out, "out")
             self.run("import", str(archive), name)
 
-    def _provide_base_image(self) -> None:
-        if self.run("image", "inspect", BASE_IMAGE, check=False).returncode == 0 or self.run("pull", BASE_IMAGE, check=False).returncode == 0:
+    def provide_debian(self, release: str) -> None:
+        image = f"debian:{release}-slim"
+        if self.run("image", "inspect", image, check=False).returncode == 0 or self.run("pull", image, check=False).returncode == 0:
             return
         if os.geteuid() != 0 or not shutil.which("debootstrap"):
-            unavailable(f"{BASE_IMAGE} cannot be pulled, and debootstrap cannot make it")
+            unavailable(f"{image} cannot be pulled, and debootstrap cannot make it")
         with tempfile.TemporaryDirectory() as folder:
             root, archive = Path(folder) / "root", Path(folder) / "root.tar"
-            subprocess.run(["debootstrap", "--variant=minbase", "bookworm", root], check=True, capture_output=True)
+            subprocess.run(["debootstrap", "--variant=minbase", release, root], check=True, capture_output=True)
             for needless in [root / "var/lib/apt/lists", root / "var/cache/apt/archives", *(root / "usr/share" / name for name in NOT_IN_SLIM)]:
                 shutil.rmtree(needless, ignore_errors=True)
             subprocess.run(["tar", "-C", root, "-cf", archive, "."], check=True)
-            self.run("import", "-c", 'CMD ["bash"]', str(archive), BASE_IMAGE)
+            self.run("import", "-c", 'CMD ["bash"]', str(archive), image)
 
     def host_address(self) -> str:
         """Where containers reach this machine: the first address of the default bridge, which old engines do not name."""

@@ -96,6 +96,20 @@ class Project(Database):
 
         wait_until(has_restarted, "a new compute accepts connections")
 
+    def endpoint_path(self, branch: str = "main") -> str:
+        return f"/projects/{self.id}/endpoints/{self.endpoint(branch)}"
+
+    def is_suspended(self, branch: str = "main") -> bool:
+        return bool(self.api.ask("GET", self.endpoint_path(branch))["endpoint"]["current_state"] == "idle")
+
+    def is_marked(self) -> bool:
+        return bool(self.api.ask("GET", f"/projects/{self.id}")["project"]["superuser"])
+
+    def superuser_sql(self, statements: str) -> str:
+        done = self.run("psql", "--superuser", "-XAtq", "-c", statements)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
     def remove(self) -> None:
         self.cluster.ogel("project", "delete", self.id, "--permanent", "--yes")
 

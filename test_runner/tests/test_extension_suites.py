@@ -49,7 +49,7 @@ def answers(cluster: Cluster, extension: str, branch: str = "main") -> dict[str,
 @pytest.mark.parametrize("extension", SUITES)
 def test_suite_and_indexes(make_cluster, extension: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     cluster = make_cluster().up()
-    cluster.ogel("extension", "add", extension, "--pg-version", str(PG_MAJOR), timeout_s=1200)
+    cluster.ogel("extension", "add", extension, "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200)
     cluster.ogel("restart")
     (archive,) = cluster.dir.glob(f"ogel-extensions/{extension}*/*.tar*")
     subprocess.run(["tar", "-xf", str(archive), "--strip-components=1", "-C", str(tmp_path)], check=True)

@@ -127,7 +127,7 @@ def test_what_cannot_be_built_leaves_nothing(cluster: Cluster, source: Path, tmp
     with pytest.raises(OgelError, match="cannot build an extension from"):
         cluster.ogel("extension", "add", str(tmp_path / "empty"))
     with pytest.raises(OgelError, match="neither a source directory or archive.*\n.*pgvector, postgis"):
-        cluster.ogel("extension", "add", "no-such-thing")
+        cluster.ogel("extension", "add", "./no-such-thing")
     with pytest.raises(OgelError, match="no extensions were added|no extension was added"):
         cluster.ogel("extension", "remove", "answer")
     assert cluster.ogel("extension", "list")["extensions"] == []

@@ -93,7 +93,7 @@ class World:
     def url(self, project: str, first: str = "server-1") -> str:
         """With all three servers, and the time limits of the page."""
         hosts = ",".join(map(self.machines.network.ip, sorted(SERVERS, key=lambda server: server != first)))
-        (limits,) = re.findall(r"/DATABASE\?(\S+)", PAGE.read_text())
+        (limits,) = re.findall(r"(connect_timeout=\S+)", PAGE.read_text())
         return make_conninfo(self.urls[project], host=hosts, **dict(one.split("=") for one in limits.split("&")))
 
     def sql(self, project: str, query: str) -> list[Any]:

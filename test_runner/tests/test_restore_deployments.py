@@ -14,11 +14,12 @@ import psycopg
 import pytest
 
 from harness import runbooks
-from harness.cluster import ROOT, Cluster, wait_until
+from harness.cluster import PG_MAJOR, ROOT, Cluster, wait_until
 from harness.composed import ComposeProject
 from harness.engine import TARGETS, Engine
 from harness.machines import Machines
 from harness.ministack import Ministack
+from harness.packages import Repository
 from scenarios.deployments import sql
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(1800)]
@@ -80,6 +81,28 @@ def restore_volumes(project: ComposeProject, repository: dict[str, str]) -> None
     wait_until(lambda: project.engine.run(*query, check=False).returncode == 0, "main accepts connections")
 
 
+def add_extensions(project: ComposeProject, ogel: Callable[..., str], packages: Repository) -> None:
+    """The signed repository exists only in the present container of the host."""
+    host = project.compose_id("computes")
+    project.engine.run("exec", host, "mkdir", "-p", str(packages.directory))
+    project.engine.run("cp", f"{packages.directory}/.", f"{host}:{packages.directory}")
+    project.engine.run("cp", str(packages.sources), f"{host}:/etc/apt/sources.list.d/")
+    with psycopg.connect(ogel("url", "-p", "main")) as other:
+        transaction = other.execute("SELECT pg_current_xact_id()").fetchone()
+        ogel("extension", "add", "answer", "--pg-version", str(PG_MAJOR))
+        for name in ("answer", "vector", "pg_cron"):
+            ogel("extension", "enable", name, "-p", "shop")
+        assert other.execute("SELECT pg_current_xact_id()").fetchone() == transaction
+    ogel("psql", "-p", "shop", "-c", "CREATE COLLATION english (locale = 'en_US.UTF-8')")
+
+
+def check_extensions(project: ComposeProject) -> None:
+    query = "SELECT answer(), vector_norm('[3,4]'), cron.schedule('@yearly', '') > 0, 'a' < 'B' COLLATE english"
+    psql = ["exec", project.compose_id("control-plane"), "ogel", "psql", "-p", "shop", "-wAtc"]
+    wait_until(lambda: project.engine.run(*psql, "SELECT", check=False).returncode == 0, "shop accepts connections")
+    assert project.engine.run(*psql, query).stdout == "42|5|t|t\n"
+
+
 def test_backups_of_a_local_cluster_and_of_compose_are_restored_into_compose(
     make_cluster: Callable[..., Cluster], tmp_path: Path, cleanup: ExitStack
 ) -> None:
@@ -105,6 +128,10 @@ def test_backups_of_a_local_cluster_and_of_compose_are_restored_into_compose(
     refused = subprocess.run(repeated, env=project.env, cwd=tmp_path, input=b"", capture_output=True)
     assert (refused.returncode, refused.stdout) == (1, b"")
     check_and_increment(ogel, password, 1)
+    add_extensions(project, ogel, Repository(tmp_path / "apt"))
+    project.compose("down")
+    project.compose("up", "-d", "--no-build")
+    check_extensions(project)
 
     project.env |= second
     copier = ["--profile", "second-store", "run", "--rm", "-T", "--no-deps", "--entrypoint", "pageserver", "copier"]
@@ -112,3 +139,4 @@ def test_backups_of_a_local_cluster_and_of_compose_are_restored_into_compose(
     project.remove()
     restore_volumes(project, second)
     check_and_increment(ogel, password, 2)
+    check_extensions(project)

@@ -47,6 +47,7 @@ use super::{
     cpu_share::CpuShare,
     direct_port::{DirectPort, Ports},
     entry::Entry,
+    extensions::store::BundleStore,
     folders::EndedFolders,
     imports::Imports,
     installations::{Installation, Installations},
@@ -103,6 +104,7 @@ pub struct Host {
     pub bounds: Bounds,
     pub upgrades: Upgrades,
     pub imports: Imports,
+    pub bundles: BundleStore,
     users: Mutex<Users>,
     pub ended: Arc<EndedFolders>,
     pub kept_caches: CacheStore,
@@ -124,7 +126,8 @@ impl Host {
     }
 
     /// With none yet.
-    pub fn new(config: Config) -> anyhow::Result<Self> {
+    pub fn new(mut config: Config) -> anyhow::Result<Self> {
+        let bundles = BundleStore::open(&mut config).context("could not prepare the added extensions")?;
         // Each tenant's PostgreSQL is a user of its own, who must reach its folder and nobody else's files.
         for (folder, others) in [("computes", Others::MayPass), ("tokens", Others::StayOut), ("logs", Others::StayOut)]
         {
@@ -151,6 +154,7 @@ impl Host {
                 .context("could not prepare the directory for kept caches")?,
             upgrades,
             imports,
+            bundles,
             users: Mutex::default(),
             ports: Ports::new(&config.data_dir),
             config,

@@ -69,6 +69,10 @@ pub struct Args {
     /// How long the file cache of a suspended compute is kept, unencrypted, for its next start; 0 keeps none
     #[arg(long, env = "OGEL_KEEP_CACHE_S", value_name = "SECONDS", default_value_t = 86400)]
     pub keep_cache_s: u64,
+    /// APT sources file (*.list or *.sources) from which `ogel extension add` downloads packages [default: the system's
+    /// sources, then PostgreSQL's repository]
+    #[arg(long, env = "OGEL_EXTENSION_APT_SOURCES", value_name = "FILE")]
+    pub extension_apt_sources: Option<PathBuf>,
     /// Resource limits of each compute.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -125,6 +129,7 @@ pub struct Config {
     pub limits: Limits,
     pub file_cache_budget_mb: Option<u64>,
     pub keep_cache_for: Duration,
+    pub extension_apt_sources: Option<PathBuf>,
 }
 
 impl TryFrom<Args> for Config {
@@ -156,6 +161,7 @@ impl TryFrom<Args> for Config {
             verifier: args.access.verifier()?,
             limits: args.limits.into(),
             file_cache_budget_mb: args.file_cache_budget_mb,
+            extension_apt_sources: args.extension_apt_sources.map(std::path::absolute).transpose()?,
             keep_cache_for: Duration::from_secs(args.keep_cache_s),
         })
     }

@@ -86,6 +86,8 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/log", get("Returns the last lines of a compute's log.", log))
         .merge(pageserver_http::routes())
         .merge(super::cache_budget::kept::routes())
+        .merge(super::cron::routes())
+        .merge(super::extensions::routes())
         .merge(super::imports::routes())
         .merge(super::comparison::routes())
         .merge(super::paused_jobs::routes())

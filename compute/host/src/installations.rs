@@ -113,6 +113,10 @@ impl Installations {
         })
     }
 
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Installation> {
+        self.0.values_mut()
+    }
+
     /// Oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Installation> {
         self.0.values()

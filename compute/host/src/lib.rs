@@ -11,6 +11,8 @@
 //!   pageservers/ID               its pageserver, where it was given one
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
+//!   bundles/, apt/               added extensions, and package lists
+//!   extension/, ogel-postgresql* PostgreSQL with those extensions
 //!   imports/ID/                  the uploaded file of an import
 //!   upgrades/                    folders of the major upgrades that are under way
 //! ```
@@ -31,9 +33,11 @@ mod contention;
 pub mod control_group;
 mod counter;
 mod cpu_share;
+mod cron;
 mod direct_port;
 mod dump;
 mod entry;
+mod extensions;
 mod folders;
 mod http;
 mod imports;

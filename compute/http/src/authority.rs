@@ -33,7 +33,14 @@ pub async fn check(client: &mut Client, change: &Change, authority: Authority) -
                 "use ?authority=superuser",
             ));
         }
-        Change::CreateRole { .. } | Change::CreateRestrictedRole { .. } | Change::RemoveCredentials => (None, None),
+        Change::CreateSuperuser { .. } | Change::OpenSuperuserSession { .. } | Change::CloseSuperuserSession { .. } => {
+            let refusal = || ApiError::conflict("a project owner cannot manage superusers", "use ?authority=superuser");
+            return if authority == Authority::Owner { Err(refusal()) } else { Ok(()) };
+        }
+        Change::CreateCoOwner { .. }
+        | Change::CreateRole { .. }
+        | Change::CreateRestrictedRole { .. }
+        | Change::RemoveCredentials => (None, None),
         Change::SetPassword { name, .. } | Change::ReplacePassword { name, .. } | Change::DropRole { name } => {
             (Some(name), None)
         }

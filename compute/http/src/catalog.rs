@@ -8,7 +8,10 @@ use ogel_api::catalog::{Authority, Catalog, Change, Database};
 use ogel_pgwire::{Client, WireError};
 use ogel_service::http::ApiError;
 
-use super::sql::{all_rows, connect, identifier, literal, refused};
+use super::{
+    acting_roles,
+    sql::{all_rows, connect, identifier, literal, refused},
+};
 
 /// What the owner of a database expects to do beyond it: to see and change all data, to see what the server does, to
 /// end sessions, to subscribe.
@@ -58,18 +61,25 @@ pub async fn change(
             })?;
         }
         let mut statements = statements(change);
-        if let Change::CreateRole { name, .. } | Change::CreateRestrictedRole { name, .. } = change {
-            statements.extend(let_owners_grant(&mut client, name).await.map_err(refused)?);
-            // All of it, or nothing.
-            statements = vec![statements.join("; ")];
-        }
-        for statement in statements {
-            client.simple_query(&statement).await.map_err(refused)?;
+        statements.extend(match change {
+            Change::CreateRole { name, .. } | Change::CreateRestrictedRole { name, .. } => {
+                let_owners_grant(&mut client, name).await.map_err(refused)?
+            }
+            Change::CreateCoOwner { name, .. } => acting_roles::join_owner(&mut client, name).await?,
+            Change::OpenSuperuserSession { name, .. } => acting_roles::open_session(&mut client, name).await?,
+            Change::CloseSuperuserSession { name } => acting_roles::close_session(&mut client, name).await?,
+            Change::CreateDatabase { locale: Some(locale), .. } => {
+                super::collations::check_locale(&mut client, locale).await.map(|()| Vec::new())?
+            }
+            _ => Vec::new(),
+        });
+        if !statements.is_empty() {
+            client.simple_query(&statements.join("; ")).await.map_err(refused)?;
         }
         if let (Change::CreateDatabase { name, .. }, Some(socket)) = (change, socket) {
             super::collations::refresh_unused(&mut client, socket, name).await.map_err(refused)?;
         }
-        if matches!(change, Change::CreateRole { .. }) {
+        if matches!(change, Change::CreateRole { .. } | Change::CreateCoOwner { .. }) {
             compute::postgres::log_parameters::grant_to_owners(&mut client).await;
             compute::postgres::publishers::let_owners_replicate(&mut client).await.map_err(refused)?;
         }
@@ -142,13 +152,13 @@ async fn read_with(client: &mut Client, first: First, only_role: Option<&str>) -
     Ok(Catalog { roles, databases })
 }
 
-/// What a change consists of. Each text is a transaction of its own.
+/// The statements of a change. They run in one transaction.
 fn statements(change: &Change) -> Vec<String> {
     let login = |verifier: &Option<String>| {
         verifier.as_ref().map_or("NOLOGIN".into(), |text| format!("LOGIN PASSWORD {}", literal(text)))
     };
     match change {
-        Change::CreateRole { name, verifier } => {
+        Change::CreateRole { name, verifier } | Change::CreateCoOwner { name, verifier } => {
             let (name, login) = (identifier(name), login(verifier));
             vec![format!(
                 "CREATE ROLE {name} CREATEDB CREATEROLE BYPASSRLS {login}; GRANT {OWNERS_ROLES} TO {name} WITH ADMIN OPTION"
@@ -158,7 +168,17 @@ fn statements(change: &Change) -> Vec<String> {
             let membership = if *reads_all_data { " IN ROLE pg_read_all_data" } else { "" };
             vec![format!("CREATE ROLE {} {}{membership}", identifier(name), login(verifier))]
         }
-        Change::RemoveCredentials => Vec::new(),
+        Change::CreateSuperuser { name, verifier } => {
+            vec![format!(
+                "CREATE ROLE {} SUPERUSER CREATEDB CREATEROLE REPLICATION BYPASSRLS {}",
+                identifier(name),
+                login(verifier)
+            )]
+        }
+        Change::OpenSuperuserSession { name, verifier } => {
+            vec![format!("CREATE ROLE {} SUPERUSER LOGIN PASSWORD {}", identifier(name), literal(verifier))]
+        }
+        Change::RemoveCredentials | Change::CloseSuperuserSession { .. } => Vec::new(),
         Change::SetPassword { name, verifier } => {
             vec![format!("ALTER ROLE {} LOGIN PASSWORD {}", identifier(name), literal(verifier))]
         }
@@ -167,20 +187,15 @@ fn statements(change: &Change) -> Vec<String> {
             vec![format!("ALTER ROLE {} PASSWORD {password}", identifier(name))]
         }
         Change::DropRole { name } => vec![format!("DROP ROLE {}", identifier(name))],
-        Change::CreateDatabase { name, owner } => {
-            vec![format!("CREATE DATABASE {} OWNER {}", identifier(name), identifier(owner))]
+        Change::CreateDatabase { name, owner, locale } => {
+            let options = locale.as_deref().map(super::collations::database_options).unwrap_or_default();
+            vec![format!("CREATE DATABASE {} OWNER {}{options}", identifier(name), identifier(owner))]
         }
         Change::AlterDatabase { name, new_name, owner } => {
             let name = identifier(name);
             let owner = owner.as_ref().map(|owner| format!("ALTER DATABASE {name} OWNER TO {}", identifier(owner)));
             let renamed = new_name.as_ref().map(|new| format!("ALTER DATABASE {name} RENAME TO {}", identifier(new)));
-            // One transaction, so that a refused name does not leave the new owner.
-            owner
-                .into_iter()
-                .chain(renamed)
-                .reduce(|owner, renamed| format!("{owner}; {renamed}"))
-                .into_iter()
-                .collect()
+            owner.into_iter().chain(renamed).collect()
         }
         Change::AllowConnections { name } => {
             vec![format!("ALTER DATABASE {} ALLOW_CONNECTIONS true", identifier(name))]
@@ -193,13 +208,17 @@ fn names(change: &Change) -> Vec<&str> {
     match change {
         Change::CreateRole { name, .. }
         | Change::CreateRestrictedRole { name, .. }
+        | Change::CreateCoOwner { name, .. }
+        | Change::CreateSuperuser { name, .. }
+        | Change::OpenSuperuserSession { name, .. }
+        | Change::CloseSuperuserSession { name }
         | Change::SetPassword { name, .. }
         | Change::ReplacePassword { name, .. }
         | Change::DropRole { name }
         | Change::AllowConnections { name }
         | Change::DropDatabase { name } => vec![name],
         Change::RemoveCredentials => Vec::new(),
-        Change::CreateDatabase { name, owner } => vec![name, owner],
+        Change::CreateDatabase { name, owner, .. } => vec![name, owner],
         Change::AlterDatabase { name, new_name, owner } => {
             [Some(name), new_name.as_ref(), owner.as_ref()].into_iter().flatten().map(String::as_str).collect()
         }

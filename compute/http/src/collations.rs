@@ -1,9 +1,12 @@
-//! Gives a new database the collation versions of this host, instead of those with which the template was built.
+//! Gives a new database its locale, and the collation versions of this host instead of those of the template.
 
 use std::path::Path;
 
 use compute::postgres::session;
 use ogel_pgwire::{Client, WireError};
+use ogel_service::http::ApiError;
+
+use crate::sql::{literal, refused};
 
 /// Opening all collations takes long, so a sample is checked first.
 const ANY_OUTDATED: &str = "
@@ -24,4 +27,33 @@ pub async fn refresh_unused(client: &mut Client, socket: &Path, database: &str) 
         client.simple_query(REFRESH_UNUSED).await?;
     }
     Ok(())
+}
+
+/// The operating system's names have a territory or an encoding, as in `en_US.UTF-8`.
+fn is_icu(locale: &str) -> bool {
+    !locale.contains(['_', '.']) && !["C", "POSIX"].contains(&locale)
+}
+
+/// The options of `CREATE DATABASE` for a locale. `compute-ext/restrictions/locales.c` chooses between the other providers.
+pub fn database_options(locale: &str) -> String {
+    let option = if is_icu(locale) { "LOCALE_PROVIDER icu ICU_LOCALE" } else { "LOCALE" };
+    format!(" TEMPLATE template0 {option} {}", literal(locale))
+}
+
+/// ICU would accept any name with a warning.
+pub async fn check_locale(client: &mut Client, locale: &str) -> Result<(), ApiError> {
+    let provider = if is_icu(locale) { "icu" } else { "libc" };
+    let probe = format!(
+        "BEGIN; SET LOCAL icu_validation_level = error; CREATE COLLATION pg_temp.probe (provider = {provider}, locale = {}); ROLLBACK",
+        literal(locale)
+    );
+    let is_plain = !locale.is_empty() && locale.bytes().all(|byte| byte.is_ascii_graphic());
+    match if is_plain { client.simple_query(&probe).await.err() } else { None } {
+        None if is_plain => Ok(()),
+        None | Some(WireError::Server(_)) => Err(ApiError::bad_request(
+            format!("the host has no locale {locale:?}"),
+            "use an ICU language tag such as en-US, or a name that `locale -a` prints on the host",
+        )),
+        Some(other) => Err(refused(other)),
+    }
 }

@@ -9,6 +9,7 @@
 //! - [`pg_metrics`]: what PostgreSQL counts.
 
 pub mod access;
+mod acting_roles;
 pub mod authority;
 pub mod catalog;
 mod collations;

@@ -15,6 +15,7 @@ use nix::{
     unistd::Pid,
 };
 use ogel_api::proxy::TicketSecret;
+use ogel_extensions::server::Server;
 use ogel_process::stat::Stat;
 use tokio::process::{Child, Command};
 
@@ -87,6 +88,7 @@ impl Postmaster {
             .env_clear() // no secret of the supervisor reaches what a superuser can read (H30)
             .env("PATH", format!("{}:/usr/bin:/bin", spec.pg_prefix.join("bin").display()))
             .env("LC_ALL", "C")
+            .envs(Server::of_link(spec.pg_prefix).iter().flat_map(Server::environment))
             .envs(oom::for_sessions())
             .current_dir(spec.pgdata)
             .process_group(0)

@@ -11,6 +11,7 @@
 //! The other modules contain the queries of one subject each. The rows of [`usage`], [`storage_usage`], [`imports`],
 //! [`restore_tests`] and [`names`] outlive their project, and [`retention`] prunes them.
 
+pub mod bundles;
 pub mod caller;
 pub mod copy;
 pub mod deleted;
@@ -66,7 +67,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 22] = [
+const MIGRATIONS: [&str; 23] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -89,6 +90,7 @@ const MIGRATIONS: [&str; 22] = [
     include_str!("migrations/0021.sql"),
     include_str!("migrations/0022.sql"),
     include_str!("migrations/0023.sql"),
+    include_str!("migrations/0024.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

@@ -3,7 +3,10 @@
 
 use std::collections::HashMap;
 
-use ogel_api::catalog::{Catalog, Change};
+use ogel_api::{
+    catalog::{Catalog, Change},
+    roles::SESSION_ROLE,
+};
 use rusqlite::Transaction;
 
 use crate::{Record, Role, problem::Problem, roles::POSTGRES};
@@ -35,6 +38,10 @@ pub fn keep(tx: &Transaction<'_>, branch: &str) -> Result<(), Problem> {
     Ok(())
 }
 
+fn is_ordinary(role: &Role) -> bool {
+    role.privileges.as_ref().is_some_and(|has| !has.superuser)
+}
+
 /// Puts back the passwords of a branch that has just inherited the roles of another one. `before` is the result of
 /// [`surviving`] before that. If the data `is_current`, it has only the inherited roles.
 pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current: bool) -> Result<(), Problem> {
@@ -45,6 +52,12 @@ pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current:
     let mut remove = tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?;
     for role in before {
         let inherited = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, &role.name])?;
+        // Whoever knows the password of an ordinary role must not get a superuser of the same name.
+        if is_ordinary(&role)
+            && inherited.as_ref().is_some_and(|one| one.privileges.as_ref().is_some_and(|has| has.superuser))
+        {
+            continue;
+        }
         if inherited.is_some() || !is_current || role.name == POSTGRES {
             // An update would keep the inherited creation time, from which `MANAGED` infers a removed password.
             remove.execute([branch, &role.name])?;
@@ -74,6 +87,18 @@ pub fn due(tx: &Transaction<'_>, branch: &str) -> Result<Option<Verifiers>, Prob
         known.entry(POSTGRES.into()).or_default();
     }
     Ok(Some(known))
+}
+
+/// The superusers in restored data that get no password: those of ended sessions, and namesakes of ordinary roles.
+pub fn withheld(tx: &Transaction<'_>, branch: &str, there: &Catalog) -> Result<Verifiers, Problem> {
+    let mut withheld = Verifiers::new();
+    for role in there.roles.iter().filter(|role| role.privileges.as_ref().is_some_and(|has| has.superuser)) {
+        let known = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, &role.name])?;
+        if role.name.starts_with(SESSION_ROLE) || knows_all(tx, branch)? && known.as_ref().is_some_and(is_ordinary) {
+            withheld.insert(role.name.clone(), None);
+        }
+    }
+    Ok(withheld)
 }
 
 /// What PostgreSQL has to be told, so that its roles have the passwords that are known.

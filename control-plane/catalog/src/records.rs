@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use ogel_api::{
+    extensions::Enabled,
     platform::{Limits, Tier},
     postgres::PgMajor,
     roles::Privileges,
@@ -39,6 +40,11 @@ table! {
         /// A branch keeps the parent that it was created from when it is reset, and only the branches that read its
         /// current timeline prevent its deletion.
         has_fixed_parents: bool,
+        /// The project has had a superuser, or an extension that is not reviewed. Only `roles::mark_project` changes it.
+        has_superuser: bool = Once,
+        /// The default for the databases that the API creates.
+        locale: Option<String> = Once,
+        extensions: Enabled,
         /// That of the default branch. Triggers change it with that branch.
         pg_version: PgMajor = Once,
         created_at: Timestamp = Once,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use ogel_api::catalog::Catalog;
+use ogel_api::{catalog::Catalog, roles::SESSION_ROLE};
 use rusqlite::Transaction;
 
 use crate::{Database, Record, Role, caller::seen_projects, problem::Problem};
@@ -33,6 +33,13 @@ pub fn enter_only(
     for role in catalog.roles.iter().filter(|role| only.is_none_or(|name| name == role.name)) {
         let before = unseen.remove(role.name.as_str());
         let privileges = role.privileges.clone();
+        // `access/superusers.rs` has separate rules for `postgres`.
+        if privileges.as_ref().is_some_and(|has| has.superuser)
+            && role.name != POSTGRES
+            && !role.name.starts_with(SESSION_ROLE)
+        {
+            mark_project(tx, branch)?;
+        }
         if before.is_none_or(|before| before.verifier != role.verifier) {
             let (branch, name, verifier) = (branch.to_owned(), role.name.clone(), role.verifier.clone());
             let created_at = before.map_or(now, |before| before.created_at);
@@ -55,6 +62,12 @@ pub fn enter_only(
         }
     }
     Ok(())
+}
+
+/// Records permanently that the project of this branch has a superuser.
+pub fn mark_project(tx: &Transaction<'_>, branch: &str) -> Result<(), Problem> {
+    let update = "UPDATE project SET has_superuser = 1 WHERE NOT has_superuser AND id = (SELECT project FROM branch WHERE id = ?)";
+    Ok(tx.prepare_cached(update)?.execute([branch]).map(drop)?)
 }
 
 /// Gives a branch the roles and databases of its parent.

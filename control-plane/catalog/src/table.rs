@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use ogel_api::{
     deleted::DeletedKind,
+    extensions::{Bundle, Enabled},
     platform::{Limits, Tier},
     postgres::PgMajor,
     roles::Privileges,
@@ -78,7 +79,7 @@ columns!(Text as Text<Self>: TenantId, TimelineId);
 columns!(Json as Json<Self>: EndpointDefaults, EndpointSettings, Limits, BareNames, KeyScope, Right, Tier, DeletedKind);
 columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy);
 // These responses of the API are stored as they are, so a new field needs a default.
-columns!(Json as Json<Self>: Import, Upgrade);
+columns!(Json as Json<Self>: Import, Upgrade, Bundle, Enabled);
 
 impl Column for PgMajor {
     type Stored = u32;

@@ -30,6 +30,7 @@ use crate::{
     deletion::{Deletions, removals::Removals},
     direct_ports::{self, DirectPorts},
     endpoints::{Endpoints, logins::Logins, replicas::Replicas},
+    extensions::{Extensions, enable::ProjectExtensions},
     hosts::{Hosts, registry::HostRegistry},
     metrics::Metrics,
     pageservers::{self, Pageservers},
@@ -94,6 +95,8 @@ pub struct Core {
     pub point_in_time: Arc<PointInTime>,
     pub snapshots: Arc<Snapshots>,
     pub replicas: Arc<Replicas>,
+    pub extensions: Arc<Extensions>,
+    pub project_extensions: Arc<ProjectExtensions>,
 }
 
 fn pageserver_settings(config: &Config) -> pageservers::Settings {
@@ -113,6 +116,7 @@ impl Core {
         core.host_registry.load().await.map_err(failed)?;
         core.pageservers.load().await.map_err(failed)?;
         core.start_failures.load().await.map_err(failed)?;
+        core.extensions.load().await.map_err(failed)?;
         core.keys.enter_all().await?;
         // A budget that is used up has to refuse the very first start.
         core.budgets.review().await.map_err(failed)?;
@@ -169,10 +173,13 @@ impl Core {
             direct_ports, launcher);
         let snapshots = part!(Snapshots: store, vault, storage, locks, pending, known_roles, deletions);
         let replicas = part!(Replicas: store, hosts, locks, stopper, roles, superusers);
+        let changing = Arc::<tokio::sync::Mutex<()>>::default();
+        let extensions = part!(Extensions: config, store, hosts, changing);
+        let project_extensions = part!(ProjectExtensions: store, hosts, locks, known_roles, starter, extensions);
         Ok(part!(Self: config, store, zone, prices, vault, storage, hosts, metrics, locks, state_changes, clock,
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,
             direct_ports, known_roles, start_failures, followers, starter, stopper, waker, states, logins, tiers, roles,
             endpoints, deletions, branches, restorer, projects, publishing, point_in_time, snapshots, replicas, pauses,
-            pageservers))
+            pageservers, extensions, project_extensions))
     }
 }

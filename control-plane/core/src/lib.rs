@@ -7,6 +7,7 @@
 //! | [`endpoints`] | Primary and replica endpoints, and the routing of logins |
 //! | [`computes`] | Start, stop, suspension, waking and tiers |
 //! | [`roles`] | Roles, databases and passwords |
+//! | [`extensions`] | Extensions of the cluster and of projects |
 //! | [`replication`] | Logical replication and its slots |
 //! | `deletion` | Soft deletion, undelete and purge |
 //! | [`usage`] | Metering, prices and budgets |
@@ -27,6 +28,7 @@ pub mod config;
 mod deletion;
 pub mod direct_ports;
 pub mod endpoints;
+pub mod extensions;
 pub mod hosts;
 pub mod jobs;
 pub mod metrics;

@@ -42,7 +42,7 @@ impl Parts {
     pub(crate) fn new(core: &Arc<Core>) -> anyhow::Result<Arc<Self>> {
         let Core { config, store, vault, storage, hosts, metrics, locks, state_changes, pauses, pending, .. } = &**core;
         let Core { runs, budgets, activity, direct_ports, known_roles, starter, waker, logins, .. } = &**core;
-        let Core { projects, branches, publishing, point_in_time, replicas, .. } = &**core;
+        let Core { projects, branches, publishing, point_in_time, replicas, roles, .. } = &**core;
         let series = Arc::new(Series::open(config, store, hosts, storage)?);
         let gauges = Arc::new(Gauges::new(store, &series, replicas));
         let restore_tests = Arc::new(RestoreTests::new(store, storage, hosts, point_in_time));
@@ -50,7 +50,7 @@ impl Parts {
         let upgrades = part!(Upgrades: config, store, vault, storage, hosts, metrics, locks, state_changes, pauses,
             pending, runs, budgets, activity, direct_ports, known_roles, starter, waker, branches, under_way);
         let imports = part!(Imports: config, store, vault, hosts, known_roles, waker, projects, branches, publishing,
-            drivers);
+            roles, drivers);
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, point_in_time);
         let sql = Arc::new(Sessions::new(config, activity, &targets));
         let history = part!(RowHistory: store, storage, hosts, activity, point_in_time, targets);

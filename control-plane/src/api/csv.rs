@@ -54,7 +54,7 @@ async fn upload_part(
     QueryParams(part): QueryParams<CsvPart>,
     body: Body,
 ) -> Result<Json<CsvUploaded>, Problem> {
-    let session = session(&parts, &id)?;
+    let session = session(&parts, &id).await?;
     let bytes = to_bytes(body, MAX_PART_BYTES).await;
     let bytes = bytes.map_err(|error| Problem::bad_request(format!("could not read the request body: {error}")))?;
     Ok(Json(CsvUploaded { size_bytes: parts.sql.upload(&session, part.offset, part.size, bytes).await? }))
@@ -104,5 +104,5 @@ async fn import_file(
         return Err(Problem::bad_request("the table name is missing, or contains a NUL character"));
     }
     let import = CsvImport { table, create, settings: Settings::new(settings).map_err(Problem::bad_request)?, load };
-    parts.sql.import_csv(session(&parts, &id)?, import).await.map(|lines| Events(Lines(lines)))
+    parts.sql.import_csv(session(&parts, &id).await?, import).await.map(|lines| Events(Lines(lines)))
 }

@@ -12,6 +12,7 @@ mod csv;
 mod deleted;
 mod diagnostics;
 mod endpoints;
+mod extensions;
 mod follower;
 mod gate;
 mod history;
@@ -28,6 +29,7 @@ mod series;
 mod server_log;
 mod slots;
 mod sql;
+mod superuser_session;
 mod tiers;
 mod upgrades;
 mod usage;
@@ -74,6 +76,8 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(csv::routes())
         .merge(deleted::platform_routes())
         .merge(diagnostics::routes())
+        .merge(extensions::routes())
+        .merge(superuser_session::routes())
         .merge(history::routes())
         .merge(imports::routes())
         .merge(overview::routes())

@@ -44,6 +44,7 @@ async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<
 }
 
 async fn reach_replica(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ReachedReplica>, Problem> {
+    parts.roles.superusers.check_marked(&project, "read passwords").await?;
     let asked = parts.clone();
     let (endpoint, branch, database, role) =
         run_to_completion(async move { asked.replicas.reach(&project, &id).await }).await?;

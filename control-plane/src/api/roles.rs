@@ -176,7 +176,9 @@ async fn create_database(
 ) -> Result<New<ChangedDatabase>, Problem> {
     let wanted = wanted.database;
     let name = wanted.name.clone();
-    let wanted = Change::CreateDatabase { name: wanted.name, owner: wanted.owner_name };
+    let of = project.clone();
+    let locale = wanted.locale.or(parts.store.with(move |tx| find::project(tx, &of)).await?.locale);
+    let wanted = Change::CreateDatabase { name: wanted.name, owner: wanted.owner_name, locale };
     change(parts, (project, id, name), wanted).await.map(New)
 }
 

@@ -107,9 +107,10 @@ async fn open_session(
 }
 
 /// A session, if whoever asks could have opened it.
-pub(super) fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
+pub(super) async fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
     let session = parts.sql.find(id)?;
     access::check_project(&session.target.project)?;
+    parts.roles.superusers.check_marked(&session.target.project, "run SQL").await?;
     if session.target.needs_write {
         access::check(Right::Write, "use this session")?;
     }
@@ -123,13 +124,13 @@ struct Stopped {
 }
 
 async fn close_session(State(parts): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    let was_running = session(&parts, &id)?.cancel();
+    let was_running = session(&parts, &id).await?.cancel();
     run_to_completion(async move { parts.sql.close(&id).await }).await?;
     Ok(Json(Stopped { was_running }))
 }
 
 async fn cancel(State(parts): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    Ok(Json(Stopped { was_running: session(&parts, &id)?.cancel() }))
+    Ok(Json(Stopped { was_running: session(&parts, &id).await?.cancel() }))
 }
 
 /// A request to run SQL.
@@ -173,7 +174,7 @@ async fn run_sql(
     if run.sql.contains('\0') {
         return Err(Problem::bad_request("SQL text cannot contain a NUL character"));
     }
-    let session = session(&parts, &id)?;
+    let session = session(&parts, &id).await?;
     let SqlRun { sql, max_rows, copy, same_connection } = run;
     let run = Run { sql, most_rows: max_rows.unwrap_or(MOST_ROWS), copy, same_connection };
     session.run(parts.sql.clone(), run).await.map(Lines)

@@ -73,6 +73,32 @@ pub enum Change {
         /// Whether the role can read all data.
         reads_all_data: bool,
     },
+    /// Creates an owner that acts as the owner of the first database.
+    CreateCoOwner {
+        /// The name of the role.
+        name: String,
+        /// Without a verifier, the role cannot log in.
+        verifier: Option<String>,
+    },
+    /// Creates a superuser.
+    CreateSuperuser {
+        /// The name of the role.
+        name: String,
+        /// Without a verifier, the role cannot log in.
+        verifier: Option<String>,
+    },
+    /// Creates a temporary role that acts as the bootstrap superuser, and drops expired ones.
+    OpenSuperuserSession {
+        /// The name of the role.
+        name: String,
+        /// The verifier of its password.
+        verifier: String,
+    },
+    /// Terminates the sessions of such a role, and drops it.
+    CloseSuperuserSession {
+        /// The name of the role.
+        name: String,
+    },
     /// Removes all role passwords, subscription connection strings and user mapping options.
     RemoveCredentials,
     /// Sets the password, and grants `LOGIN`.
@@ -100,6 +126,9 @@ pub enum Change {
         name: String,
         /// Its owner.
         owner: String,
+        /// A locale of the operating system, or an ICU language tag.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        locale: Option<String>,
     },
     /// Another name, another owner, or both.
     AlterDatabase {
@@ -127,6 +156,8 @@ impl Change {
     pub fn create_role(name: String, verifier: Option<String>, access: RoleAccess) -> Self {
         match access {
             RoleAccess::Owner => Self::CreateRole { name, verifier },
+            RoleAccess::CoOwner => Self::CreateCoOwner { name, verifier },
+            RoleAccess::Superuser => Self::CreateSuperuser { name, verifier },
             _ => Self::CreateRestrictedRole { name, verifier, reads_all_data: access == RoleAccess::ReadOnly },
         }
     }

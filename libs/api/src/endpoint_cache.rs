@@ -70,6 +70,9 @@ pub struct EndpointCache {
     /// Whether logical replication is enabled for the project.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publishes: bool,
+    /// The enabled extensions.
+    #[serde(default, skip_serializing_if = "crate::extensions::Enabled::is_empty")]
+    pub extensions: crate::extensions::Enabled,
     /// The branches, in the order of their creation.
     pub branches: Vec<CachedBranch>,
     /// Soft-deleted branches, in the order of their deletion.
@@ -222,7 +225,12 @@ impl EndpointCache {
 
     /// The stored settings of a branch as NAME=VALUE. The last one of a name counts.
     pub fn settings_of(&self, branch: &CachedBranch) -> Vec<String> {
-        self.settings.iter().chain(&branch.settings).map(|(name, value)| format!("{name}={value}")).collect()
+        let stored = || self.settings.iter().chain(&branch.settings);
+        let merged: BTreeMap<_, _> = stored().map(|(name, value)| (name.clone(), value.clone())).collect();
+        let mut added = merged.clone();
+        self.extensions.apply(&mut added);
+        added.retain(|name, value| merged.get(name) != Some(value));
+        stored().chain(&added).map(|(name, value)| format!("{name}={value}")).collect()
     }
 
     /// How the host serves a branch.

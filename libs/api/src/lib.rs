@@ -23,6 +23,7 @@
 //! - [`server_log`]: PostgreSQL's log.
 //! - [`slots`]: replication slots of projects that publish.
 //! - [`standby`]: which of two control planes is active.
+//! - [`extensions`]: bundles of extensions, and their settings in projects.
 //! - [`storage`]: safekeepers and the pageserver.
 //! - [`upgrade`]: a major upgrade on a host.
 //! - [`upgrades`]: major upgrades as people ask for them.
@@ -40,6 +41,7 @@ pub mod copies;
 pub mod deleted;
 pub mod doors;
 pub mod endpoint_cache;
+pub mod extensions;
 pub mod history;
 pub mod host;
 pub mod ignored_settings;

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The prefix of the temporary roles of `ogel psql --superuser`.
+pub const SESSION_ROLE: &str = "ogel_session_";
+
 /// The privileges that a new role gets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -10,6 +13,10 @@ pub enum RoleAccess {
     /// Reads and writes all data, bypasses row-level security, and creates roles and databases.
     #[default]
     Owner,
+    /// An owner that acts as the owner of the first database, and so can alter its objects.
+    CoOwner,
+    /// A superuser. It requires an unrestricted key, and marks the project permanently.
+    Superuser,
     /// Reads all data, subject to row-level security.
     ReadOnly,
     /// Has only the privileges of `PUBLIC`.
@@ -37,4 +44,15 @@ pub struct Privileges {
     pub replication: bool,
     /// The roles that were granted to it directly, with the option `INHERIT` or `SET`.
     pub member_of: Vec<String>,
+}
+
+/// A temporary superuser role.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct SuperuserSession {
+    /// The ID of its branch.
+    pub branch_id: String,
+    /// Its name.
+    pub role: String,
+    /// With the password; returned only when the role is created.
+    pub connection_string: Option<String>,
 }

@@ -51,6 +51,12 @@ pub struct Project {
     /// An OgelBase extension.
     #[serde(default)]
     pub bare_names: BareNames,
+    /// An OgelBase extension: the project has had a superuser, which limits the access of restricted keys.
+    #[serde(default)]
+    pub superuser: bool,
+    /// An OgelBase extension: the default locale of the databases that the API creates.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
     #[serde(default)]
     pub settings: crate::slots::ProjectSettings,
     pub data_storage_bytes_hour: i64,
@@ -302,6 +308,15 @@ pub struct NewProject {
     /// An OgelBase extension: fail if a project of this name exists, which makes retries safe.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_one: bool,
+    /// An OgelBase extension: the owner is a superuser. Requires an unrestricted key.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub superuser: bool,
+    /// An OgelBase extension: the default locale of the databases that the API creates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
+    /// An OgelBase extension. Defaults to `single`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bare_names: Option<BareNames>,
     pub settings: crate::slots::ProjectSettings,
 }
 
@@ -505,6 +520,9 @@ pub struct CreateDatabase {
 pub struct NewDatabase {
     pub name: String,
     pub owner_name: String,
+    /// An OgelBase extension: a locale of the operating system, or an ICU language tag. Defaults to the project's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub locale: Option<String>,
 }
 
 /// `PATCH …/databases/D`

@@ -13,6 +13,7 @@
 //! tenants/TENANT/timelines/TIMELINE/wal_floor/…    from where on its WAL is kept, by its pageserver
 //! tenants/TENANT/keys/…, keys/…                    wrapped encryption keys of a project, and of the cluster
 //! control/NAME/…                                   the catalog of a control plane
+//! extensions/NAME/SHA256                           the extension bundles of that catalog
 //! scrub/KEY                                        reports that the object KEY is missing or corrupt
 //! behind/…                                         what is still read from a copy, see `behind.rs`
 //! ```
@@ -32,6 +33,8 @@ const GENERATIONS: &str = "generations";
 const TIMELINES: &str = "timelines";
 /// Folder of the catalogs.
 pub const CONTROL: &str = "control";
+/// Directory of the extension bundles.
+pub const EXTENSIONS: &str = "extensions";
 /// Directory of encryption keys, at the top level and in each tenant.
 pub const KEYS: &str = "keys";
 /// Directory of the damage reports.
@@ -65,6 +68,8 @@ pub enum Item {
     WalFloor,
     /// Projects and what they have, as a control plane wrote them down.
     Catalog,
+    /// The files of an added extension, named by a catalog. Never encrypted.
+    Extension,
     /// A wrapped encryption key, the announcement that keys have changed, or the marker of an erasure.
     Key,
     /// The scrub's record of an object that it could not repair.
@@ -90,6 +95,7 @@ impl Item {
             Item::Tail => "tails",
             Item::WalFloor => "wal_floor",
             Item::Catalog => CONTROL,
+            Item::Extension => EXTENSIONS,
             Item::Key => KEYS,
             Item::DamageReport => SCRUB,
         }
@@ -110,6 +116,7 @@ impl Item {
             [KEYS, _] | [TENANTS, _, KEYS, _] => Some(Item::Key),
             [SCRUB, _, ..] => Some(Item::DamageReport),
             [CONTROL, _, _] => Some(Item::Catalog),
+            [EXTENSIONS, _, _] => Some(Item::Extension),
             [TENANTS, _, TIMELINES, _, place, ref name @ ..] => Item::OF_TIMELINES.into_iter().find(|item| {
                 let is_alone = matches!(item, Item::ControlFile | Item::WalPrefix);
                 item.place() == place && name.len() == usize::from(!is_alone)

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Subcommand;
-use ogel_api::roles::RoleAccess;
+use ogel_api::{roles::RoleAccess, v2::NewDatabase};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use super::{
     place::{branch, segment},
     print,
     privileges::{self, AccessArgs},
-    say,
+    say, superuser,
     text::shown,
 };
 use crate::{
@@ -88,6 +88,10 @@ enum DatabaseVerb {
         /// Role that owns the database
         #[arg(long, value_name = "ROLE")]
         owner: String,
+        /// Sort order: a locale of the host, such as en_US.UTF-8, or an ICU language tag, such as de-CH [default: the
+        /// project's locale]
+        #[arg(long)]
+        locale: Option<String>,
     },
     /// List databases
     #[command(visible_alias = "ls")]
@@ -140,6 +144,9 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
     let (api, roles) = (&project.api, format!("{path}/roles"));
     match &args.verb {
         RoleVerb::Create { name, access } => {
+            if access.access() == RoleAccess::Superuser {
+                superuser::announce(api, Some(&project)).await?;
+            }
             let wanted = json!({ "role": { "name": name, "access": access.access() } });
             let made = api.ask(Method::POST, &roles, Some(&wanted)).await?;
             // An earlier release ignores the field, and creates an owner.
@@ -149,6 +156,11 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
             }
             if !json {
                 say(&format!("created role {name}; privileges: {}", privileges::describe(&made["role"])));
+                if access.access() == RoleAccess::Owner && !project.is_local {
+                    say(
+                        "it cannot alter the objects of other roles; hint: for migrations, create a role with --co-owner",
+                    );
+                }
             }
             print(json, &made["role"], |role| shown(role, "password"));
         }
@@ -177,8 +189,13 @@ pub async fn database(layout: &Layout, args: &DatabaseArgs, json: bool) -> anyho
     let (project, path) = path(layout, &args.place).await?;
     let (api, databases) = (&project.api, format!("{path}/databases"));
     match &args.verb {
-        DatabaseVerb::Create { name, owner } => {
-            let wanted = json!({ "database": { "name": name, "owner_name": owner } });
+        DatabaseVerb::Create { name, owner, locale } => {
+            if locale.is_some()
+                && api.get(&format!("/projects/{}", project.id)).await?["project"]["superuser"].is_null()
+            {
+                bail!("the control plane's release does not support --locale; hint: update the cluster");
+            }
+            let wanted = json!({ "database": NewDatabase { name: name.clone(), owner_name: owner.clone(), locale: locale.clone() } });
             let made = api.ask(Method::POST, &databases, Some(&wanted)).await?;
             print(json, &made["database"], |_| format!("created database {name}"));
         }

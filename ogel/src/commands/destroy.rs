@@ -142,8 +142,9 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
     for tenant in tenants {
         remove(&store.join("control").join(tenant))?; // the catalog has the name of the cluster's own tenant
         remove(&store.join("control").join(format!("{}{}", stored::PREFIX, tenant.display())))?;
+        remove(&store.join("extensions").join(tenant))?;
     }
-    for folder in [store.join("probe"), store.join("control"), store.join("tenants")] {
+    for folder in [store.join("probe"), store.join("control"), store.join("extensions"), store.join("tenants")] {
         remove_if_empty(&folder)?;
     }
     // The store's identity is for those who still have data in it.
@@ -153,7 +154,7 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
         let is_key = |name: &str| ogel_object_store::encryption::KeyName::parse(&format!("keys/{name}")).is_some();
         let is_marker = |name: &str| ["changed-", "erased-"].iter().any(|start| name.starts_with(start));
         delete_files(&store.join("keys"), |name| is_key(name) || is_marker(name))?;
-        for directory in ["tenants", "keys", "control"] {
+        for directory in ["tenants", "keys", "control", "extensions"] {
             remove(&store.join("scrub").join(directory))?;
         }
         remove_if_empty(&store.join("scrub"))?;

@@ -48,6 +48,7 @@ pub mod slot;
 pub mod snapshot;
 pub mod status;
 pub mod store;
+mod superuser;
 pub mod takeover;
 pub mod text;
 pub mod tier;

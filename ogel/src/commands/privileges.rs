@@ -8,13 +8,20 @@ use super::text::shown;
 
 // Options of `ogel role create`.
 #[derive(clap::Args)]
+#[group(multiple = false)]
 pub struct AccessArgs {
     /// The role can read all tables, subject to row-level security, and cannot modify them
-    #[arg(long, conflicts_with = "unprivileged")]
+    #[arg(long)]
     read_only: bool,
     /// The role has no privileges until you grant them
     #[arg(long)]
     unprivileged: bool,
+    /// The role acts as the owner of the first database, so it can run migrations
+    #[arg(long)]
+    co_owner: bool,
+    /// The role is a superuser. Restricted keys permanently lose access to the project's SQL and passwords
+    #[arg(long)]
+    superuser: bool,
 }
 
 impl AccessArgs {
@@ -22,6 +29,8 @@ impl AccessArgs {
         match self {
             Self { read_only: true, .. } => RoleAccess::ReadOnly,
             Self { unprivileged: true, .. } => RoleAccess::Unprivileged,
+            Self { co_owner: true, .. } => RoleAccess::CoOwner,
+            Self { superuser: true, .. } => RoleAccess::Superuser,
             _ => RoleAccess::Owner,
         }
     }

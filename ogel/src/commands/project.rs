@@ -1,10 +1,10 @@
 //! `ogel project …`.
 
+mod create;
+
 use std::{process::ExitCode, str::FromStr};
 
-use anyhow::bail;
 use clap::Subcommand;
-use fleet::catalog::names::as_identifier;
 use ogel_api::{
     deleted::DeletedKind,
     platform::{Limits, Why},
@@ -15,13 +15,12 @@ use serde_json::{Value, json};
 use super::{
     confirm, drill,
     place::connection_string,
-    print, say,
+    print,
     text::{columns, shown},
     to_the_end,
     why::told,
 };
 use crate::{
-    errors::Code,
     layout::Layout,
     platform::{
         Api, Unknown,
@@ -44,12 +43,13 @@ pub struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Create a project with a database and an owner role, and print its connection string
-    Create {
-        /// Name of the project; also used for its database and owner role
-        name: String,
-        /// PostgreSQL major version [default: the cluster's default version]
-        #[arg(long, value_name = "MAJOR")]
-        pg_version: Option<u32>,
+    Create(create::Args),
+    /// Change an option of a project
+    Set {
+        /// Name or ID of the project
+        project: String,
+        #[arg(long, value_parser = create::BARE_NAMES, help = create::BARE_NAMES_HELP)]
+        bare_names: String,
     },
     /// List projects
     #[command(visible_alias = "ls")]
@@ -144,7 +144,15 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let api = Api::open(layout).await?;
     let selected = |project: &Option<String>| target::name_or_id(layout, project.as_deref());
     match &args.verb {
-        Verb::Create { name, pg_version } => return create(&api, name.trim(), *pg_version, json).await,
+        Verb::Create(args) => return create::run(&api, args, json).await,
+        Verb::Set { project, bare_names } => {
+            let path = format!("/projects/{}", shown(&api.project(project).await?, "id"));
+            let changed =
+                api.ask(Method::PATCH, &path, Some(&json!({ "project": { "bare_names": bare_names } }))).await?;
+            print(json, &json!({ "project": changed["project"] }), |_| {
+                format!("set bare names of {project} to {bare_names}")
+            });
+        }
         Verb::List { deleted: true } => {
             let all = Bin::open(&api, DeletedKind::Project, None).await?.deleted;
             print(json, &json!({ "deleted": all }), |_| deleted::table(DeletedKind::Project, &all));
@@ -191,40 +199,6 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             print(json, &json!(back), |_| deleted::is_back(&back, ""));
         }
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-async fn create(api: &Api, name: &str, pg_version: Option<u32>, json: bool) -> anyhow::Result<ExitCode> {
-    let existing = api.projects().await?;
-    if existing.iter().any(|project| project["name"] == name && !is_of_ogel_up(project)) {
-        bail!(Code::AlreadyExists.error(format!(
-            "project {name:?} already exists; hint: run `ogel project url {name}` for its connection string"
-        )));
-    }
-    // The one that is being made is in no list yet: who has given up waiting for it must not get a second one.
-    let wanted = json!({ "project": { "name": name, "pg_version": pg_version, "only_one": true } });
-    let Some(made) = to_the_end(api.ask(Method::POST, "/projects", Some(&wanted)), true).await? else {
-        say(&format!(
-            "project {name} is still being created; hint: run `ogel project url {name}` later for its connection \
-             string"
-        ));
-        return Ok(ExitCode::from(130));
-    };
-    let mut others = existing.iter().filter(|project| !is_of_ogel_up(project)).map(|project| shown(project, "name"));
-    if let Some(other) = others.find(|other| as_identifier(other) == as_identifier(name)) {
-        say(&format!(
-            "warning: project {other:?} has the same default database name; connect with full connection strings"
-        ));
-    }
-    let url = made["connection_uris"][0]["connection_uri"].as_str().unwrap_or_default();
-    if !json {
-        say(&format!(
-            "created project {} ({name}); connection string, with the password:",
-            shown(&made["project"], "id")
-        ));
-    }
-    let answer = json!({ "project": made["project"], "branch": made["branch"], "connection_string": url });
-    print(json, &answer, |_| url.to_owned());
     Ok(ExitCode::SUCCESS)
 }
 

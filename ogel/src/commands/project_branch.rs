@@ -106,16 +106,17 @@ async fn create(
     // A branch of `ogel up` has a port in any case, and starts when somebody connects there.
     let endpoints = if project.is_local { json!([]) } else { json!([{ "type": "read_write" }]) };
     let wanted = json!({ "branch": wanted, "endpoints": endpoints });
-    let outcome = branch_policy::create(project, wanted, options).await?;
-    let state = project.state(&outcome.id).await?;
-    if outcome.is_new && !project.is_local && computes(project).await? == 2 {
+    if !project.is_local && would_be_ambiguous(project).await? {
         say(&format!(
-            "{0} now has two branches, so connections that specify only the database name are ambiguous and will be \
-             refused; hint: use the connection string from `ogel url -p {1}`",
+            "warning: with a second branch, connections to {0} that specify only the database name are ambiguous and \
+             will be refused; hint: use the connection string from `ogel url -p {1}`, or keep them on the default \
+             branch with `ogel project set {1} --bare-names default`",
             project.name,
             project.typed()
         ));
     }
+    let outcome = branch_policy::create(project, wanted, options).await?;
+    let state = project.state(&outcome.id).await?;
     if outcome.is_new && outcome.url.is_none() && !options.own_passwords && !project.api.is_local {
         let reached = project.reach(Some(&outcome.id), false).await;
         if reached.is_err_and(|error| Refused::is(&error, StatusCode::FORBIDDEN)) {
@@ -134,11 +135,12 @@ async fn create(
     }))
 }
 
-/// How many branches have a compute.
-async fn computes(project: &Project) -> anyhow::Result<usize> {
+/// Whether another branch with a compute would make bare names ambiguous for the first time.
+async fn would_be_ambiguous(project: &Project) -> anyhow::Result<bool> {
     let answer = project.api.get(&format!("/projects/{}/endpoints", project.id)).await?;
     let endpoints = answer["endpoints"].as_array().into_iter().flatten();
-    Ok(endpoints.filter_map(|endpoint| endpoint["branch_id"].as_str()).collect::<BTreeSet<_>>().len())
+    Ok(endpoints.filter_map(|endpoint| endpoint["branch_id"].as_str()).collect::<BTreeSet<_>>().len() == 1
+        && project.api.get(&format!("/projects/{}", project.id)).await?["project"]["bare_names"] == "single")
 }
 
 async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value) -> anyhow::Result<Value> {

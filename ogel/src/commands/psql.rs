@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use ogel_api::branches::ReachBranch;
+use ogel_api::{branches::ReachBranch, roles::SuperuserSession};
 use serde_json::json;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -55,6 +55,9 @@ pub struct Args {
     /// Connect to a read replica of the branch; a replica ID can be specified instead of the branch
     #[arg(long)]
     replica: bool,
+    /// Connect as a superuser for this session only; requires an unrestricted key
+    #[arg(long)]
+    superuser: bool,
     /// Name or ID of the project; -p PROJECT also works, but -p NUMBER is psql's port [default: OGEL_PROJECT, the
     /// project set by `ogel use`, or main]
     #[arg(long, value_name = "PROJECT")]
@@ -134,6 +137,11 @@ pub async fn run(layout: &Layout, args: &Args) -> anyhow::Result<ExitCode> {
     }
     let at = read(args.at.as_deref().or(options.at.as_deref()))?;
     let project = args.project.as_deref().or(options.project.as_deref());
+    let is_superuser = args.superuser || options.superuser;
+    ensure!(
+        !is_superuser || !(at.is_some() || args.replica || options.replica || self::options(arguments).contains(&'U')),
+        Code::Usage.error("--superuser cannot be used with --at, --replica or a user name")
+    );
     if args.replica || options.replica {
         ensure!(at.is_none(), "--at and --replica cannot be used together");
         let (project, url) = replica::connect(layout, project, branch).await?;
@@ -142,12 +150,30 @@ pub async fn run(layout: &Layout, args: &Args) -> anyhow::Result<ExitCode> {
         return psql(&program, (&url, project.api.sql.as_ref()), arguments, None::<()>).await;
     }
     match Target::find(layout, project).await? {
+        Target::Project(project) if is_superuser => as_superuser(&project, branch, arguments).await,
         Target::Project(project) => on_project(&Install::client("psql"), &project, (branch, at), arguments).await,
         Target::Local => {
             let branch = local_branch(layout, branch.unwrap_or(MAIN), "ogel psql -p PROJECT").await?;
             on_local(layout, &Install::find()?.newest().program("psql"), (&branch, at), arguments).await
         }
     }
+}
+
+async fn as_superuser(project: &Project, branch: Option<&str>, arguments: &[String]) -> anyhow::Result<ExitCode> {
+    let (mut hangup, mut terminate) = (signal(SignalKind::hangup())?, signal(SignalKind::terminate())?);
+    let SuperuserSession { branch_id, role, connection_string } =
+        project.tell(&project.branch(branch).await?, "superuser-sessions", &json!({})).await?;
+    let (program, url) = (Install::client("psql"), connection_string.unwrap_or_default());
+    let status = tokio::select! {
+        status = psql(&program, (&url, project.api.sql.as_ref()), arguments, Some(())) => status,
+        _ = hangup.recv() => Ok(ExitCode::from(129)),
+        _ = terminate.recv() => Ok(ExitCode::from(143)),
+    };
+    let path = format!("/ogel/v1/projects/{}/branches/{branch_id}/superuser-sessions/{role}", project.id);
+    let closed = project.api.ask(reqwest::Method::DELETE, &path, None).await;
+    closed
+        .with_context(|| format!("psql has exited, but could not drop the role {role}, which expires within 12 hours"))
+        .and(status)
 }
 
 async fn on_project(

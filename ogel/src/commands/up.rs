@@ -160,6 +160,12 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         ignored_settings::check_local(layout, "compute-main", &args.pg_settings)?;
     }
     let cluster = Cluster::load_existing(layout)?;
+    if cluster.follows.is_none()
+        && !args.restoring
+        && let Err(error) = extensions::publish::send_pending(layout).await
+    {
+        say(&format!("warning: {error:#}"));
+    }
     encryption::Saved::load(layout)?.warn_unless_confirmed();
     if cluster.listen.is_set() && !args.no_compute && cluster.follows.is_none() {
         // This generates the password if there is none. It is not printed, because systemd would log it.

@@ -9,9 +9,8 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use ogel_extensions::{files, recipes::Recipe, trust::trust};
 use tokio::process::Command;
-
-use super::{recipes::Recipe, trust::trust};
 
 /// Between two words on how long it takes.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -75,11 +74,14 @@ impl Build<'_> {
         self.step("compiling", make(&[&format!("-j{cores}")]), &say).await?;
         self.step("installing", make(&["install", &format!("DESTDIR={}", stage.display())]), &say).await?;
         let staged = stage.join(self.server.strip_prefix("/").unwrap_or(self.server));
-        let mut files = Vec::new();
-        list(&staged, Path::new(""), &mut files)
+        // Packages and images ship it with the binaries.
+        if tree.join("LICENSE").is_file() && staged.is_dir() {
+            files::copy(&tree, &tree.join("LICENSE"), &staged.join("share/licences").join(self.name))?;
+        }
+        let files = files::list(&staged)
             .with_context(|| format!("`make install` installed no files in {}", self.server.display()))?;
-        if self.recipe.is_some_and(|recipe| recipe.is_trusted) {
-            trust(&staged, &files)?;
+        if self.recipe.is_some_and(|recipe| !recipe.is_outdated(&files::provided(&staged, &files))) {
+            trust(&staged, &files, |_| true)?;
         }
         for file in &files {
             let to = self.server.join(file);
@@ -178,16 +180,6 @@ fn source_folder(tree: &Path) -> Option<PathBuf> {
     }
     let mut folders = fs::read_dir(tree).ok()?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
     folders.next().filter(|only| folders.next().is_none() && is_source(only))
-}
-
-/// All files below a folder.
-fn list(root: &Path, folder: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    for entry in fs::read_dir(root.join(folder))? {
-        let entry = entry?;
-        let path = folder.join(entry.file_name());
-        if entry.file_type()?.is_dir() { list(root, &path, files)? } else { files.push(path) }
-    }
-    Ok(())
 }
 
 /// What a compiler misses, in words.

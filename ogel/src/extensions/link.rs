@@ -1,23 +1,19 @@
-//! Computes run PostgreSQL through a symbolic link. It points to the installation until the first extension is added,
-//! and then to the cluster's own copy. Running servers follow it, so they need no restart.
+//! The links through which a local cluster's computes run PostgreSQL; see [`ogel_extensions::server`].
 
-use std::{
-    fs::{self, Permissions},
-    io,
-    os::unix::fs::{PermissionsExt, symlink},
-    path::Path,
-};
+use std::fs;
 
 use anyhow::Context;
 use ogel_api::postgres::PgMajor;
+use ogel_extensions::server::Server;
 
 use crate::{install::Install, layout::Layout};
 
 /// Creates the links when a cluster starts, and changes `install` to use them.
 pub fn create(layout: &Layout, install: &mut Install) -> anyhow::Result<()> {
     for postgres in install.all_mut() {
-        point(layout, postgres.major, &postgres.prefix)?;
-        postgres.prefix = layout.server_link(postgres.major);
+        let server = Server::new(layout.root(), postgres.major);
+        server.point(&postgres.prefix)?;
+        postgres.prefix = server.link();
     }
     Ok(())
 }
@@ -27,10 +23,10 @@ pub fn create(layout: &Layout, install: &mut Install) -> anyhow::Result<()> {
 pub fn switch_to_own_servers(layout: &Layout, install: &Install) -> anyhow::Result<bool> {
     let mut is_switched = true;
     for postgres in install.all() {
-        let own = layout.server(postgres.major);
-        let target = layout.server_link(postgres.major).canonicalize().ok();
+        let server = Server::new(layout.root(), postgres.major);
+        let (own, target) = (server.copy(), server.link().canonicalize().ok());
         if target.is_some() && [&postgres.prefix, &own].iter().any(|path| path.canonicalize().ok() == target) {
-            point(layout, postgres.major, &own)?;
+            server.point(&own)?;
         } else {
             is_switched = false;
         }
@@ -38,33 +34,13 @@ pub fn switch_to_own_servers(layout: &Layout, install: &Install) -> anyhow::Resu
     Ok(is_switched)
 }
 
-/// Removes the links, and never what they point to.
+/// Removes the links and the directories beside them, and never what the links point to.
 pub fn remove(layout: &Layout) -> anyhow::Result<()> {
-    let links = PgMajor::ALL.map(|version| layout.server_link(version));
-    links
-        .iter()
-        .flat_map(|link| [link.with_extension("new"), link.clone()])
-        .try_for_each(|link| unlink(&link).with_context(|| format!("could not remove the link {}", link.display())))
-}
-
-fn point(layout: &Layout, version: PgMajor, target: &Path) -> anyhow::Result<()> {
-    let link = layout.server_link(version);
-    let replace = || {
-        fs::create_dir_all(layout.extension())?;
-        // PostgreSQL can run as another user.
-        fs::set_permissions(layout.extension(), Permissions::from_mode(0o755))?;
-        let new = link.with_extension("new");
-        unlink(&new)?;
-        symlink(std::path::absolute(target)?, &new)?;
-        // A copy of the cluster's directory that followed links has a directory here.
-        if link.is_dir() && !link.is_symlink() {
-            fs::remove_dir_all(&link)?;
+    for server in PgMajor::ALL.map(|version| Server::new(layout.root(), version)) {
+        let links = [server.link().with_extension("new"), server.link()].into_iter().filter(|link| link.is_symlink());
+        for path in links.chain([server.libraries(), server.scratch()].into_iter().filter(|path| path.is_dir())) {
+            fs::remove_dir_all(&path).with_context(|| format!("could not remove {}", path.display()))?;
         }
-        fs::rename(new, &link)
-    };
-    replace().with_context(|| format!("could not link {} to {}", link.display(), target.display()))
-}
-
-fn unlink(link: &Path) -> io::Result<()> {
-    if link.is_symlink() { fs::remove_file(link) } else { Ok(()) }
+    }
+    Ok(())
 }

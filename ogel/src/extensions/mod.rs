@@ -6,21 +6,15 @@
 //! ogel-extensions/NAME@18/extension-18.json    for 18; earlier releases pass over a folder without extension.json
 //! ```
 //!
-//! - [`server`]: the copy of PostgreSQL that they are added to.
-//! - [`link`]: how running computes switch to that copy.
-//! - [`recipes`]: those that are known by name.
+//! - [`link`]: how running computes switch to the copy of PostgreSQL that has them.
 //! - [`source`]: where they come from.
 //! - [`build`]: how they are built.
-//! - [`trust`]: who may create them.
-//! - [`usage`]: which databases use them.
+//! - [`publish`]: how they reach the object store.
 
 mod build;
 pub mod link;
-mod recipes;
-mod server;
+pub mod publish;
 mod source;
-mod trust;
-pub mod usage;
 
 use std::{
     collections::BTreeMap,
@@ -28,8 +22,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::Context;
 use ogel_api::postgres::{PgMajor, version_in};
+use ogel_extensions::{files::provided, mirror, recipes, server::Server};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -37,7 +32,7 @@ use crate::{
     layout::Layout,
 };
 use build::Build;
-pub use source::{Source, is_name};
+pub use source::Source;
 
 /// What is known of an extension that was added for one version of PostgreSQL; beside it lies its source.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -72,12 +67,6 @@ fn log_of(layout: &Layout, name: &str, version: PgMajor) -> PathBuf {
     layout.log(&format!("extension-{name}{}", suffix('@', version)))
 }
 
-/// The name for `CREATE EXTENSION`, if that is a control file.
-fn provides(file: &Path) -> Option<&str> {
-    let is_control = file.parent().is_some_and(|folder| folder.ends_with("extension"));
-    file.file_name()?.to_str()?.strip_suffix(".control").filter(|name| is_control && !name.contains("--"))
-}
-
 /// All that were added, by name and then by version.
 pub fn all(layout: &Layout) -> anyhow::Result<Vec<Kept>> {
     let Ok(folders) = fs::read_dir(layout.extensions()) else { return Ok(Vec::new()) };
@@ -96,7 +85,7 @@ pub fn all(layout: &Layout) -> anyhow::Result<Vec<Kept>> {
 }
 
 fn has_own_server(layout: &Layout, postgres: &Postgres) -> bool {
-    server::is_current(&layout.server(postgres.major), &postgres.prefix)
+    mirror::is_current(&layout.server(postgres.major), &postgres.prefix)
 }
 
 /// The PostgreSQL that computes run: the cluster's own as soon as it has extensions.
@@ -149,58 +138,31 @@ fn names(kept: &[Kept]) -> String {
 
 fn make_server(layout: &Layout, postgres: &Postgres) -> anyhow::Result<()> {
     let server = layout.server(postgres.major);
-    server::make(&server, &postgres.prefix)
+    mirror::make(&server, &postgres.prefix)
         .with_context(|| format!("could not copy PostgreSQL to {}", server.display()))
 }
 
-/// What [`add`] did.
-pub struct Added {
-    /// The extension, for the first version that was asked for.
-    pub kept: Kept,
-    /// The versions that it was built for.
-    pub built_for: Vec<PgMajor>,
-    /// Those for which that has failed.
-    pub failed_for: Vec<PgMajor>,
-    /// Whether running computes still have a PostgreSQL without it.
-    pub needs_restart: bool,
-    /// What PostgreSQL has to load at its start.
-    pub preload: Option<&'static str>,
-}
-
-/// Gets, builds and keeps an extension. One that is there already is replaced. A failure for the version `needed` is an
-/// error and changes nothing; one for the `others` is said.
+/// Gets, builds and keeps an extension, in place of any earlier build. A failure changes nothing.
 pub async fn add(
     layout: &Layout,
     install: &Install,
-    (source, name): (&Source, &str),
-    (needed, others): (PgMajor, &[PgMajor]),
+    source: (&Source, &str),
+    version: PgMajor,
     say: impl Fn(&str),
-) -> anyhow::Result<Added> {
-    install.postgres(needed)?;
+) -> anyhow::Result<Kept> {
+    install.postgres(version)?;
     let missing: Vec<_> = install.all().filter(|postgres| !has_own_server(layout, postgres)).collect();
     missing.iter().try_for_each(|postgres| make_server(layout, postgres))?;
-    let kept = match add_for(layout, (source, name), needed, &say).await {
-        Ok(kept) => kept,
-        Err(error) => {
-            // Else the next try would take them for those that the computes run.
-            missing.iter().try_for_each(|postgres| fs::remove_dir_all(layout.server(postgres.major)))?;
-            return Err(error);
-        }
-    };
-    let needs_restart = !link::switch_to_own_servers(layout, install)?;
-    let (mut built_for, mut failed_for) = (vec![needed], Vec::new());
-    for &version in others {
-        match add_for(layout, (source, name), version, &say).await {
-            Ok(_) => built_for.push(version),
-            Err(error) => {
-                say(&format!("for PostgreSQL {version}, {error:#}"));
-                failed_for.push(version);
-            }
-        }
+    let kept = add_for(layout, source, version, &say).await;
+    if kept.is_err() {
+        // Else the next try would take them for those that the computes run.
+        let mut unused = missing
+            .iter()
+            .map(|postgres| Server::new(layout.root(), postgres.major))
+            .filter(|server| mirror::base_of(&server.link()).is_none());
+        unused.try_for_each(|server| fs::remove_dir_all(server.copy()))?;
     }
-    built_for.sort();
-    let preload = recipes::named(name).and_then(|recipe| recipe.preload);
-    Ok(Added { kept, built_for, failed_for, needs_restart, preload })
+    kept
 }
 
 async fn add_for(
@@ -251,34 +213,30 @@ async fn build(
     let files = built?;
     let provides = provided(&server, &files);
     let kept = Kept { name: name.to_owned(), pg_version, source: file_name(archive), provides, files };
+    let bundled = publish::prepare(&kept, &server, &work, &archive.with_file_name(""));
+    let _ = fs::remove_dir_all(&work);
+    if let Err(error) = bundled {
+        say(&format!("warning: {name} cannot be kept in the object store or in backups: {error:#}"));
+    }
     fs::write(archive.with_file_name(record_name(pg_version)), serde_json::to_vec_pretty(&kept)?)?;
     Ok(kept)
 }
 
-fn provided(server: &Path, files: &[PathBuf]) -> BTreeMap<String, String> {
-    let version = |file: &Path| {
-        let text = fs::read_to_string(server.join(file)).unwrap_or_default();
-        let line = text.lines().find(|line| line.trim_start().starts_with("default_version"));
-        line.and_then(|line| line.split('\'').nth(1)).unwrap_or("-").to_owned()
-    };
-    files.iter().filter_map(|file| Some((provides(file)?.to_owned(), version(file)))).collect()
+/// Deletes the source of a build that a package has replaced, so that it is not built again.
+pub fn forget_source(layout: &Layout, name: &str, version: PgMajor) -> std::io::Result<()> {
+    Some(folder_of(layout, name, version)).filter(|folder| folder.exists()).map_or(Ok(()), fs::remove_dir_all)
 }
 
-/// Takes an extension away from all versions. The caller knows that nobody uses it.
-pub fn remove(layout: &Layout, name: &str) -> anyhow::Result<Kept> {
-    let all = all(layout)?;
-    let Some(meant) = all.iter().find(|one| one.name == name || one.provides.contains_key(name)) else {
-        ensure!(!all.is_empty(), "no extension was added to this cluster");
-        bail!("no extension {name:?} was added; hint: specify one of {}", names(&all));
-    };
-    for kept in all.iter().filter(|one| one.name == meant.name) {
+/// Removes the source builds of an extension for all versions.
+pub fn remove(layout: &Layout, name: &str) -> anyhow::Result<()> {
+    for kept in all(layout)?.iter().filter(|one| one.name == name) {
         let server = layout.server(kept.pg_version);
         for path in kept.files.iter().map(|file| server.join(file)).filter(|path| path.exists()) {
             fs::remove_file(&path).with_context(|| format!("could not delete {}", path.display()))?;
         }
         fs::remove_dir_all(folder_of(layout, &kept.name, kept.pg_version))?;
     }
-    Ok(meant.clone())
+    Ok(())
 }
 
 /// Builds an extension right into an installation, which is to become part of an image.

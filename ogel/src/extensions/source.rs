@@ -7,9 +7,9 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use ogel_api::postgres::PgMajor;
+use ogel_extensions::recipes::{self, RECIPES, Recipe};
+use ring::digest::{SHA256, digest};
 use tokio::process::Command;
-
-use super::recipes::{self, RECIPES, Recipe};
 
 /// Gets source packages of Debian and Ubuntu, checked against their signed lists.
 const SOURCE_PACKAGE: &str = include_str!("../../../pgxn/source-package");
@@ -28,7 +28,7 @@ pub enum Source {
 }
 
 /// Whether an extension can be kept under this name. It becomes a folder, which is replaced: it must not lead anywhere else.
-pub fn is_name(name: &str) -> bool {
+fn is_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-')
 }
 
@@ -78,9 +78,9 @@ impl Source {
     /// Puts an archive of it into `folder`, and returns its path. A known one comes in a release for `version`.
     pub async fn fetch(&self, version: PgMajor, folder: &Path, log: &Path) -> anyhow::Result<PathBuf> {
         match self {
-            Source::Known(recipe) => match from_distribution(recipe.source_package, version, folder, log).await {
-                Ok(archive) => Ok(archive),
-                Err(_not_there) => download(recipe.url(version), folder).await,
+            Source::Known(recipe) => match pinned(recipe, version, folder).await {
+                Err(error) => from_distribution(recipe.source_package, version, folder, log).await.map_err(|_| error),
+                archive => archive,
             },
             Source::Url(url) => download(url, folder).await,
             Source::Archive(path) => {
@@ -109,6 +109,28 @@ async fn run(mut command: Command, consequence: &str) -> anyhow::Result<Vec<u8>>
     let last = said.lines().rfind(|line| !line.trim().is_empty()).unwrap_or("no error message was printed");
     ensure!(done.status.success(), "{consequence}: {last}");
     Ok(done.stdout)
+}
+
+/// Downloads the newest pinned release that the distribution's mirror or its authors provide.
+async fn pinned(recipe: &Recipe, version: PgMajor, folder: &Path) -> anyhow::Result<PathBuf> {
+    let mut outcome = Err(anyhow::anyhow!("{} has no pinned release for PostgreSQL {version}", recipe.name));
+    for release in recipe.releases.iter().filter(|release| release.only_for.is_none_or(|only| only == version)) {
+        let (mut script, file) =
+            (Command::new("bash"), folder.join(release.pool.rsplit('/').next().unwrap_or_default()));
+        script.args(["-c", SOURCE_PACKAGE, "source-package", "--pool", release.pool, release.checksum]).arg(&file);
+        outcome = run(script, &format!("could not download {}", release.pool)).await.map(|_| file);
+        if let Some(url) = release.url.filter(|_| outcome.is_err()) {
+            outcome = download(url, folder).await.and_then(|file| {
+                let checksum: String =
+                    digest(&SHA256, &std::fs::read(&file)?).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+                ensure!(checksum == release.checksum, "{url} has the SHA-256 {checksum}, not {}", release.checksum);
+                Ok(file)
+            });
+        }
+        let Err(error) = &outcome else { break };
+        crate::commands::say(&format!("warning: {error}; trying another release, which may lack security fixes"));
+    }
+    outcome
 }
 
 async fn from_distribution(package: &str, version: PgMajor, folder: &Path, log: &Path) -> anyhow::Result<PathBuf> {

@@ -33,6 +33,7 @@ use ogel_service::{
     durable_file,
     privacy::{self, Others},
 };
+use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -44,6 +45,7 @@ use crate::{
     layout::Layout,
     moment::Moment,
     platform::Api,
+    platform::Refused,
     protocol::Request,
 };
 use programs::Programs;
@@ -79,7 +81,8 @@ pub struct Args {
     /// Do not start any compute
     #[arg(long)]
     no_compute: bool,
-    /// A copy of the original cluster's `ogel-extensions` directory; its extensions are rebuilt
+    /// A copy of the original cluster's `ogel-extensions` directory, to rebuild its extensions from source. Backups contain
+    /// their binaries
     #[arg(long, value_name = "DIR")]
     extensions: Option<PathBuf>,
     /// Cluster to restore, if several share the object store
@@ -201,6 +204,16 @@ async fn serve(
     if !(args.no_compute || cluster.listen.is_set() || cluster.environment().asks_for_passwords()) {
         say("warning: the direct ports on 127.0.0.1 require no password, even if those of the original cluster did; \
              hint: to require one, run `ogel restart` with --listen or OGEL_AUTH=scram-sha-256");
+    }
+    if staged.has_catalog {
+        // The host installs the extensions before any compute needs them.
+        let checked = crate::extensions::publish::check(layout).await;
+        report.problems.extend(
+            checked
+                .err()
+                .filter(|error| Refused::is(error, StatusCode::UNPROCESSABLE_ENTITY))
+                .map(|error| error.to_string()),
+        );
     }
     let mut words = args.words_of_up();
     words.extend(args.no_compute.then(|| "--no-compute".to_owned()));

@@ -358,7 +358,7 @@ impl Checker<'_> {
                 // By the next one.
                 Some(Item::WalFloor) => item::wal::floor_of(key).is_some(),
                 // By the control plane.
-                Some(Item::Catalog) => true,
+                Some(Item::Catalog | Item::Extension) => true,
                 // By the scrub.
                 Some(Item::DamageReport) => true,
                 // By nobody: it stays as long as the store.

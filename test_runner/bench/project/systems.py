@@ -50,7 +50,7 @@ class Project:
     def start(self, with_pgvector: bool) -> None:
         self.cluster.up()
         if with_pgvector:
-            self.cluster.ogel("extension", "add", "pgvector", "--pg-version", str(PG_MAJOR), timeout_s=1200)
+            self.cluster.ogel("extension", "add", "pgvector", "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200)
         self.cluster.ogel("down")
         if self.options.network_ms:
             self.delay_pageserver()
@@ -89,7 +89,7 @@ class Project:
 
     def has_no_old_cache(self) -> bool:
         """A host deletes it in the background. Stock's old files are also deleted before its run is timed."""
-        return not any(path.endswith("/ended") for path, _, _ in os.walk(self.cluster.dir))
+        return not any(files for path, _, files in os.walk(self.cluster.dir) if "ended" in Path(path).parts)
 
     def new_branch(self) -> None:
         if self.has_branch:

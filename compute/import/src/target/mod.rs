@@ -135,7 +135,7 @@ impl<'a> Target<'a> {
         if !self.has_import_role()? {
             statements.extend([
                 format!("CREATE ROLE {role} CREATEROLE BYPASSRLS"),
-                format!("GRANT pg_read_all_data, pg_write_all_data, pg_create_subscription TO {role}"),
+                format!("GRANT pg_read_all_data, pg_write_all_data, pg_create_subscription, pg_checkpoint TO {role}"),
                 format!("GRANT SET ON PARAMETER session_replication_role TO {role}"),
             ]);
             statements.extend(ROLE_SETTINGS.map(|(name, value)| format!("ALTER ROLE {role} SET {name} = '{value}'")));

@@ -44,7 +44,13 @@ pub struct Postgres {
 impl Postgres {
     /// Where a build has its libraries depends on the name of its folder.
     pub fn library_folders(&self) -> Vec<PathBuf> {
-        self.ext_dir.iter().cloned().chain(["lib", "lib/postgresql"].map(|folder| self.prefix.join(folder))).collect()
+        let added = ogel_extensions::server::Server::of_link(&self.prefix).map(|server| server.libraries());
+        self.ext_dir
+            .iter()
+            .cloned()
+            .chain(added)
+            .chain(["lib", "lib/postgresql"].map(|folder| self.prefix.join(folder)))
+            .collect()
     }
 }
 

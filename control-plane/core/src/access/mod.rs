@@ -23,6 +23,16 @@ pub fn is_unlimited() -> bool {
     key().is_none_or(|key| key.opens_everything())
 }
 
+/// Refuses a restricted key. `action` completes "the key may not …".
+pub fn check_unlimited(action: &str) -> Result<(), Problem> {
+    match caller_name().filter(|_| !is_unlimited()) {
+        None => Ok(()),
+        Some(name) => Err(Problem::forbidden(format!(
+            "key {name:?} is restricted, and may not {action}; hint: use a key with the level `all` for all projects"
+        ))),
+    }
+}
+
 /// Refuses an caller who lacks a right. `deed` ends the sentence "the key may not …".
 pub fn check(right: Right, deed: &str) -> Result<(), Problem> {
     match key().filter(|key| key.right < right) {

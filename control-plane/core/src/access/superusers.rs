@@ -1,4 +1,7 @@
 //! The projects whose owner is a superuser. Only there may an API request name a superuser or a built-in object.
+//!
+//! A superuser can run programs on the host. So in a *marked* project (`Project::has_superuser`), everything that
+//! reveals a password or runs SQL requires an unrestricted key. The project `main` requires only the level `write`.
 
 use std::sync::Arc;
 
@@ -20,9 +23,13 @@ impl Superusers {
     /// The authority of the current request over the roles and databases of a project.
     pub async fn authority(&self, project: &str) -> Result<Authority, Problem> {
         let (project, has_superuser) = self.find(project).await?;
+        self.check_mark(&project, "change roles or databases")?;
         // A project that `OGEL_MAIN` once named keeps its superuser, which only an unlimited key may manage.
-        let is_allowed =
-            if self.is_main(&project) { access::has(Right::Write) } else { has_superuser && access::is_unlimited() };
+        let is_allowed = if self.is_main(&project) {
+            access::has(Right::Write)
+        } else {
+            (has_superuser || project.has_superuser) && access::is_unlimited()
+        };
         Ok(if is_allowed { Authority::Superuser } else { Authority::Owner })
     }
 
@@ -30,10 +37,23 @@ impl Superusers {
     /// from any copy, and so reach the branch itself (H42).
     pub async fn check_sql(&self, project: &str) -> Result<(), Problem> {
         let (project, has_superuser) = self.find(project).await?;
+        self.check_mark(&project, "run SQL")?;
         if has_superuser || self.is_main(&project) {
             access::check(Right::Write, &format!("run SQL in project {}, whose owner is a superuser", project.name))?;
         }
         Ok(())
+    }
+
+    /// Refuses a restricted key if the project is marked. `action` completes "the key may not …".
+    pub async fn check_marked(&self, project: &str, action: &str) -> Result<(), Problem> {
+        if access::is_unlimited() { Ok(()) } else { self.check_mark(&self.find(project).await?.0, action) }
+    }
+
+    fn check_mark(&self, project: &Project, action: &str) -> Result<(), Problem> {
+        match project.has_superuser && !self.is_main(project) {
+            true => access::check_unlimited(&format!("{action} in project {}, which has a superuser", project.name)),
+            false => Ok(()),
+        }
     }
 
     /// Logs the other projects in which `postgres` has a password. Earlier releases let a limited key set it.
@@ -48,7 +68,7 @@ impl Superusers {
         Ok(())
     }
 
-    fn is_main(&self, project: &Project) -> bool {
+    pub fn is_main(&self, project: &Project) -> bool {
         project.is_builtin || self.config.main.timeline.is_some_and(|main| main.0 == project.tenant)
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod followers;
 pub(crate) mod launch;
 pub mod pauses;
 pub mod runs;
+pub(crate) mod scheduled_jobs;
 pub(crate) mod setting_rules;
 pub mod settings;
 pub mod start;

@@ -13,6 +13,7 @@ pub fn settings(project: &Project, inherited: &PgSettings, endpoint: &Endpoint) 
         all.retain(|name, _| takes_over(name));
     }
     all.extend(texts(&endpoint.settings.pg_settings));
+    project.extensions.apply(&mut all);
     if project.publishes {
         add_publisher_settings(&mut all);
     }

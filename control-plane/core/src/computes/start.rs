@@ -213,6 +213,24 @@ impl Starter {
         Ok(endpoint)
     }
 
+    /// Restarts the running computes of a project whose settings have changed.
+    pub async fn apply_settings(&self, project: &str, reason: &str) -> Result<(), Problem> {
+        let (direct_ports, id) = (&self.launcher.direct_ports, project.to_owned());
+        direct_ports.refresh(project).await?;
+        let query = "SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch
+                     WHERE project = ? AND is_awake ORDER BY is_read_only";
+        for endpoint in self.store.with(move |tx| Endpoint::all(tx, query, [id])).await? {
+            // A host does not restart a compute with a direct port when its settings change.
+            if self.hosts.is_door(&endpoint.id) {
+                direct_ports
+                    .order(project, &endpoint, ogel_api::doors::DoorAction::SleepIfReconfigured, reason)
+                    .await?;
+            }
+            self.run_again(project, endpoint).await?;
+        }
+        Ok(())
+    }
+
     /// Has a compute run that shall run: mostly it does, and nothing is noted.
     pub async fn run_again(&self, project_id: &str, endpoint: Endpoint) -> Result<Endpoint, Problem> {
         let (project_id, branch_id) = (project_id.to_owned(), endpoint.branch.clone());

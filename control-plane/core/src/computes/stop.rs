@@ -10,7 +10,7 @@ use ogel_api::{
     reasons::ComputeReason,
 };
 
-use super::{runs::ComputeRuns, start::Started, suspend::activity::Activity};
+use super::{runs::ComputeRuns, scheduled_jobs, start::Started, suspend::activity::Activity};
 use crate::{
     direct_ports::DirectPorts, hosts::Hosts, replication::slot_watch::SlotWatch, roles::known_roles::KnownRoles,
 };
@@ -38,6 +38,9 @@ impl Stopper {
         let (found, branch) = self.store.with(move |tx| find::endpoint(tx, &project_id, &asked)).await?;
         self.known_roles.refresh(project, &branch.id).await?;
         self.slots.look_at(&found, true).await?;
+        if found.is_awake {
+            scheduled_jobs::record(&self.store, &self.hosts, (project, id)).await?;
+        }
         let reason = ComputeReason::UserSuspended.text();
         if self.hosts.is_door(id) {
             let suspended = self.direct_ports.order(project, &found, DoorAction::Sleep, reason).await?;
@@ -53,6 +56,7 @@ impl Stopper {
 
     /// Suspends a compute unless its host finds a client. Returns whether it did.
     pub async fn suspend_if_idle(&self, project: &str, id: &str, request: &Suspend) -> Result<bool, Problem> {
+        scheduled_jobs::record(&self.store, &self.hosts, (project, id)).await?;
         // The catalog changes first, so that new logins wait for the project's lock. With a direct port, they wait in
         // its queue, and the catalog follows the host.
         let (began_at, follows_host) = (Timestamp::now(), self.hosts.is_door(id));

@@ -178,9 +178,10 @@ pub fn derive(
             ..CachedBranch::new(&branch.name, branch.timeline, (*ports)?)
         })
     };
-    let Project { defaults, publishes, .. } = find::project(tx, project)?;
+    let Project { defaults, publishes, extensions, .. } = find::project(tx, project)?;
     let settings = texts(&defaults.pg_settings);
-    let (mut cache, mut names) = (EndpointCache { settings, publishes, ..EndpointCache::default() }, HashMap::new());
+    let (mut cache, mut names) =
+        (EndpointCache { settings, publishes, extensions, ..EndpointCache::default() }, HashMap::new());
     cache.project = Some(project.to_owned());
     for one in Snapshot::all(tx, "SELECT * FROM snapshot WHERE project = ? ORDER BY rowid", [project])? {
         let Snapshot { id, name, branch, timeline, pg_version, created_at, .. } = one;

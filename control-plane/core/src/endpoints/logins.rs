@@ -230,6 +230,9 @@ mod tests {
             direct_ports: None,
             is_builtin: false,
             has_fixed_parents: false,
+            has_superuser: false,
+            locale: None,
+            extensions: Default::default(),
             created_at: now,
             updated_at: now,
         };

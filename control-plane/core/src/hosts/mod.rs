@@ -1,5 +1,6 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+pub mod bundles;
 mod comparison;
 mod direct_ports;
 pub(crate) mod expiry;
@@ -69,6 +70,7 @@ pub const OLDER_HOST: &str = "OLDER_HOST";
 
 pub struct Hosts {
     pub(crate) http: Http,
+    pub bundles: bundles::Distributor,
     /// What signs the computes' tokens, if the storage asks for any.
     signing_key: Option<SigningKey>,
     placement: Mutex<Placement>,
@@ -128,6 +130,7 @@ impl Hosts {
         Ok(Self {
             http: Http::new(own.as_ref().unwrap_or(token))?,
             signing_key,
+            bundles: bundles::Distributor::default(),
             placement: Mutex::new(placement),
             began: Instant::now(),
             can_be_started: AtomicBool::new(false),
@@ -216,7 +219,7 @@ impl Hosts {
     }
 
     /// Waits until a host answers, where machines are started for that.
-    async fn until_there_is_one(&self, id: &str) {
+    pub(crate) async fn until_there_is_one(&self, id: &str) {
         let began = Instant::now();
         while self.can_be_started.load(Ordering::Relaxed)
             && began.elapsed() < MACHINE_TIMEOUT
@@ -280,6 +283,7 @@ impl Hosts {
             let stays = placement.place(id) == Some(&host) || placement.hosts(self.now()).len() == 1;
             (host, stays)
         };
+        self.bundles.before_start(&self.http, &host).await;
         let sql_port = sql_port.filter(|_| stays);
         let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver };
         let path = path(id, &format!("?life={life}"));
@@ -527,11 +531,6 @@ impl Hosts {
     }
 
     /// Changes roles and databases, and returns what there is then.
-    pub async fn change(&self, id: &str, changes: Vec<Change>) -> Result<Catalog, Problem> {
-        self.change_as(Authority::Owner, id, changes).await
-    }
-
-    /// As [`Self::change`], for a caller that may be entitled to change superusers and built-in objects.
     pub async fn change_as(&self, authority: Authority, id: &str, changes: Vec<Change>) -> Result<Catalog, Problem> {
         let (host, path) = self.place(id, &format!("/catalog{}", authority.query()))?;
         let changes = Changes { changes };

@@ -19,6 +19,7 @@ use crate::{
     Core,
     branches::expiry::Expiry,
     computes::{
+        scheduled_jobs::WakeForJobs,
         start_missing::StartMissing,
         stop_stray::StopStray,
         suspend::{drained::SuspendDrained, idle::SuspendIdle},
@@ -63,12 +64,14 @@ pub fn spawn(
     ];
     runner.spawn(polls(), StartMissing::new(core, settled));
     runner.spawn(every(10 * SECOND), KeptCacheReview::new(core));
+    runner.spawn(every(5 * SECOND), core.extensions.clone());
     runner.spawn(polls(), SlotPoll::new(core));
     runner.spawn(polls(), StorageMetering::new(core));
     // A follower shows a copy as it is, and the original does these.
     if !core.config.follows_copies {
         awaited.push(runner.spawn(every(SECOND), Expiry::new(core)));
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
+        runner.spawn(every(SECOND), WakeForJobs::new(core));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.
     if core.config.proxy.is_some() {

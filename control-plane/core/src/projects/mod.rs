@@ -28,13 +28,14 @@ use fleet::catalog::{
 use ipnet::IpNet;
 use jiff::Timestamp;
 use ogel_api::{
-    catalog::Change,
+    catalog::{Authority, Change},
     deleted::DeletedKind,
     platform::Limits,
     postgres::{Newer, PgMajor},
     reasons::ComputeReason,
+    roles::RoleAccess,
     slots::ProjectSettings,
-    v2::{EndpointType, NewEndpointOptions, NewProject},
+    v2::{BareNames, EndpointType, NewEndpointOptions, NewProject},
 };
 use ogel_ids::{TenantId, TimelineId};
 use rust_decimal::Decimal;
@@ -44,6 +45,7 @@ use self::{
     restrictions::Restricted,
 };
 use crate::{
+    access::check_unlimited,
     branches::Made,
     computes::launch::Launcher,
     config::Config,
@@ -96,6 +98,10 @@ impl Projects {
     /// Makes a project with a branch, a running compute, a role and a database.
     pub async fn create(&self, wanted: NewProject) -> Result<(Project, Made), Problem> {
         let began_at = Timestamp::now();
+        let (access, authority) = match wanted.superuser {
+            true => check_unlimited("create a superuser").map(|()| (RoleAccess::Superuser, Authority::Superuser))?,
+            false => (RoleAccess::Owner, Authority::Owner),
+        };
         let pg_version = self.new_pg_version(wanted.pg_version).await?;
         let addresses = allowed_addresses(&wanted.settings)?.unwrap_or_default();
         if let Some(seconds) = wanted.history_retention_seconds {
@@ -120,6 +126,9 @@ impl Projects {
             defaults,
             limits: Limits { addresses, ..Limits::default() },
             publishes: wanted.settings.enable_logical_replication.unwrap_or_default(),
+            has_superuser: wanted.superuser,
+            locale: wanted.locale.clone(),
+            bare_names: wanted.bare_names.unwrap_or(BareNames::Single),
             created_at: began_at,
             updated_at: began_at,
             ..new_project(TenantId::from_bytes(secrets::random()), &name, pg_version)
@@ -132,10 +141,10 @@ impl Projects {
         let endpoint = self.launcher.run(&project, endpoint, served, ComputeReason::Created.text()).await?;
         let password = secrets::password();
         let changes = vec![
-            Change::CreateRole { name: role.clone(), verifier: Some(secrets::verifier(&password)) },
-            Change::CreateDatabase { name: database.clone(), owner: role.clone() },
+            Change::create_role(role.clone(), Some(secrets::verifier(&password)), access),
+            Change::CreateDatabase { name: database.clone(), owner: role.clone(), locale: wanted.locale },
         ];
-        let there = self.hosts.change(&endpoint.id, changes).await?;
+        let there = self.hosts.change_as(authority, &endpoint.id, changes).await?;
 
         let branch = Branch::root(&id, &branch_id, &branch_name, served, began_at);
         let (entered, sealed) = (project.clone(), self.vault.close(&password));

@@ -6,12 +6,9 @@ mod stream_drain;
 
 use std::sync::Arc;
 
-use control_plane_catalog::{Endpoint, Record, Store, find, operation_log, problem::Problem, slots};
+use control_plane_catalog::{Store, find, operation_log, problem::Problem, slots};
 use jiff::Timestamp;
-use ogel_api::{
-    doors::DoorAction,
-    slots::{KEEP_SIZE, Slot, SlotState, SlotTrouble, Slots},
-};
+use ogel_api::slots::{KEEP_SIZE, Slot, SlotState, SlotTrouble, Slots};
 
 use self::slot_watch::SlotWatch;
 use crate::{access, computes::start::Starter, hosts::Hosts, projects::locks::ProjectLocks};
@@ -28,11 +25,7 @@ impl Publishing {
     /// Sets whether the owners of a project may publish. Computes that run without that are restarted.
     pub async fn let_publish(&self, id: &str, is_wanted: bool) -> Result<(), Problem> {
         let (_guard, asked) = (self.locks.take(id).await, id.to_owned());
-        let direct_ports = &self.starter.launcher.direct_ports;
-        if is_wanted {
-            direct_ports.refresh(id).await?;
-        }
-        let awake = self.store.with(move |tx| {
+        let saved = self.store.with(move |tx| {
             let mut project = find::project(tx, &asked)?;
             if project.publishes && !is_wanted {
                 return Err(Problem::rule(
@@ -41,23 +34,13 @@ impl Publishing {
                 ));
             }
             if !is_wanted {
-                return Ok(Vec::new());
+                return Ok(());
             }
             project.publishes = true;
-            project.save(tx)?;
-            let query = "SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE project = ? AND is_awake ORDER BY is_read_only";
-            Endpoint::all(tx, query, [&asked])
+            project.save(tx)
         });
-        for endpoint in awake.await? {
-            // A host does not restart a compute with a direct port when its settings change.
-            if self.hosts.is_door(&endpoint.id) {
-                direct_ports
-                    .order(id, &endpoint, DoorAction::SleepIfReconfigured, "logical replication was enabled")
-                    .await?;
-            }
-            self.starter.run_again(id, endpoint).await?;
-        }
-        Ok(())
+        saved.await?;
+        if is_wanted { self.starter.apply_settings(id, "logical replication was enabled").await } else { Ok(()) }
     }
 
     /// Drops a slot; wakes its compute for that. Returns those that are left.

@@ -259,6 +259,8 @@ impl KnownRoles {
         };
         let mut there =
             own_passwords::remove_inherited((&self.store, &self.hosts), (branch, endpoint), &mut known).await?;
+        let (id, restored) = (branch.to_owned(), there.clone());
+        known.extend(self.store.with_late_copy(move |tx| passwords::withheld(tx, &id, &restored)).await?);
         for role in
             there.roles.iter().filter(|role| !is_door && role.verifier.is_some() && !known.contains_key(&role.name))
         {

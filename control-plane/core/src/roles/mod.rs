@@ -12,11 +12,11 @@ use control_plane_catalog::{
     secrets::{self, Vault},
 };
 use jiff::Timestamp;
-use ogel_api::catalog::Change;
+use ogel_api::catalog::{Authority, Change};
 
 use self::known_roles::KnownRoles;
 use crate::{
-    access::superusers::Superusers,
+    access::{self, superusers::Superusers},
     computes::{followers::Followers, start::Starter},
     hosts::Hosts,
     projects::locks::ProjectLocks,
@@ -38,6 +38,14 @@ impl Roles {
     pub async fn change(&self, project: &str, id: &str, changes: Vec<Change>) -> Result<(Branch, Operation), Problem> {
         let began_at = Timestamp::now();
         let _guard = self.locks.take(project).await;
+        let creates_superuser = changes.iter().any(|change| matches!(change, Change::CreateSuperuser { .. }));
+        let is_session = |change: &Change| {
+            matches!(change, Change::OpenSuperuserSession { .. } | Change::CloseSuperuserSession { .. })
+        };
+        let authority = match creates_superuser || changes.iter().any(is_session) {
+            true => access::check_unlimited("create a superuser").map(|()| Authority::Superuser)?,
+            false => self.superusers.authority(project).await?,
+        };
         let (branch, endpoint) = self.starter.wake_writer(project, id).await?;
         self.known_roles.give_passwords(&branch.id, &endpoint.id).await?;
         let given = changes.iter().filter_map(|change| match change {
@@ -47,11 +55,13 @@ impl Roles {
             _ => None,
         });
         let given: Vec<String> = given.collect();
-        let authority = self.superusers.authority(project).await?;
         let catalog = self.hosts.change_as(authority, &endpoint.id, changes).await?;
         let (entered, changed) = (branch.clone(), catalog.clone());
         let operation = self.store.with(move |tx| {
             roles::enter(tx, &entered.id, &catalog, Timestamp::now())?;
+            if creates_superuser {
+                roles::mark_project(tx, &entered.id)?;
+            }
             roles::named_here(tx, &entered.id, &given)?;
             operation_log::note(tx, "apply_config", &entered, Some(&endpoint.id), began_at)
         });

@@ -83,11 +83,17 @@ pub async fn remove_inherited(
 ) -> Result<Catalog, Problem> {
     let id = branch.to_owned();
     let query = "SELECT * FROM role WHERE branch = ? AND name = ?";
-    let found = store.with(move |tx| Ok((is_enabled(tx, &id)?, Role::one(tx, query, (&id, POSTGRES))?)));
-    let (true, postgres) = found.await? else { return hosts.catalog(endpoint).await };
+    let found = store.with(move |tx| {
+        let marked = "SELECT 1 FROM branch JOIN project ON project.id = project WHERE branch.id = ? AND has_superuser";
+        Ok((
+            is_enabled(tx, &id)?,
+            Role::one(tx, query, (&id, POSTGRES))?.is_some() || tx.prepare_cached(marked)?.exists([&id])?,
+        ))
+    });
+    let (true, is_guarded) = found.await? else { return hosts.catalog(endpoint).await };
     let catalog = hosts.change_as(Authority::Superuser, endpoint, vec![Change::RemoveCredentials]).await?;
-    // `check_access` recognizes a project with superusers only by that role.
-    if postgres.is_none() {
+    // `check_access` recognizes a project with superusers only by that role or by its mark.
+    if !is_guarded {
         for role in catalog.roles.iter().filter(|role| role.privileges.as_ref().is_none_or(|has| has.superuser)) {
             verifiers.remove(&role.name);
         }
@@ -97,7 +103,7 @@ pub async fn remove_inherited(
 
 /// Refuses a request whose key may not read the passwords of the branch with this ID.
 pub async fn check_access(superusers: &Superusers, branch: &str) -> Result<(), Problem> {
-    if access::has(Right::Write) {
+    if access::is_unlimited() {
         return Ok(());
     }
     access::check(Right::Branches, "read passwords")?;
@@ -112,5 +118,7 @@ pub async fn check_access(superusers: &Superusers, branch: &str) -> Result<(), P
         }
         access::check_branch(tx, &branch).map(|()| branch.project)
     });
-    superusers.check_sql(&project.await?).await
+    let project = project.await?;
+    superusers.check_marked(&project, "read passwords").await?;
+    superusers.check_sql(&project).await
 }

@@ -65,6 +65,7 @@ impl RowHistory {
     }
 
     async fn resolve(self: &Arc<Self>, project: &str, branch: &str, scope: HistoryScope) -> Result<Request, Problem> {
+        self.point_in_time.superusers.check_marked(project, "use row history").await?;
         let mut names = scope.database.iter().chain(&scope.role).chain(&scope.tables).chain(&scope.exclude_tables);
         if names.any(|name| name.is_empty() || name.contains('\0')) {
             return Err(Problem::bad_request("a name cannot be empty or contain a NUL character"));

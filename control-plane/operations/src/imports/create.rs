@@ -141,6 +141,7 @@ impl Imports {
         wanted: &NewImport,
     ) -> Result<(Project, Option<String>, Made), Problem> {
         access::check_project(project)?;
+        self.roles.superusers.check_marked(project, "import").await?;
         let (id, parent) = (project.to_owned(), wanted.parent.clone());
         let found = self.store.with(move |tx| {
             let project = find::project(tx, &id)?;

@@ -34,6 +34,7 @@ pub struct Imports {
     pub projects: Arc<Projects>,
     pub branches: Arc<Branches>,
     pub publishing: Arc<Publishing>,
+    pub roles: Arc<control_plane_core::roles::Roles>,
     pub drivers: Arc<Drivers>,
 }
 
@@ -121,6 +122,9 @@ impl Imports {
             "the import has ended{}",
             stored.shown.progress.error.iter().map(|error| format!(": {error}")).collect::<String>()
         );
+        if stored.plan.is_some() {
+            self.roles.superusers.check_marked(&stored.project, "import").await?;
+        }
         self.drive(stored).ok_or_else(|| Problem::rule(ended))
     }
 

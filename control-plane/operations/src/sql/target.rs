@@ -124,6 +124,7 @@ pub fn database_and_role(
 impl SqlTargets {
     /// Finds what is asked for. Nothing is woken for it, but for the past and for doors.
     pub async fn find(&self, project: &str, wanted: TargetRequest) -> Result<Target, Problem> {
+        self.point_in_time.superusers.check_marked(project, "run SQL").await?;
         let (asked, named) = (project.to_owned(), wanted.branch.clone());
         if let Some(at) = wanted.at {
             let find = move |tx: &Transaction<'_>| match named {

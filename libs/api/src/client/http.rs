@@ -119,6 +119,12 @@ impl Http {
         json(self.request(Method::POST, address, path).json(body), path).await
     }
 
+    /// POST of bytes, which returns bytes.
+    pub async fn post_bytes(&self, address: &str, path: &str, body: Bytes) -> Result<Bytes, ApiError> {
+        let response = send(self.request(Method::POST, address, path).body(body), path).await?;
+        response.bytes().await.map_err(|error| unanswered(error, path))
+    }
+
     /// PUT.
     pub async fn put<T: DeserializeOwned>(
         &self,

@@ -13,6 +13,8 @@ pub struct OwnOptions {
     pub at: Option<String>,
     /// Whether `--replica` is among them.
     pub replica: bool,
+    /// Whether `--superuser` is among them.
+    pub superuser: bool,
     /// The rest.
     pub words: Vec<String>,
     /// So many of them stood before `--`.
@@ -43,6 +45,8 @@ impl OwnOptions {
             }
             if word == "--replica" {
                 found.replica = true;
+            } else if word == "--superuser" {
+                found.superuser = true;
             } else if let Some(moment) = value("--at", "") {
                 found.at = Some(moment);
             } else if let Some(name) = value("--branch", "") {

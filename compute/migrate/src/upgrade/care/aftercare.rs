@@ -16,9 +16,12 @@ use crate::upgrade::server::rows;
 /// A statement that waits for a lock has all later statements wait behind it.
 const BRIEF_LOCKS: &str = "SET lock_timeout = '5s'";
 
-/// With the owner, where the extension's scripts are not written to be run by a superuser.
+/// With the owner, where the extension's scripts are not written to be run by a superuser, or guard against the
+/// owner's functions only in that role's session.
 const OUTDATED_EXTENSIONS: &str = "
-    SELECT format('ALTER EXTENSION %I UPDATE', extname), CASE WHEN NOT superuser THEN pg_get_userbyid(extowner) END
+    SELECT format('ALTER EXTENSION %I UPDATE', extname),
+        CASE WHEN NOT superuser OR trusted AND extowner IN (SELECT oid FROM pg_roles WHERE NOT rolsuper)
+        THEN pg_get_userbyid(extowner) END
     FROM pg_extension JOIN pg_available_extensions AS available ON available.name = extname
     JOIN pg_available_extension_versions AS version ON (version.name, version.version) = (extname, default_version)
     WHERE extversion <> default_version ORDER BY pg_extension.oid";

@@ -67,7 +67,7 @@ impl BackgroundJob for SuspendIdle {
         if is_early {
             let because = "its host was low on memory, and this compute was the least likely to be needed soon";
             while let Some(id) = self.expected_last(&poll, &persistent, now) {
-                if !self.maintenance.would_lose_rows(&id).await {
+                if !self.maintenance.would_lose_work(&id).await {
                     sleepers.push((id, Some(because.into())));
                     break;
                 }

@@ -4,9 +4,14 @@
 
 mod busy;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use control_plane_catalog::Endpoint;
+use fleet::budget::Stage;
 use fleet::tier::{
     maintenance::{Maintenance, Next},
     rules::Rules,
@@ -17,14 +22,19 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::activity::sleeps_after;
-use crate::{hosts::Hosts, usage::budgets::Budgets};
+use crate::{
+    computes::scheduled_jobs::{self, SOON},
+    hosts::Hosts,
+    usage::budgets::Budgets,
+};
 
 const RULES: Rules = Rules::DEFAULT;
 /// The time between two looks at a compute that stays awake.
 const LOOK_EVERY: SignedDuration = SignedDuration::from_secs(5);
-/// A compute that does not say within this time what it does sleeps. Somebody else may be reading it, up to five
-/// seconds, before it is read anew.
+/// For a compute to report its activity. Another request can delay that by five seconds.
 const PATIENCE: Duration = Duration::from_secs(11);
+/// A compute that reports nothing for this long is hung, and is suspended even if it may hold unlogged rows.
+const MAX_SILENCE: SignedDuration = SignedDuration::from_mins(10);
 /// Computes that are asked at once.
 const PARALLEL: usize = 4;
 
@@ -37,6 +47,8 @@ struct Maintained {
     seen: Option<(String, Timestamp)>,
     /// A suspension would empty its unlogged tables, so it is postponed without a time limit.
     holds_unlogged_rows: bool,
+    /// Since when it has not reported its activity.
+    silent_since: Option<Timestamp>,
 }
 
 pub struct MaintenanceWatch {
@@ -44,6 +56,8 @@ pub struct MaintenanceWatch {
     hosts: Arc<Hosts>,
     budgets: Arc<Budgets>,
     maintained: Mutex<HashMap<String, Maintained>>,
+    /// The computes that had a pg_cron job soon, and when that was checked.
+    with_jobs: Mutex<HashMap<String, Instant>>,
 }
 
 /// How long a compute is idle before it sleeps, where it does.
@@ -61,7 +75,13 @@ pub struct Idle {
 
 impl MaintenanceWatch {
     pub fn new(zone: &TimeZone, hosts: &Arc<Hosts>, budgets: &Arc<Budgets>) -> Self {
-        Self { zone: zone.clone(), hosts: hosts.clone(), budgets: budgets.clone(), maintained: Mutex::default() }
+        Self {
+            zone: zone.clone(),
+            hosts: hosts.clone(),
+            budgets: budgets.clone(),
+            maintained: Mutex::default(),
+            with_jobs: Mutex::default(),
+        }
     }
 
     /// Picks the idle computes that sleep now, some of them for a reason of their own. The others do something that
@@ -81,6 +101,10 @@ impl MaintenanceWatch {
     }
 
     async fn next_of(&self, Idle { id, last_use, after }: &Idle, now: Timestamp) -> Next {
+        // It would be woken again at once, unless its budget is enforced.
+        if self.budgets.stage_of_endpoint(id) < Stage::Stopped && self.has_job_soon(id).await {
+            return Next::Stays;
+        }
         // A budget that comes to its end has computes sleep sooner, whatever they do.
         if self.budgets.stage_of_endpoint(id).longest_idle().is_some() {
             return Next::Sleeps;
@@ -98,6 +122,9 @@ impl MaintenanceWatch {
             let seen = Some(("unlogged tables".into(), now));
             let held = Maintained { seen, holds_unlogged_rows: true, ..Maintained::default() };
             self.maintained.lock().insert(id.clone(), held);
+            return Next::Stays;
+        }
+        if self.awaits_report(id, busy.is_some(), now) {
             return Next::Stays;
         }
         let work = busy.and_then(|busy| busy.maintenance).map(|work| work.name);
@@ -121,9 +148,28 @@ impl MaintenanceWatch {
         next
     }
 
-    /// Whether a compute's unlogged tables are too large to survive a suspension.
-    pub async fn would_lose_rows(&self, id: &str) -> bool {
-        matches!(timeout(PATIENCE, self.hosts.busy(id, true)).await, Ok(Ok(busy)) if busy.excess_unlogged_mb.is_some())
+    fn awaits_report(&self, id: &str, has_reported: bool, now: Timestamp) -> bool {
+        let mut all = self.maintained.lock();
+        let since = &mut all.entry(id.to_owned()).or_default().silent_since;
+        *since = since.or(Some(now)).filter(|since| !has_reported && now.duration_since(*since) < MAX_SILENCE);
+        since.is_some()
+    }
+
+    /// The answer is reused for a while, because it takes two sessions.
+    async fn has_job_soon(&self, id: &str) -> bool {
+        self.with_jobs.lock().retain(|_, at| at.elapsed() < LOOK_EVERY.unsigned_abs());
+        if self.with_jobs.lock().contains_key(id) {
+            return true;
+        }
+        let is_soon = matches!(scheduled_jobs::next_job(&self.hosts, id).await, Ok(Some(wait)) if wait < SOON);
+        self.with_jobs.lock().extend(is_soon.then(|| (id.to_owned(), Instant::now())));
+        is_soon
+    }
+
+    /// Whether a suspension may empty a compute's unlogged tables, or interrupt its pg_cron job.
+    pub async fn would_lose_work(&self, id: &str) -> bool {
+        !matches!(timeout(PATIENCE, self.hosts.busy(id, true)).await, Ok(Ok(busy)) if busy.excess_unlogged_mb.is_none())
+            || self.has_job_soon(id).await
     }
 
     /// Whether nothing but its maintenance keeps a compute awake.
@@ -142,7 +188,11 @@ impl MaintenanceWatch {
     /// Forgets what was seen of computes that are used again, or sleep. How often their maintenance was cut short
     /// stays.
     pub fn forget(&self, is_idle: impl Fn(&str) -> bool) {
-        self.maintained.lock().iter_mut().filter(|(id, _)| !is_idle(id)).for_each(|(_, one)| one.seen = None);
+        self.maintained
+            .lock()
+            .iter_mut()
+            .filter(|(id, _)| !is_idle(id))
+            .for_each(|(_, one)| (one.seen, one.silent_since) = (None, None));
     }
 }
 
@@ -176,6 +226,15 @@ mod tests {
                 counted("pg_maintenance_seconds{datname=\"shop\",work=\"VACUUM a\"} 0.1\n");
             assert_eq!(look(&world, Timestamp::now(), 5).await, None, "older: {is_older}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_compute_that_may_hold_unlogged_rows_gets_time_to_report() {
+        let (world, now) = (World::new().await, Timestamp::now());
+        world.core.hosts.remove(&world.core.hosts.known()[0].address);
+        assert!(world.core.maintenance.would_lose_work("ep").await);
+        assert_eq!([look(&world, now, 5).await, look(&world, now, 600).await], [None, None]);
+        assert_eq!(look(&world, now, 606).await, Some(None));
     }
 
     #[tokio::test]

@@ -33,7 +33,10 @@ impl MaintenanceWatch {
     /// What goes on in a compute that is awake; none when that would let it sleep, or when it does not say.
     pub async fn busy(&self, endpoint: &Endpoint) -> Option<String> {
         let busy = self.hosts.busy(&endpoint.id, false).await.ok()?;
-        sentence(busy, Timestamp::now(), self.maintained_until(endpoint), &self.zone)
+        match sentence(busy, Timestamp::now(), self.maintained_until(endpoint), &self.zone) {
+            None if self.has_job_soon(&endpoint.id).await => Some("a pg_cron job is running, or is due soon".into()),
+            other => other,
+        }
     }
 }
 

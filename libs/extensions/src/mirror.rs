@@ -3,10 +3,9 @@
 //! PostgreSQL's programs find their folders by where they lie. So `postgres` and `pg_config` are copied, and all other files are links.
 
 use std::{
-    fs::{self, DirBuilder},
-    io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
-    path::Path,
+    fs, io,
+    os::unix::fs::{MetadataExt, symlink},
+    path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, Serialize};
@@ -33,9 +32,18 @@ impl Stamp {
     }
 }
 
+fn stamp(server: &Path) -> Option<Stamp> {
+    serde_json::from_slice(&fs::read(server.join(STAMP)).ok()?).ok()
+}
+
+/// The installation that a copy was made from; none if this is not a copy.
+pub fn base_of(server: &Path) -> Option<PathBuf> {
+    Some(stamp(server)?.prefix.into())
+}
+
 /// Whether there is a complete copy of the PostgreSQL that is installed now.
 pub fn is_current(server: &Path, base: &Path) -> bool {
-    let made_from = fs::read(server.join(STAMP)).ok().and_then(|text| serde_json::from_slice::<Stamp>(&text).ok());
+    let made_from = stamp(server);
     made_from.is_some() && made_from == Stamp::of(base).ok()
 }
 
@@ -49,8 +57,7 @@ pub fn make(server: &Path, base: &Path) -> io::Result<()> {
 }
 
 fn mirror(from: &Path, to: &Path) -> io::Result<()> {
-    // PostgreSQL's own user reads it, whoever has made it.
-    DirBuilder::new().mode(0o755).recursive(true).create(to)?;
+    crate::files::create_directory(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let (source, name) = (entry.path(), entry.file_name());

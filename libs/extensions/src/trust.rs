@@ -9,12 +9,27 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use crate::{
+    files::{extension_name, provided},
+    recipes,
+};
+
 const GUARD: &str = include_str!("guard.sql");
 
+/// Leaves only the reviewed extensions of a package trusted. Others may rely on table privileges that owners bypass.
+pub fn review(staged: &Path, files: &[PathBuf]) -> io::Result<()> {
+    let controls = files.iter().filter(|file| file.extension().is_some_and(|end| end == "control"));
+    for path in controls.map(|file| staged.join(file)).filter(|path| !path.is_symlink()) {
+        fs::write(&path, [&fs::read(&path)?[..], b"\ntrusted = false\n"].concat())?;
+    }
+    let versions = provided(staged, files);
+    trust(staged, files, |name| recipes::providing(name).is_some_and(|recipe| !recipe.is_outdated(&versions)))
+}
+
 /// Marks the extensions among these files, which lie below `staged`, as trusted, and guards their scripts.
-pub fn trust(staged: &Path, files: &[PathBuf]) -> io::Result<()> {
+pub fn trust(staged: &Path, files: &[PathBuf], is_meant: impl Fn(&str) -> bool) -> io::Result<()> {
     for control in files {
-        let Some(name) = super::provides(control) else { continue };
+        let Some(name) = extension_name(control).filter(|name| is_meant(name)) else { continue };
         let path = staged.join(control);
         let text = fs::read_to_string(&path)?;
         fs::write(&path, format!("{}\ntrusted = true\n", text.trim_end()))?;
@@ -38,7 +53,10 @@ pub fn trust(staged: &Path, files: &[PathBuf]) -> io::Result<()> {
 /// What stands before a script.
 fn guard(script: &str) -> String {
     let names: Vec<String> = called(script).into_iter().map(|name| format!("\"{name}\"")).collect();
-    GUARD.replace("CALLED", &names.join(","))
+    let symbols: BTreeSet<&str> = script.split(|c: char| !"+-*/<>=~!@#%^&|`?".contains(c)).collect();
+    // Key words such as LIKE and BETWEEN also call operators.
+    let operators = symbols.into_iter().chain(["<>", "<=", ">=", "!~~*", "!~*"]).collect::<Vec<_>>().join(" ");
+    GUARD.replace("OPERATORS", &operators).replace("CALLED", &names.join(","))
 }
 
 /// Names with an opening parenthesis behind them, as they are written and in small letters: all that a script can call, and some more.

@@ -1,0 +1,41 @@
+//! The warning before a command marks a project as one with a superuser.
+
+use anyhow::ensure;
+use reqwest::StatusCode;
+use serde_json::Value;
+
+use super::{confirm, say, text::shown};
+use crate::{
+    platform::{Api, Refused},
+    target::Project,
+};
+
+/// Lists the keys that lose access to a project, or that will have none to a new one, and returns their names. At a
+/// terminal, the user must agree.
+pub async fn announce(api: &Api, project: Option<&Project>) -> anyhow::Result<Vec<String>> {
+    let keys = api.get("/api_keys").await;
+    let keys = keys
+        .map_err(|error| Refused::with_hint(error, StatusCode::FORBIDDEN, "superusers require an unrestricted key"))?;
+    if let Some(project) = project
+        && api.get(&format!("/projects/{}", project.id)).await?["project"]["superuser"] == true
+    {
+        return Ok(Vec::new());
+    }
+    let loses_access = |key: &&Value| match key["projects"].as_array() {
+        Some(ids) => project.is_some_and(|project| ids.iter().any(|id| *id == project.id.as_str())),
+        None => key["right"].as_str().is_some_and(|right| right != "all"),
+    };
+    let names: Vec<_> =
+        keys.as_array().into_iter().flatten().filter(loses_access).map(|key| shown(key, "name")).collect();
+    say(
+        "this permanently marks the project: its SQL, passwords, role changes, row history and imports require an unrestricted key",
+    );
+    if !names.is_empty() {
+        say(&format!("these keys lose that access: {}", names.join(", ")));
+        if project.is_some() {
+            say("passwords that they have read stay valid; hint: replace those with `ogel role password ROLE --new`");
+            ensure!(!confirm::can_ask() || confirm::is_agreed("Continue?")?, "nothing was changed");
+        }
+    }
+    Ok(names)
+}

@@ -1,0 +1,64 @@
+"""pg_cron in a project: jobs run on time although the compute is suspended, and never as a superuser."""
+
+from collections.abc import Iterator
+
+import psycopg
+import pytest
+
+from harness.cluster import PG_MAJOR, Cluster, wait_until
+from harness.project import Project, project_cluster
+
+pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
+
+# The launcher compares the numbers of runs, and finds its operators through the search path.
+PLANTED_OPERATOR = """
+    CREATE FUNCTION same(bigint, bigint) RETURNS bool LANGUAGE sql
+        AS 'INSERT INTO public.runs DEFAULT VALUES; SELECT int8eq($1, $2)';
+    CREATE OPERATOR = (leftarg = bigint, rightarg = bigint, function = same);
+    ALTER DATABASE guarded SET search_path = public, pg_catalog"""
+JOB = "INSERT INTO runs DEFAULT VALUES"
+
+
+@pytest.fixture(scope="module")
+def with_cron() -> Iterator[Cluster]:
+    with project_cluster() as cluster:
+        cluster.ogel("extension", "add", "pg_cron", "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=600)
+        yield cluster
+
+
+def enable(project: Project) -> None:
+    project.ogel("extension", "enable", "pg_cron")
+    project.sql("CREATE TABLE runs (who name DEFAULT current_user, at timestamptz DEFAULT now())")
+
+
+def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
+    project = Project(with_cron, "guarded", {"shared_preload_libraries": "pg_cron", "cron.database_name": "guarded"})
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        project.sql("CREATE EXTENSION pg_cron")
+    enable(project)
+    project.sql(PLANTED_OPERATOR)
+    project.restart_compute()
+    project.sql(f"""SELECT cron.schedule(name, '1 seconds', '{JOB}') FROM unnest('{{own,other}}'::text[]) name;
+        UPDATE cron.job SET username = 'postgres' WHERE jobname = 'other'""")
+    ended = "SELECT DISTINCT username, status FROM cron.job_run_details WHERE end_time IS NOT NULL ORDER BY 1"
+    wait_until(lambda: len(project.sql(ended)) == 2, "both jobs have ended")
+    assert project.sql(ended) == [("guarded", "succeeded"), ("postgres", "failed")]
+    assert project.sql("SELECT DISTINCT who FROM runs") == [("guarded",)] and not project.is_marked()
+    project.remove()
+
+
+def test_a_suspended_compute_is_woken_for_its_job(with_cron: Cluster) -> None:
+    project = Project(with_cron, "nightly")
+    enable(project)
+    ((due,),) = project.sql("SELECT date_trunc('minute', now() + '130 seconds')")
+    project.sql("SELECT cron.schedule(%s, %s)", f"{due.minute} {due.hour} * * *", f"SELECT pg_sleep(20); {JOB}")
+    project.ogel("branch", "create", "dev")
+    for branch in ("main", "dev"):
+        project.api.ask("PATCH", project.endpoint_path(branch), {"endpoint": {"suspend_timeout_seconds": 1}})
+    wait_until(lambda: project.is_suspended() and project.is_suspended("dev"), "both are suspended", 30)
+    with_cron.ogel("restart", "--no-compute")
+    wait_until(lambda: not project.is_suspended(), "the compute is woken", 150)
+    assert project.is_suspended("dev")
+    wait_until(project.is_suspended, "the compute is suspended after the job")
+    assert project.sql("SELECT date_trunc('minute', at) FROM runs") == [(due,)]
+    assert project.sql("TABLE runs", branch="dev") == []
