@@ -152,10 +152,21 @@ alter_owner(AlterOwnerStmt *stmt)
 		return false;
 	owner = get_rolespec_oid(stmt->newowner, false);
 	trigger = get_event_trigger_oid(strVal(stmt->object), false);
-	/* An upgrade also keeps the triggers of a role that is no longer an owner. */
-	if (!(is_project_owner(owner) || IsBinaryUpgrade) || !object_ownercheck(EventTriggerRelationId, trigger, GetUserId()))
-		return false;
+	if (!object_ownercheck(EventTriggerRelationId, trigger, GetUserId()))
+		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_EVENT_TRIGGER, strVal(stmt->object));
+
+	/*
+	 * PostgreSQL omits this check, so an owner could give its trigger to a
+	 * superuser.
+	 */
 	check_can_set_role(GetUserId(), owner);
+
+	/*
+	 * An upgrade also keeps the triggers of a role that is no longer an
+	 * owner.
+	 */
+	if (!is_project_owner(owner) && !IsBinaryUpgrade)
+		return false;
 	set_owner(trigger, owner);
 	return true;
 }

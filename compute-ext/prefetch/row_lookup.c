@@ -39,7 +39,7 @@ compute_keys(RowLookup *state, ScanKey columns)
 static bool
 load_key(void *arg, int n, ScanKey columns)
 {
-	RowLookup *state = arg;
+	RowLookup  *state = arg;
 	TupleTableSlot *row = state->rows[n];
 	MemoryContext caller = CurrentMemoryContext;
 	volatile bool loaded = false;
@@ -167,7 +167,7 @@ row_lookup_may_run_early(RowLookup *state)
  * must not be held off: an error that load_key() catches resets the holdoff.
  */
 int
-row_lookup_prefetch(RowLookup *state, RowQueue *queue, int nrows)
+row_lookup_prefetch(RowLookup *state, RowQueue * queue, int nrows)
 {
 	state->rows = queue->rows + queue->next;
 	return key_prefetch_run(&state->keys, &queue->pace, nrows);

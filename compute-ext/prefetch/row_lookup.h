@@ -22,6 +22,6 @@ typedef struct RowLookup
 
 extern RowLookup *row_lookup_create(PlanState *inner, List *params);
 extern bool row_lookup_may_run_early(RowLookup *state);
-extern int	row_lookup_prefetch(RowLookup *state, RowQueue *queue, int nrows);
+extern int	row_lookup_prefetch(RowLookup *state, RowQueue * queue, int nrows);
 
 #endif							/* OGEL_ROW_LOOKUP_H */

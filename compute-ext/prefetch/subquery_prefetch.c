@@ -224,7 +224,11 @@ prefetch_rows(SubqueryPrefetch *state)
 			nrows = prefetch_values(subquery, state->consumer->state->es_snapshot, nrows);
 	}
 	queue->prefetched += nrows;
-	/* One lookup that is cached says nothing about the others, or about TOAST. */
+
+	/*
+	 * One lookup that is cached says nothing about the others, or about
+	 * TOAST.
+	 */
 	queue->pace.pause = 0;
 }
 

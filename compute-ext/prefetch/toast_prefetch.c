@@ -42,7 +42,7 @@ typedef struct ToastPrefetch
 }			ToastPrefetch;
 
 static void
-collect_values(ToastPrefetch * state, int position, ToastValues * values)
+collect_values(ToastPrefetch * state, int position, ToastValues *values)
 {
 	TupleTableSlot *row = state->queue.rows[position];
 
@@ -53,7 +53,7 @@ collect_values(ToastPrefetch * state, int position, ToastValues * values)
 
 /* Values that were stored one after the other are left to sequential readahead. */
 static bool
-are_scattered(const ToastValues * values)
+are_scattered(const ToastValues *values)
 {
 	for (int i = 1; i < values->count; i++)
 		if (values->ids[i] - values->ids[i - 1] > 2)

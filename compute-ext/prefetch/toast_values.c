@@ -41,7 +41,7 @@ load_key(void *arg, int n, ScanKey columns)
 
 /* Returns for how many values the pages were requested. */
 int
-toast_values_request(ToastValues * values, KeyPace *pace)
+toast_values_request(ToastValues *values, KeyPace *pace)
 {
 	Relation	table = try_table_open(values->table, AccessShareLock);
 	Relation   *indexes;

@@ -33,7 +33,9 @@ class Repository:
         self.library = directory / "library/usr/lib/libanswer.so.1"
         self._compile(self.library, "int library_answer(void) { return 42; }", "-Wl,-soname,libanswer.so.1")
         packages = [self._package(directory / "library", "libanswer1", {}), self.extension("answer")]
-        index = "\n".join(f"{run('dpkg-deb', '-f', one)}Filename: ./{one.name}\n{self._digest(one)}" for one in packages)
+        index = "\n".join(
+            f"{run('dpkg-deb', '-f', one)}Filename: ./{one.name}\n{self._digest(one)}" for one in packages
+        )
         (directory / "Packages").write_text(index)
         checksum = hashlib.sha256(index.encode()).hexdigest()
         self._sign(f"Date: {formatdate(usegmt=True)}\nSHA256:\n {checksum} {len(index)} Packages\n")

@@ -19,15 +19,27 @@ STATE = r"""
     SELECT DISTINCT format('LOAD %L', probin) FROM pg_proc WHERE probin IS NOT NULL AND oid >= 16384 \gexec"""
 # By package: the value for row number i, an index, and a condition that uses the index.
 WORKLOADS = {
-    "pgvector": ("ARRAY[sin(i), cos(i), i / 999.]::vector(3)", "ivfflat (v) WITH (lists = 9)", "true ORDER BY v <-> '[0,1,2]' LIMIT 50"),
-    "postgis-3": ("ST_Transform(ST_Point(i % 90, i % 71, 4326), 3857)", "gist (v)", "v && ST_MakeEnvelope(0, 0, 2e6, 2e6, 3857)"),
+    "pgvector": (
+        "ARRAY[sin(i), cos(i), i / 999.]::vector(3)",
+        "ivfflat (v) WITH (lists = 9)",
+        "true ORDER BY v <-> '[0,1,2]' LIMIT 50",
+    ),
+    "postgis-3": (
+        "ST_Transform(ST_Point(i % 90, i % 71, 4326), 3857)",
+        "gist (v)",
+        "v && ST_MakeEnvelope(0, 0, 2e6, 2e6, 3857)",
+    ),
     "rum": ("to_tsvector('simple', 'a' || i % 97 || ' b' || i % 13)", "rum (v)", "v @@ 'a5 | b7'::tsquery"),
     "ip4r": ("ip4r((i * 99)::bigint::ip4, (i * 99 + 5000)::bigint::ip4)", "gist (v)", "v >>= '0.2.0.0'::ip4r"),
     "prefix": ("(i % 3000)::text::prefix_range", "gist (v)", "v @> '123456'::prefix_range"),
     "pgsphere": ("spoint(i % 600 / 100., i % 151 / 100.)", "gist (v)", "v <@ scircle(spoint(1, 1), 0.2)"),
     "jsquery": ("jsonb_build_object('a', i % 97, 'b', i)", "gin (v jsonb_path_value_ops)", "v @@ 'a = 5'::jsquery"),
     "semver": ("(i % 9 || '.' || i % 31 || '.' || i)::semver", "btree (v)", "v > '8.20.0'"),
-    "hll": ("hll_empty() || hll_hash_integer(i % 7) || hll_hash_integer(i % 5)", "btree (hll_cardinality(v))", "hll_cardinality(v) < 2"),
+    "hll": (
+        "hll_empty() || hll_hash_integer(i % 7) || hll_hash_integer(i % 5)",
+        "btree (hll_cardinality(v))",
+        "hll_cardinality(v) < 2",
+    ),
     "debversion": ("(i % 40 || '.' || i || '~rc1')::debversion", "btree (v)", "v < '2'"),
 }
 WORKLOAD = """

@@ -95,7 +95,9 @@ def test_loopback_connections_need_a_password(project: Project) -> None:
     login = read_url(project.url())[0]
     with project.connect() as owner:
         owner.execute("CREATE EXTENSION dblink; CREATE EXTENSION postgres_fdw")
-        socket, port = row(owner, "SELECT current_setting('unix_socket_directories'), current_setting('port')")
+        socket, port = row(
+            owner, "SELECT '/proc/self/cwd/' || current_setting('unix_socket_directories'), current_setting('port')"
+        )
         remote = "SELECT * FROM dblink(%s, 'SELECT current_user') AS t (who name)"
         own = f"host=127.0.0.1 port={port} user={project.name} password={login['password']} dbname=postgres"
         assert row(owner, remote, own) == (project.name,)
@@ -106,7 +108,8 @@ def test_loopback_connections_need_a_password(project: Project) -> None:
                 owner.execute(remote, [f"host={host} port={port} user='{user}' password=x dbname=postgres"])
             with pytest.raises(refused, match="FATAL"):
                 owner.execute(f"""
-                    CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '{host}', port '{port}', dbname 'postgres');
+                    CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw
+                        OPTIONS (host '{host}', port '{port}', dbname 'postgres');
                     CREATE USER MAPPING FOR PUBLIC SERVER s OPTIONS (user '{user}', password 'x');
                     IMPORT FOREIGN SCHEMA public FROM SERVER s INTO public""")
         assert_denied(

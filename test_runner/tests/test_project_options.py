@@ -63,7 +63,9 @@ def test_a_superuser_role_locks_out_restricted_keys(project: Project) -> None:
 def test_a_reset_gives_no_known_password_to_a_superuser(project: Project) -> None:
     project.ogel("branch", "create", "dev")
     project.sql(f"ALTER DATABASE {project.name} SET search_path = public, pg_catalog")
-    role, lsn, path = project.superuser_sql("SELECT session_user, pg_current_wal_flush_lsn(), current_schemas(true)").split("|")
+    role, lsn, path = project.superuser_sql(
+        "SELECT session_user, pg_current_wal_flush_lsn(), current_schemas(true)"
+    ).split("|")
     assert path == "{pg_catalog,public}"
     for name, time in [(role, ["--at", lsn]), ("boss", [])]:
         password = project.ogel("role", "create", name, "-b", "dev")["password"]

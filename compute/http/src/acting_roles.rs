@@ -30,8 +30,8 @@ pub async fn join_owner(client: &mut Client, role: &str) -> Result<Vec<String>, 
     Some(column(client, &query).await?).filter(|statements| !statements.is_empty()).ok_or_else(refusal)
 }
 
-/// Makes a new role act as the bootstrap superuser, for a limited time. A branch or a crash can leave such roles behind.
-/// Its search path overrides the database's, which could put an owner's operators first.
+/// Makes a new role act as the bootstrap superuser, for a limited time. A branch or a crash can leave such roles
+/// behind. Its search path overrides the database's, which could put an owner's operators first.
 pub async fn open_session(client: &mut Client, role: &str) -> Result<Vec<String>, ApiError> {
     let query = format!(
         "SELECT format('ALTER ROLE %1$I VALID UNTIL %2$L; ALTER ROLE %1$I SET role = %3$L;

@@ -34,7 +34,8 @@ fn is_icu(locale: &str) -> bool {
     !locale.contains(['_', '.']) && !["C", "POSIX"].contains(&locale)
 }
 
-/// The options of `CREATE DATABASE` for a locale. `compute-ext/restrictions/locales.c` chooses between the other providers.
+/// The options of `CREATE DATABASE` for a locale. `compute-ext/restrictions/locales.c` chooses between the other
+/// providers.
 pub fn database_options(locale: &str) -> String {
     let option = if is_icu(locale) { "LOCALE_PROVIDER icu ICU_LOCALE" } else { "LOCALE" };
     format!(" TEMPLATE template0 {option} {}", literal(locale))

@@ -40,7 +40,8 @@ table! {
         /// A branch keeps the parent that it was created from when it is reset, and only the branches that read its
         /// current timeline prevent its deletion.
         has_fixed_parents: bool,
-        /// The project has had a superuser, or an extension that is not reviewed. Only `roles::mark_project` changes it.
+        /// The project has had a superuser, or an extension that is not reviewed. Only `roles::mark_project` changes
+        /// it.
         has_superuser: bool = Once,
         /// The default for the databases that the API creates.
         locale: Option<String> = Once,

@@ -36,8 +36,9 @@ enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Create an extension in a project, with the privileges and the preloading that it needs. Preloading applies to all
-    /// branches, and restarts their computes. An extension that is not reviewed marks the project as a superuser does
+    /// Create an extension in a project, with the privileges and the preloading that it needs. Preloading applies to
+    /// all branches, and restarts their computes. An extension that is not reviewed marks the project as a superuser
+    /// does
     Enable(enable::Args),
     /// Stop preloading an extension in a project. Its objects remain, so run DROP EXTENSION first
     Disable(enable::Subject),

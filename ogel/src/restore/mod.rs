@@ -81,8 +81,8 @@ pub struct Args {
     /// Do not start any compute
     #[arg(long)]
     no_compute: bool,
-    /// A copy of the original cluster's `ogel-extensions` directory, to rebuild its extensions from source. Backups contain
-    /// their binaries
+    /// A copy of the original cluster's `ogel-extensions` directory, to rebuild its extensions from source. Backups
+    /// contain their binaries
     #[arg(long, value_name = "DIR")]
     extensions: Option<PathBuf>,
     /// Cluster to restore, if several share the object store

@@ -50,7 +50,9 @@ class Project:
     def start(self, with_pgvector: bool) -> None:
         self.cluster.up()
         if with_pgvector:
-            self.cluster.ogel("extension", "add", "pgvector", "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200)
+            self.cluster.ogel(
+                "extension", "add", "pgvector", "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200
+            )
         self.cluster.ogel("down")
         if self.options.network_ms:
             self.delay_pageserver()
