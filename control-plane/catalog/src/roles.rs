@@ -3,7 +3,10 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use ogel_api::{catalog::Catalog, roles::SESSION_ROLE};
+use ogel_api::{
+    catalog::Catalog,
+    roles::{Privileges, SESSION_ROLE},
+};
 use rusqlite::Transaction;
 
 use crate::{Database, Record, Role, caller::seen_projects, problem::Problem};
@@ -29,15 +32,15 @@ pub fn enter_only(
         Some(name) => Role::all(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, name])?,
         None => Role::all(tx, "SELECT * FROM role WHERE branch = ?", [branch])?,
     };
+    // A superuser session can create others. Those that an operator has created on the host mark nothing, as in
+    // earlier releases: `access/superusers.rs` keeps restricted keys away from them.
+    let is_superuser = |privileges: &Option<Privileges>| privileges.as_ref().is_some_and(|has| has.superuser);
+    let has_session = known.iter().any(|role| role.name.starts_with(SESSION_ROLE) && is_superuser(&role.privileges));
     let mut unseen: HashMap<&str, &Role> = known.iter().map(|role| (role.name.as_str(), role)).collect();
     for role in catalog.roles.iter().filter(|role| only.is_none_or(|name| name == role.name)) {
         let before = unseen.remove(role.name.as_str());
         let privileges = role.privileges.clone();
-        // `access/superusers.rs` has separate rules for `postgres`.
-        if privileges.as_ref().is_some_and(|has| has.superuser)
-            && role.name != POSTGRES
-            && !role.name.starts_with(SESSION_ROLE)
-        {
+        if has_session && is_superuser(&privileges) && role.name != POSTGRES && !role.name.starts_with(SESSION_ROLE) {
             mark_project(tx, branch)?;
         }
         if before.is_none_or(|before| before.verifier != role.verifier) {

@@ -9,7 +9,10 @@ use ogel_api::{
     postgres::PgMajor,
 };
 use ogel_extensions::{bundle, files, installed, package::Repositories, server::Server};
-use ogel_service::durable_file;
+use ogel_service::{
+    durable_file,
+    privacy::{self, Others},
+};
 use parking_lot::Mutex;
 
 use crate::config::Config;
@@ -42,7 +45,9 @@ impl BundleStore {
             installing: Mutex::default(),
             downloading: Mutex::default(),
         };
-        fs::create_dir_all(&store.directory)?;
+        for directory in [&store.directory, &store.directory.with_file_name("apt")] {
+            privacy::create_folder(directory, Others::StayOut)?;
+        }
         store.install_kept()?;
         Ok(store)
     }
