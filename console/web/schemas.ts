@@ -550,6 +550,7 @@ export interface components {
             deleted_at?: string;
             history_retention_seconds: number;
             id: string;
+            locale?: string;
             name: string;
             org_id: string;
             owner_id: string;
@@ -561,6 +562,7 @@ export interface components {
             region_id: string;
             settings?: components["schemas"]["ProjectSettings"];
             store_passwords: boolean;
+            superuser?: boolean;
             updated_at: string;
         };
         ProjectCard: {

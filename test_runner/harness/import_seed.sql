@@ -86,4 +86,4 @@ ALTER DEFAULT PRIVILEGES FOR ROLE app_owner IN SCHEMA sales GRANT SELECT ON TABL
 
 CREATE FOREIGN DATA WRAPPER superuser_wrapper;
 CREATE FUNCTION public.on_ddl() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN END $$;
-CREATE EVENT TRIGGER superuser_trigger ON sql_drop EXECUTE FUNCTION public.on_ddl();
+CREATE EVENT TRIGGER drop_trigger ON sql_drop EXECUTE FUNCTION public.on_ddl();

@@ -64,6 +64,7 @@ def section(title: str) -> str:
 # --- what is the same ------------------------------------------------------
 
 
+OWNER_EXTENSIONS = (ROOT / "compute-ext/owners/owner_extensions.txt").read_text().split()
 CATALOGS = [
     "SELECT oid, proname, proargtypes::text, prosrc, proacl::text FROM pg_proc",
     "SELECT oid, typname, typlen FROM pg_type",
@@ -71,7 +72,7 @@ CATALOGS = [
     "SELECT oid, rolname, rolsuper FROM pg_roles",
     "SELECT oid, datname, encoding, datlocprovider, datlocale, datcollate FROM pg_database",
     "SELECT oid, collname, collprovider FROM pg_collation",
-    "SELECT name, version, superuser, trusted FROM pg_available_extension_versions WHERE name NOT IN ('ogel', 'pg_stat_statements')",
+    f"SELECT name, version, superuser, trusted OR name = ANY (ARRAY{OWNER_EXTENSIONS}) FROM pg_available_extension_versions WHERE name NOT IN ('ogel', 'pg_stat_statements')",
     "SELECT name, context, vartype, boot_val FROM pg_settings WHERE name !~ '^ogel[.]|^accept_clients$' AND context <> 'internal'",
     "SELECT type, name FROM pg_wait_events WHERE name !~ '^Ogel'",
 ]

@@ -22,7 +22,7 @@ from harness.cluster import PG_MAJORS, RELEASE, Cluster, pg_bin, row, wait_until
 from harness.console import CONSOLE, MISSING
 from harness.imports import OWNER, PASSWORD, Source, as_role, differences, job_pid, left_out, run_import, sql
 
-SUPERUSER_OBJECTS = ["superuser_trigger", "superuser_wrapper"]
+SUPERUSER_OBJECTS = ["superuser_wrapper"]
 PASSWORDS = {"app_owner": "owner secret", "app_rw": "rw secret", "admin": "admin secret"}
 slow = pytest.mark.slow
 

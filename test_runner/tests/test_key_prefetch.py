@@ -176,3 +176,15 @@ def test_a_limit_does_not_search_an_index_by_its_second_column(connection: psyco
     (expected, serial), (results, batched) = (run_cold(connection, query, distance) for distance in (0, 64))
     assert results == expected and len(results[0]) == 4
     assert batched["pages"] < serial["pages"] + 100
+
+
+def test_a_stored_page_keeps_its_later_all_visible_mark(connection: psycopg.Connection, module_cluster: Cluster):
+    """Without the flag, a DELETE would leave the visibility map's bit set."""
+    connection.execute("CREATE EXTENSION pageinspect; CREATE TABLE marked AS SELECT generate_series(1, 9000) AS n")
+    for step in ("checkpoint", "compact?full=true"):
+        module_cluster.http("pageserver", f"{module_cluster.timeline_path()}/{step}", "POST")
+    vacuum(connection, "marked")
+    headers = "SELECT lsn, flags FROM generate_series(0, 30) block, page_header(get_raw_page('marked', block))"
+    expected = connection.execute(headers).fetchall()
+    assert {flags for _, flags in expected} == {4}
+    assert run_cold(connection, headers, 64)[0] == [expected]
