@@ -24,3 +24,4 @@ pub(crate) mod tier_review;
 pub(crate) mod tiers;
 pub mod wake;
 pub(crate) mod wake_ahead;
+pub(crate) mod wake_for_jobs;

@@ -19,12 +19,12 @@ use crate::{
     Core,
     branches::expiry::Expiry,
     computes::{
-        scheduled_jobs::WakeForJobs,
         start_missing::StartMissing,
         stop_stray::StopStray,
         suspend::{drained::SuspendDrained, idle::SuspendIdle},
         tier_review::TierReviews,
         wake_ahead::WakeAhead,
+        wake_for_jobs::WakeForJobs,
     },
     deletion::purge::Purge,
     direct_ports::publish::PublishPorts,
