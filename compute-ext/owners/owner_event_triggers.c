@@ -3,7 +3,7 @@
  * owner_event_triggers.c
  *	  Event triggers of project owners.
  *
- * An event trigger runs with the privileges of whoever fires it.  So an owner's
+ * An event trigger runs with the privileges of the current role.  So an owner's
  * trigger is skipped for privileged roles, which includes extension scripts.
  * Login triggers remain reserved for superusers: they would run in sessions
  * that the proxy shares, and a faulty one would lock the owner out.

@@ -52,7 +52,7 @@ pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current:
     let mut remove = tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?;
     for role in before {
         let inherited = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, &role.name])?;
-        // Whoever knows the password of an ordinary role must not get a superuser of the same name.
+        // The password of an ordinary role must not authenticate a superuser of the same name.
         if is_ordinary(&role)
             && inherited.as_ref().is_some_and(|one| one.privileges.as_ref().is_some_and(|has| has.superuser))
         {
