@@ -7,7 +7,7 @@ TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
 CHECKED_GOALS = $(filter test% chaos mutate-layers verify lint fix docs-reference console-types,$(MAKECMDGOALS))
-OGEL_PROFILE ?= $(if $(filter-out test-package test-compose test-railway test-upgrade,$(CHECKED_GOALS)),checked,release)
+OGEL_PROFILE ?= $(if $(filter-out test-package test-kubernetes test-compose test-railway test-upgrade,$(CHECKED_GOALS)),checked,release)
 export OGEL_PROFILE
 RELEASE := $(TARGET)/$(OGEL_PROFILE)
 OGEL := $(RELEASE)/ogel
@@ -74,7 +74,7 @@ ifneq ($(filter test-one,$(MAKECMDGOALS)),)
 $(if $(TEST),,$(error no test specified; use TEST=test_runner/tests/FILE.py::NAME))
 endif
 
-verify: lint console-check ## Check formatting, lints, licenses and security advisories
+verify: lint lint-kubernetes console-check ## Check formatting, lints, licenses and security advisories
 	test_runner/deny
 
 fix: $(CONSOLE_PACKAGES) ## Format the code, and apply automatic lint fixes
@@ -126,7 +126,7 @@ test-slow: postgres-all ext build-rust ## The tests that are marked slow, which 
 	$(PYTHON) -m pytest test_runner -m "slow and not heavy" -n $(or $(WORKERS),4) --dist worksteal $(PYTEST_ARGS)
 
 # The heavy tests in these files have their own targets.
-OWN_TARGETS = compose export extension_suites listening machines major_upgrade many_listeners older_program own_writes \
+OWN_TARGETS = apps compose debian_extensions export extension_suites listening kubernetes machines major_upgrade many_listeners older_program own_writes \
 	package publishing railway_deploy random_import random_undo restore upgrade upgrade_operation
 test-heavy: postgres-all ext build-rust ## The long cluster tests that no other target runs
 	$(PYTHON) -m pytest test_runner -m "heavy and not chaos" $(OWN_TARGETS:%=--ignore=test_runner/tests/test_%.py) $(PYTEST_ARGS)
@@ -139,6 +139,13 @@ test-upgrade: postgres ext build-rust ## Rolling upgrades from 0.3 and 0.1 under
 
 test-major-upgrade: postgres-all ext build-rust ## Upgrades from PostgreSQL 17 to 18, with a crash at each step
 	OGEL_PG_MAJOR=17 $(PYTHON) -m pytest test_runner/tests/test_major_upgrade.py test_runner/tests/test_upgrade_operation.py -m heavy -s $(PYTEST_ARGS)
+
+# Part of `verify`. The controller is a separate workspace.
+lint-kubernetes:
+	cd kubernetes/controller && $(CARGO) fmt --check && $(CARGO) clippy --locked --target-dir ../../target/kubernetes -- -D warnings
+
+test-kubernetes: build ## The Helm chart on three nodes, under load; needs root, Docker, micromamba and cgroup v1
+	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_kubernetes.py -m heavy -s -vv $(PYTEST_ARGS)
 
 test-machines: postgres-all ext build-rust ## The three-server deployment in network namespaces, with partitions and replaced servers; needs root
 	$(PYTHON) -m pytest test_runner/tests/test_machines.py -m heavy -s $(PYTEST_ARGS)
@@ -329,6 +336,7 @@ bench-local: postgres ext build-rust ## Direct ports compared with PostgreSQL's 
 bench-small-databases: postgres ext build-rust ## Commits, cold start, branch creation and idle memory, compared with 0.3, which is built once
 bench-compaction-schemes: postgres ext build-rust ## Writes, store size and cold reads of a small project, with and without levels
 bench-encryption: postgres ext build-rust ## CPU time of ingest and uncached page reads, with and without encryption at rest
+bench-tls: postgres ext build-rust ## Commits and cold scans, with and without TLS between services
 bench-failover: postgres ext build-rust ## Failover time of a killed or frozen pageserver with 200 active projects (BENCH_ARGS="--projects 1")
 bench-tenants: postgres-all ext build-rust ## Errors, latency, memory and cost of 1,000 projects over 30 minutes
 bench-wake: postgres-all ext build-rust ## Warm-up time after a suspension, with and without the list of hot pages
@@ -342,7 +350,7 @@ bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-l
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption tls failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

@@ -60,7 +60,7 @@ owner_grants.o: $(OWNER_EXTENSIONS_FILE)
 PG_CPPFLAGS = $(OGEL_DIRS:%=-I%) -I$(shell $(PG_CONFIG) --includedir) -DOWNER_EXTENSIONS='"$(OWNER_EXTENSIONS)"'
 PG_CFLAGS = -Wall -Werror
 SHLIB_LINK_INTERNAL = $(libpq)
-SHLIB_LINK = -lzstd -lpthread
+SHLIB_LINK = -lzstd -lssl -lcrypto -lpthread
 with_llvm = no
 
 PGXS := $(shell $(PG_CONFIG) --pgxs)

@@ -34,6 +34,7 @@
 
 char		ogel_page_server[MAX_ADDRESS_SIZE] = "";
 static char *page_server_setting = NULL;
+char	   *ogel_page_server_ca = NULL;
 char	   *ogel_tenant = NULL;
 char	   *ogel_timeline = NULL;
 char	   *ogel_term = NULL;
@@ -171,6 +172,10 @@ define_identity(void)
 							   "If empty at server start, all relations are stored in local files.",
 							   &page_server_setting, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY,
 							   check_page_server, assign_page_server, page_address);
+	DefineCustomStringVariable("ogel.page_server_ca",
+							   "File with the CA of the page server's certificate.", "Empty disables TLS.",
+							   &ogel_page_server_ca, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,
+							   NULL, NULL, NULL);
 	DefineCustomStringVariable("ogel.tenant",
 							   "Id of the tenant.", NULL,
 							   &ogel_tenant, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,

@@ -19,6 +19,7 @@
 #define MAX_READAHEAD		128
 
 extern char ogel_page_server[MAX_ADDRESS_SIZE]; /* as this process has read it: see page_address.c */
+extern char *ogel_page_server_ca;
 extern char *ogel_tenant;
 extern char *ogel_timeline;
 extern char *ogel_term;

@@ -28,6 +28,8 @@
  */
 #include "postgres.h"
 
+#include <openssl/err.h>
+#include <openssl/ssl.h>
 #include <sys/socket.h>
 #include <sys/uio.h>
 
@@ -40,6 +42,7 @@
 #define OUTPUT_SIZE		32768
 
 static pgsocket sock = PGINVALID_SOCKET;
+static SSL *ssl = NULL;
 static char failure[512];
 
 /* Received, but not yet part of a body.  An answer of one page fits, so it takes one system call. */
@@ -72,13 +75,37 @@ page_stream_end(void)
 	input_size = 0;
 	output_begin = output_end = 0;
 	sock = PGINVALID_SOCKET;
+	ssl = NULL;
 }
 
 void
-page_stream_begin(pgsocket connected)
+page_stream_begin(pgsocket connected, void *ssl_or_null)
 {
 	page_stream_end();
 	sock = connected;
+	ssl = ssl_or_null;
+	if (ssl != NULL)
+		SSL_set_read_ahead(ssl, 1); /* one system call per record, not two */
+}
+
+/* Reads or writes with TLS, and reports the result as recv() and send() do. */
+static ssize_t
+transfer_encrypted(bool is_write, void *bytes, int size)
+{
+	int			count;
+	int			error;
+
+	errno = 0;
+	count = is_write ? SSL_write(ssl, bytes, size) : SSL_read(ssl, bytes, size);
+	if (count > 0)
+		return count;
+	/* Unlike SSL_get_error(), this ignores errors of the client's connection. */
+	if (errno == EAGAIN || errno == EINTR)
+		return -1;
+	error = errno;
+	ERR_clear_error();
+	errno = error == 0 ? ECONNABORTED : error;
+	return -1;
 }
 
 static StreamResult
@@ -109,7 +136,9 @@ page_stream_flush(void)
 {
 	while (output_begin < output_end)
 	{
-		ssize_t		sent = send(sock, output + output_begin, output_end - output_begin, MSG_NOSIGNAL);
+		int			size = output_end - output_begin;
+		ssize_t		sent = ssl ? transfer_encrypted(true, output + output_begin, size) :
+			send(sock, output + output_begin, size, MSG_NOSIGNAL);
 
 		if (sent < 0)
 			return wait_or_end("send data to");
@@ -205,7 +234,7 @@ receive_some(void)
 	if (body != NULL)
 		iov[message.msg_iovlen++] = (struct iovec) {body + body_got, body_left};
 	iov[message.msg_iovlen++] = (struct iovec) {input + input_size, sizeof(input) - input_size};
-	got = recvmsg(sock, &message, 0);
+	got = ssl ? transfer_encrypted(false, iov[0].iov_base, iov[0].iov_len) : recvmsg(sock, &message, 0);
 	if (got < 0)
 		return wait_or_end("receive data from");
 	if (got == 0)

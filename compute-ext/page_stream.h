@@ -16,7 +16,7 @@ typedef enum StreamResult
 } StreamResult;
 
 /* From here on the socket, which does not block, is this file's. */
-extern void page_stream_begin(pgsocket connected);
+extern void page_stream_begin(pgsocket connected, void *ssl_or_null);
 
 /* What was begun is forgotten. */
 extern void page_stream_end(void);

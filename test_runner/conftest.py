@@ -151,3 +151,9 @@ def module_cluster(cluster_environment: dict[str, str]) -> Iterator[Cluster]:
     cluster = Cluster(environment=cluster_environment)
     yield cluster
     cluster.remove()
+
+
+@pytest.fixture
+def manual_rejoin(monkeypatch: pytest.MonkeyPatch) -> None:
+    """In the clusters that the test starts, an empty safekeeper stays empty."""
+    monkeypatch.setenv("OGEL_MANUAL_REJOIN", "true")

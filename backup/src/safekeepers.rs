@@ -111,7 +111,7 @@ pub struct OverHttp {
 impl OverHttp {
     fn request(&self, method: Method, address: &str, path: &str, limit: Duration) -> anyhow::Result<RequestBuilder> {
         let client = ogel_service::http_client::internal().connect_timeout(CONNECT_TIMEOUT).timeout(limit);
-        let request = client.build()?.request(method, format!("http://{address}{path}"));
+        let request = client.build()?.request(method, ogel_service::http_client::url(address, path));
         Ok(match self.token.current()? {
             Some(token) => request.bearer_auth(token),
             None => request,

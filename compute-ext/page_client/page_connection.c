@@ -5,8 +5,7 @@
  *
  * A libpq connection in COPY BOTH mode, opened at the first use and kept
  * until the process ends.  Once it is open, its socket is read and written by
- * page_stream.c: the connection is asked for without encryption, so that what
- * is on the socket is the protocol itself.  No call blocks; the waiting is
+ * page_stream.c, with libpq's TLS state if any.  No call blocks; the waiting is
  * done here, on the latch and the socket, so that a cancel gets through (see
  * interrupts.c) and the process ends with its postmaster.
  *
@@ -21,6 +20,8 @@
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
+
+#include <netdb.h>
 
 #include "guc.h"
 #include "interrupts.h"
@@ -39,6 +40,9 @@
 #include "waits.h"
 
 #define CONNECT_TIMEOUT_MS	10000
+
+/* As in libs/tls */
+#define CERTIFICATE_NAME	"services.ogelbase.internal"
 
 /* Short sessions would not repay the two further connections. */
 #define LOCAL_SOCKET_AFTER	500
@@ -182,19 +186,40 @@ deadline_in(int timeout_ms)
 	return TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
 }
 
+/* With TLS, libpq gets the certificate's name, and so cannot look up the host. */
+static bool
+resolve(const char *host, char numeric[NI_MAXHOST])
+{
+	struct addrinfo *found;
+	int			error = getaddrinfo(host, NULL, NULL, &found);
+
+	if (error == 0)
+	{
+		error = getnameinfo(found->ai_addr, found->ai_addrlen, numeric, NI_MAXHOST, NULL, 0, NI_NUMERICHOST);
+		freeaddrinfo(found);
+	}
+	if (error != 0)
+		set_failure(gai_strerror(error));
+	return error == 0;
+}
+
 /* Connects to the Unix socket with this name, or over TCP if that is NULL. */
 static bool
 establish(const char *local_socket, TimestampTz deadline)
 {
 	char		host[256];
 	char		port[8];
+	char		numeric[NI_MAXHOST] = "";
+	bool		is_tls = local_socket == NULL && ogel_page_server_ca[0] != '\0';
 	const char *const keywords[] = {"host", "hostaddr", "port", "user", "dbname",
 		"application_name", "client_encoding", "sslmode", "gssencmode",
+		"sslnegotiation", "sslrootcert", "sslcertmode",
 		"keepalives_idle", "keepalives_interval", "keepalives_count",
 	"tcp_user_timeout", "password", "options", NULL};
-	const char *const values[] = {local_socket ? local_socket : host,
-		local_socket ? "" : page_address_numeric(), port, "ogel", "ogel",
-		"ogel compute", "UTF8", "disable", "disable",
+	const char *const values[] = {local_socket ? local_socket : is_tls ? CERTIFICATE_NAME : host,
+		numeric, port, "ogel", "ogel",
+		"ogel compute", "UTF8", is_tls ? "verify-full" : "disable", "disable",
+		is_tls ? "direct" : "", ogel_page_server_ca, "disable",
 	"10", "5", "3", "30000", page_token(), "-c visible_marks=on", NULL};
 
 	if (local_socket == NULL)
@@ -209,6 +234,10 @@ establish(const char *local_socket, TimestampTz deadline)
 		set_failure("the host name has not been resolved yet");
 		return false;
 	}
+	if (local_socket == NULL)
+		strlcpy(numeric, page_address_numeric(), sizeof(numeric));
+	if (is_tls && numeric[0] == '\0' && !resolve(host, numeric))
+		return false;
 
 	ReserveExternalFD();
 	conn = PQconnectStartParams(keywords, values, false);
@@ -265,7 +294,7 @@ take_over_socket(void)
 	PQfreemem(early);
 	if (size == 0)
 	{
-		page_stream_begin(PQsocket(conn));
+		page_stream_begin(PQsocket(conn), PQsslStruct(conn, "OpenSSL"));
 		return true;
 	}
 	if (size > 0)

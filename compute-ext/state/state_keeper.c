@@ -17,6 +17,8 @@
  */
 #include "postgres.h"
 
+#include <unistd.h>
+
 #include "access/xlog.h"
 #include "aux_file.h"
 #include "file_cache.h"
@@ -34,6 +36,7 @@
 #include "replication/slot.h"
 #include "slot_state.h"
 #include "state_keeper.h"
+#include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
 #include "storage/smgr.h"
@@ -169,7 +172,13 @@ save_before_stop(uint32 wait_event)
 	unlogged_sequences_save();
 	hot_pages_log();
 	save_statistics();
-	unlogged_tables_save(alone);
+
+	/*
+	 * For the supervisor: without the file, pooled sessions end with this
+	 * server.
+	 */
+	if (unlogged_tables_save(alone))
+		(void) close(BasicOpenFile("ogel_unlogged_saved", O_CREAT | O_WRONLY));
 	/* A blocked WAL sender can prevent the shutdown checkpoint. */
 	XLogFlush(lsn_insert_position());
 }

@@ -165,7 +165,8 @@ end_replication_sessions(void)
 	}
 }
 
-void
+/* Returns false if rows may be lost. */
+bool
 unlogged_tables_save(bool is_alone)
 {
 	List	   *relations = unlogged_relations();
@@ -175,22 +176,23 @@ unlogged_tables_save(bool is_alone)
 	if (is_deleted != NULL && !*is_deleted)
 		(void) log_deletion();
 	if (limit_mb == 0 || relations == NIL)
-		return;
+		return relations == NIL;
 	if (!is_alone || total_bytes(relations) > (uint64) limit_mb << 20)
 	{
 		ereport(WARNING,
 				(errmsg("unlogged tables will be empty at the next start"),
 				 is_alone ? errdetail("They exceed \"%s\" (%d MB).", "ogel.unlogged_save_limit", limit_mb) :
 				 errdetail("A background worker has not exited, and may still change them.")));
-		return;
+		return false;
 	}
 	end_replication_sessions();
 	manifest.next_xid = ReadNextFullTransactionId().value;
 	manifest.unlogged_lsn = GetFakeLSNForUnloggedRel();
 	memcpy(manifest.timeline, ogel_timeline, sizeof(manifest.timeline));
 	if ((manifest.nparts = unlogged_archive_write(relations)) == 0)
-		return;
+		return true;
 	aux_files_begin(&record);
 	aux_files_put_raw(&record, MANIFEST_PATH, (char *) &manifest, sizeof(manifest));
 	aux_files_log(&record);
+	return true;
 }

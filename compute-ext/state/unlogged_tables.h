@@ -12,6 +12,6 @@ extern void unlogged_tables_define(void);
 extern void unlogged_tables_shmem_init(void);
 
 /* Does nothing but warn unless all sessions and workers have ended. */
-extern void unlogged_tables_save(bool is_alone);
+extern bool unlogged_tables_save(bool is_alone);
 
 #endif							/* OGEL_UNLOGGED_TABLES_H */

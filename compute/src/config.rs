@@ -23,6 +23,9 @@ use crate::{
 /// Variable in which a host gives a compute what the proxies know, too. Without a flag, because others see those.
 pub const TICKET_SECRET: &str = "OGEL_TICKET_SECRET";
 
+/// A variable that the host sets if it deletes the data directory after the stop, so that no restart waits for that.
+pub const HOST_DELETES_DIRECTORY: &str = "OGEL_HOST_DELETES_DIRECTORY";
+
 /// Runs PostgreSQL for one branch until it is stopped, fenced off by a newer compute of the branch, or fails.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "compute run", version, after_help = exit_code::HELP)]

@@ -21,3 +21,6 @@ pub const HELP: &str = "Exit codes:
   41  fenced: a newer compute of this branch has taken over; do not restart this one automatically
 
 Environment variables are named in square brackets; a TOML file given by --config has the flags' names as keys.";
+
+/// An empty file in the data directory: the quorum has the shutdown checkpoint, and all unlogged rows.
+pub const CLEAN_STOP_FILE: &str = "clean-stop";

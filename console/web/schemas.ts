@@ -331,6 +331,7 @@ export interface components {
             reason_code?: components["schemas"]["ComputeReason"];
             since: string;
             sleeps_after_s?: number;
+            stop_warning?: string;
             trouble?: components["schemas"]["Trouble"];
         }[];
         HistoryError: {

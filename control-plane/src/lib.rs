@@ -34,6 +34,7 @@ use ogel_service::{
     DataFolder, Shutdown,
     config::parse_or_exit,
     freed_memory,
+    handover::rollout_route,
     health::Job,
     http::{Readiness, base_routes, serve, version_route},
     listen,
@@ -163,6 +164,7 @@ async fn work(
         .wrap(|router| router.layer(from_fn_with_state(parts.gauges.clone(), gauges::read_before)))
         .wrap(|router| router.layer(from_fn_with_state(health, health::metrics::refresh_before)))
         .merge(standby.map_or_else(version_route, Standby::status_route))
+        .merge(rollout_route(|| Ok(())))
         .merge(api::open_routes(parts.clone()));
     let routes = base
         .merge(api::routes(parts.clone()))
@@ -174,6 +176,8 @@ async fn work(
     };
     let served = serve(listener, routes, shutdown.clone());
     let server = shutdown.spawn_lasting(Job::continuous("http"), async { served.await.expect("the port is served") });
+    let pauses = parts.pauses.clone();
+    shutdown.hand_over_first(async move { pauses.finish_restarts().await });
     let settled = Arc::new(Notify::new());
     let jobs = jobs::spawn(&parts, platform, settled.clone(), &shutdown);
     // Whoever waits for this finds the databases awake that were. Requests are answered before.

@@ -41,11 +41,17 @@ struct Host {
     available_bytes: u64,
     /// The host has said what it runs, since we began to ask.
     has_told: bool,
+    /// It is shutting down, and gets no further computes.
+    is_leaving: bool,
     /// The major versions of PostgreSQL that the host has; none before it has said so.
     pg_versions: Vec<u32>,
 }
 
 impl Host {
+    fn accepts(&self) -> bool {
+        self.state == State::Answers && !self.is_leaving
+    }
+
     /// A host that has not said what it has may have anything: its own refusal says more than ours.
     fn may_have(&self, pg_version: u32) -> bool {
         self.pg_versions.is_empty() || self.pg_versions.contains(&pg_version)
@@ -70,8 +76,13 @@ pub struct Placement {
 impl Placement {
     /// There is a host at this address. Nothing is known of it until it answers.
     pub fn add(&mut self, host: &str, now: Duration) {
-        let unknown =
-            Host { state: State::SilentSince(now), available_bytes: 0, has_told: false, pg_versions: Vec::new() };
+        let unknown = Host {
+            state: State::SilentSince(now),
+            available_bytes: 0,
+            has_told: false,
+            is_leaving: false,
+            pg_versions: Vec::new(),
+        };
         self.hosts.entry(host.to_owned()).or_insert(unknown);
     }
 
@@ -104,9 +115,34 @@ impl Placement {
             }
         }
         let pg_versions = self.pg_versions(host).to_vec();
-        self.hosts
-            .insert(host.to_owned(), Host { state: State::Answers, available_bytes, has_told: true, pg_versions });
+        self.hosts.insert(
+            host.to_owned(),
+            Host { state: State::Answers, available_bytes, has_told: true, is_leaving: false, pg_versions },
+        );
         strays
+    }
+
+    /// The host's last answer has said that it is shutting down.
+    pub fn note_leaving(&mut self, host: &str) {
+        self.hosts.get_mut(host).into_iter().for_each(|host| host.is_leaving = true);
+    }
+
+    /// Whether another host can run all that this one can. `None` unless this one answers.
+    pub fn has_successor(&self, host: &str) -> Option<bool> {
+        let own = self.hosts.get(host).filter(|own| own.state == State::Answers)?;
+        let fits = |other: &Host| other.accepts() && own.pg_versions.iter().all(|version| other.may_have(*version));
+        Some(self.hosts.iter().any(|(address, other)| address != host && fits(other)))
+    }
+
+    /// Whether a compute's host is shutting down, and has a successor.
+    pub fn should_move(&self, compute: &str) -> bool {
+        let leaving = self.place(compute).filter(|host| self.hosts.get(*host).is_some_and(|host| host.is_leaving));
+        leaving.and_then(|host| self.has_successor(host)) == Some(true)
+    }
+
+    /// Where a compute runs, if that host answers.
+    pub fn responsive_place(&self, compute: &str) -> Option<&str> {
+        self.place(compute).filter(|host| self.hosts.get(*host).is_some_and(|host| host.state == State::Answers))
     }
 
     /// A host says which major versions of PostgreSQL it has.
@@ -138,6 +174,12 @@ impl Placement {
         self.health(host, now) == Some(Health::Lost)
     }
 
+    /// `None` unless the host is silent, and not lost yet.
+    pub fn time_until_lost(&self, host: &str, now: Duration) -> Option<Duration> {
+        let State::SilentSince(since) = self.hosts.get(host)?.state else { return None };
+        (since + LOST_AFTER).checked_sub(now)
+    }
+
     /// A host was asked and has not answered.
     pub fn note_silent(&mut self, host: &str, now: Duration) {
         if let Some(host) = self.hosts.get_mut(host).filter(|host| host.state == State::Answers) {
@@ -153,8 +195,8 @@ impl Placement {
 
     /// Hosts that will hardly come back.
     pub fn gone(&self, now: Duration) -> Vec<String> {
-        let is_gone =
-            |host: &Host| matches!(host.state, State::SilentSince(since) if now.saturating_sub(since) >= GONE_AFTER);
+        let patience = |host: &Host| if host.is_leaving { LOST_AFTER } else { GONE_AFTER };
+        let is_gone = |host: &Host| matches!(host.state, State::SilentSince(since) if now.saturating_sub(since) >= patience(host));
         self.hosts.iter().filter(|(_, host)| is_gone(host)).map(|(address, _)| address.clone()).collect()
     }
 
@@ -195,12 +237,11 @@ impl Placement {
     fn choose_among(&self, compute: &str, now: Duration, fits: impl Fn(&Host) -> bool) -> Option<String> {
         let is_fit = |address: &&str| self.hosts.get(*address).is_none_or(&fits);
         let own = self.place(compute).filter(|place| self.health(place, now) != Some(Health::Lost)).filter(is_fit);
-        let answering = self.hosts.iter().filter(|(_, host)| host.state == State::Answers && fits(host));
+        let answering = self.hosts.iter().filter(|(_, host)| host.accepts() && fits(host));
         let roomiest = || answering.max_by_key(|(_, host)| host.available_bytes).map(|(address, _)| address.as_str());
         // A single host is asked whatever is known of it: its own answer says more than ours.
         let only = || self.hosts.keys().next().filter(|_| self.hosts.len() == 1).map(String::as_str).filter(is_fit);
-        let has_room =
-            |host: &Host| host.state == State::Answers && host.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES;
+        let has_room = |host: &Host| host.accepts() && host.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES;
         let cached = self.caches.get(compute).map(|place| place.host.as_str()).filter(is_fit);
         let cached = cached.filter(|address| self.hosts.get(*address).is_some_and(has_room));
         own.or(cached).or_else(roomiest).or_else(only).map(str::to_owned)

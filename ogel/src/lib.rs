@@ -5,6 +5,7 @@
 
 mod client;
 mod cluster;
+mod cluster_ca;
 mod command_line;
 mod commands;
 mod daemon;

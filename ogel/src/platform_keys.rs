@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! storage/        keys.pub, safekeeper.token, pageserver.token
-//! control-plane/  key (signs the computes' tokens), admin.token, api.key, host.key, proxy.key
+//! control-plane/  key (signs the computes' tokens), admin.token, api.key, host.key, proxy.key, passwords.key
 //! computes/       keys.pub, api.key (the same as host.key)
 //! proxy/          api.key (the same as proxy.key)
 //! ```
@@ -17,6 +17,8 @@ use anyhow::Context;
 use ogel_service::auth::{Claims, Scope, SigningKey, new_api_key, sign};
 
 use crate::tokens::{CLUSTER_DAYS, in_days, write_secret};
+
+const PASSWORDS_KEY: &str = "control-plane/passwords.key";
 
 const COMPUTES: &str = "computes";
 /// Where each API key lies beside the control plane, and where with those who show it.
@@ -40,6 +42,12 @@ pub fn make(folder: &Path, owner: Option<u32>) -> anyhow::Result<Vec<PathBuf>> {
         }
         keys.write("storage/keys.pub", &public)?;
         keys.write("computes/keys.pub", &public)?;
+        // Only for a new cluster: an existing control plane may keep its own elsewhere.
+        if !folder.join(PASSWORDS_KEY).exists() && !folder.join("control-plane/api.key").exists() {
+            let mut secret = [0; 32];
+            getrandom::fill(&mut secret).map_err(anyhow::Error::msg)?;
+            keys.write(PASSWORDS_KEY, &secret)?;
+        }
         // Last: with it, all of this counts as made.
         keys.write("control-plane/key", &private)?;
     }
@@ -72,11 +80,11 @@ struct Keys<'a> {
 }
 
 impl Keys<'_> {
-    fn write(&mut self, file: &str, text: &str) -> anyhow::Result<()> {
+    fn write(&mut self, file: &str, secret: &impl AsRef<[u8]>) -> anyhow::Result<()> {
         let path = self.folder.join(file);
         let parent = path.parent().unwrap_or(self.folder);
         fs::create_dir_all(parent).with_context(|| format!("could not create {}", parent.display()))?;
-        write_secret(&path, text)?;
+        write_secret(&path, secret)?;
         if let Some(owner) = self.owner.filter(|_| !file.starts_with(COMPUTES)) {
             for path in [parent, &path] {
                 chown(path, Some(owner), None).with_context(|| {

@@ -61,6 +61,6 @@ pub fn in_days(days: u64) -> anyhow::Result<u64> {
 }
 
 /// Writes what only its owner may read.
-pub fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    durable_file::replace_secret(path, text.as_bytes()).with_context(|| format!("could not write {}", path.display()))
+pub fn write_secret(path: &Path, secret: &(impl AsRef<[u8]> + ?Sized)) -> anyhow::Result<()> {
+    durable_file::replace_secret(path, secret.as_ref()).with_context(|| format!("could not write {}", path.display()))
 }

@@ -45,7 +45,8 @@ use ogel_ids::{FolderId, NodeId, TenantId, TimelineId};
 use ogel_object_store::ObjectStore;
 use ogel_pgwire::Endpoint;
 use ogel_service::{
-    Background, DataFolder, Inflow, KeyedLock, Shutdown, StepBack, auth::Verifier, durable_file, health::Job,
+    Background, DataFolder, Inflow, KeyedLock, Shutdown, StepBack, auth::Verifier, durable_file, handover::Handover,
+    health::Job,
 };
 use parking_lot::RwLock;
 use tokio::{sync::Mutex, task::JoinSet};
@@ -96,6 +97,8 @@ type TableSlot = TimelineSlot<Arc<Timeline>>;
 
 /// A running pageserver.
 pub struct Pageserver {
+    /// Delays the shutdown until the tenants have moved.
+    pub handover: Handover,
     pub node_id: NodeId,
     /// Who is let in.
     pub verifier: Verifier,
@@ -220,6 +223,7 @@ impl Pageserver {
                 shutdown,
                 folder,
                 folder_id,
+                handover: Handover::default(),
                 advertised_host: config.advertise.clone(),
                 pg_port: config.pg_port()?,
                 environment,

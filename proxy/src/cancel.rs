@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::login::random;
+use crate::{login::random, server_stream::ServerStream};
 
 const CANCEL: u32 = 80_877_102;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ impl Cancels {
 /// Has a server cancel the query of the session with this key.
 pub async fn cancel(address: &str, key: &[u8]) {
     let told = timeout(TIMEOUT, async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = ServerStream::secure(TcpStream::connect(address).await?, address).await?;
         let mut packet = BytesMut::new();
         put_untagged(&mut packet, |body| {
             body.put_u32(CANCEL);

@@ -67,26 +67,13 @@ type Wake = Shared<BoxFuture<'static, Result<Awake, Missing>>>;
 
 /// Requests to the control plane.
 struct Asker {
-    key: TokenSource,
     planes: ControlPlanes,
-    http: Mutex<Arc<Http>>,
+    http: Http,
 }
 
 impl Asker {
     async fn ask<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, Missing> {
-        let post = |http: Arc<Http>| self.planes.ask(move |plane| async move { http.post(&plane, path, body).await });
-        let http = self.http.lock().clone();
-        let answer = post(http).await;
-        let answer = match answer {
-            // The key was exchanged since it was read.
-            Err(error) if error.status == StatusCode::UNAUTHORIZED => {
-                let fresh = Http::new(&self.key).map_err(|error| Missing::NotNow(format!("{error:#}")))?;
-                let http = Arc::new(fresh);
-                *self.http.lock() = http.clone();
-                post(http).await
-            }
-            answer => answer,
-        };
+        let answer = self.planes.ask(|plane| async move { self.http.post(&plane, path, body).await }).await;
         match &answer {
             Err(error) if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&error.status) => {
                 API_KEY.fail("", &error.error);
@@ -109,9 +96,9 @@ pub struct Directory {
 
 impl Directory {
     /// At the active one of these addresses, where this key is shown.
-    pub fn new(key: TokenSource, addresses: &[String]) -> anyhow::Result<Self> {
-        let http = Mutex::new(Arc::new(Http::new(&key)?));
-        let asker = Arc::new(Asker { key, planes: ControlPlanes::follow(addresses)?, http });
+    pub fn new(key: &TokenSource, addresses: &[String]) -> anyhow::Result<Self> {
+        let http = Http::new(key)?;
+        let asker = Arc::new(Asker { planes: ControlPlanes::follow(addresses)?, http });
         // For each part: an answer may last as long as somebody looks at the past.
         let http = ogel_service::http_client::internal().read_timeout(REQUEST_TIMEOUT).build()?;
         Ok(Self { asker, http, known: Cache::new(REMEMBERED), waking: Arc::default() })
@@ -119,7 +106,7 @@ impl Directory {
 
     /// Reports to [`CONNECTION`] for ever. Other requests are too rare, or wait too long for their responses.
     pub async fn probe(&self) {
-        let http = &self.asker.http.lock().within(PATIENCE);
+        let http = &self.asker.http.within(PATIENCE);
         loop {
             let request = |plane: String| async move { http.get_text(&plane, "/healthz", &[]).await };
             let result = self.asker.planes.ask(request).await;
@@ -172,8 +159,9 @@ impl Directory {
         body: Bytes,
     ) -> Result<reqwest::Response, ApiError> {
         headers.insert(THROUGH, HeaderValue::from_static("proxy"));
-        let request = |plane| async move {
-            let request = self.http.request(method, format!("http://{plane}{path}")).headers(headers).body(body);
+        let request = |plane: String| async move {
+            let request =
+                self.http.request(method, ogel_service::http_client::url(&plane, path)).headers(headers).body(body);
             request.send().await.map_err(|error| ApiError::unavailable(error.without_url(), "try again"))
         };
         self.asker.planes.ask(request).await

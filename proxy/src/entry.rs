@@ -58,7 +58,9 @@ pub async fn attend(proxy: &Proxy, mut client: Client, peer: SocketAddr, strange
     let entry = proxy.seen.enter(&identity.target.endpoint, &identity.key, peer);
     let mut session =
         Session { proxy, seen: &entry.seen, stream, takes_long_key: request.minor >= NEWEST_MINOR, identity };
-    let served = match changes::is_for_replication(&session.identity.key) {
+    let is_replication = changes::is_for_replication(&session.identity.key);
+    let _delays_the_exit = (!is_replication).then(|| proxy.closing.join());
+    let served = match is_replication {
         true => Box::pin(changes::serve(&mut session)).await,
         false => session.run().await,
     };

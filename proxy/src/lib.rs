@@ -21,6 +21,7 @@
 //! - [`identity`]: how a client gets a server.
 //! - [`wake`]: has a sleeping database woken for a client.
 //! - [`pauses`]: clients wait between two transactions while their database is upgraded.
+//! - [`closing`]: ends sessions between transactions at shutdown.
 //! - [`vanished`]: nobody waits for a machine that is lost.
 //! - [`notices`]: what the proxy itself tells clients.
 //! - [`relay`], [`conversation`]: bytes both ways, and what they mean.
@@ -46,6 +47,7 @@ mod cancel;
 mod certificate;
 mod changes;
 mod clients;
+mod closing;
 mod config;
 mod connection;
 mod conversation;
@@ -66,6 +68,7 @@ mod port;
 mod proxy_header;
 mod relay;
 mod server;
+mod server_stream;
 mod session;
 mod shared;
 mod slot;
@@ -161,10 +164,10 @@ async fn run(config: Config) -> anyhow::Result<()> {
             tidier.metrics.waiting.set(i64::try_from(waiting).unwrap_or_default());
         }
     });
-    let (all, stop) = (places.clone(), shutdown.clone());
+    let (acceptor, all, stop) = (proxy.clone(), places.clone(), shutdown.clone());
     let accepting = shutdown.spawn_lasting(Job::continuous("accept"), async move {
         tokio::select! {
-            () = accept(sql, proxy, all) => {}
+            () = accept(sql, acceptor, all) => {}
             () = stop.wait() => {} // the port is free then
         }
     });
@@ -176,11 +179,14 @@ async fn run(config: Config) -> anyhow::Result<()> {
     accepting.await?;
     drop(held); // a new one can take over
     let clients = sessions.saturating_sub(places.available_permits() as u64);
+    let drain = Duration::from_secs(config.drain_s);
+    let grace = if drain.is_zero() { closing::GRACE } else { closing::GRACE.min(drain / 4) };
     if config.drain_s > 0 && clients > 0 {
         tracing::info!(clients, config.drain_s, "waiting for clients to disconnect before shutdown");
         let all = u32::try_from(sessions)?;
-        let _whoever_is_left_is_cut = timeout(Duration::from_secs(config.drain_s), places.acquire_many(all)).await;
+        let _whoever_is_left_is_cut = timeout(drain - grace, places.acquire_many(all)).await;
     }
+    proxy.closing.close(grace, || proxy.pools.wake_holders()).await;
     shutdown.result()
 }
 

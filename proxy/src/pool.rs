@@ -569,6 +569,13 @@ impl Pools {
         pools.iter().flat_map(|(name, pool)| pool.shown().into_iter().map(|one| (name.clone(), one))).collect()
     }
 
+    /// Notifies every client that has a server.
+    pub fn wake_holders(&self) {
+        for pool in self.all.lock().values() {
+            pool.state.lock().holders.iter().filter_map(Weak::upgrade).for_each(|holder| holder.wanted.notify_one());
+        }
+    }
+
     /// How many servers there are, and how many clients wait for one.
     pub fn count(&self) -> (usize, usize) {
         let all = self.all.lock();

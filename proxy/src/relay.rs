@@ -8,23 +8,21 @@ use std::{
 };
 
 use bytes::BytesMut;
-use ogel_pgwire::{ALWAYS_TAKEN_BYTES, must_acknowledge};
+use ogel_pgwire::ALWAYS_TAKEN_BYTES;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split},
-    net::{
-        TcpStream,
-        tcp::{ReadHalf, WriteHalf},
-    },
     sync::Notify,
     time::{Instant, sleep_until, timeout_at},
 };
 
 use crate::{
     activity::Mark,
+    closing::{Closing, Stage},
     conversation::{Conversation, Passed},
     greeting::Stream,
     pool::{Holder, Pool},
+    server_stream::ServerStream,
 };
 
 /// The buffer of each direction: at first, and once a read has filled it.
@@ -45,11 +43,14 @@ pub enum End {
     Idle,
     /// Nothing but `LISTEN` binds the client to the server, and it does nothing, or somebody else needs the server.
     Listens,
+    /// The proxy is shutting down.
+    Closing,
 }
 
 /// Who may need the server.
 pub struct Others<'a> {
     pub pool: &'a Pool,
+    pub closing: &'a Closing,
     /// What the pool sees of this client.
     pub holder: &'a Holder,
     /// A client that does nothing for so long needs none.
@@ -87,7 +88,7 @@ struct Relay<'a> {
 
 /// The direction to the server.
 struct Upstream<'a> {
-    stream: WriteHalf<'a>,
+    stream: &'a ServerStream,
     /// Bytes that the server may not have read yet.
     unread: usize,
     /// Whether the server's machine has to acknowledge the unread bytes in time; not decided at first.
@@ -100,7 +101,7 @@ impl Upstream<'_> {
         self.unread += bytes;
         let is_pressed = Some(self.unread <= ALWAYS_TAKEN_BYTES);
         if self.is_pressed != is_pressed {
-            must_acknowledge(self.stream.as_ref(), is_pressed == Some(true))?;
+            self.stream.must_acknowledge(is_pressed == Some(true))?;
             self.is_pressed = is_pressed;
         }
         Ok(())
@@ -111,7 +112,7 @@ impl Upstream<'_> {
 /// lost.
 pub async fn pass(
     client: &mut Stream,
-    server: &mut TcpStream,
+    server: &mut ServerStream,
     talk: &Mutex<Conversation>,
     first: Vec<u8>,
     others: Others<'_>,
@@ -135,7 +136,7 @@ pub async fn pass(
         return Ok(end);
     }
     let (client_reads, client_writes) = split(client);
-    let (server_reads, server_writes) = server.split();
+    let (server_reads, server_writes) = (&*server, &*server);
     let mut upstream = Upstream { stream: server_writes, unread: 0, is_pressed: None };
     let mut down = pin!(relay.down(server_reads, client_writes));
     tokio::select! {
@@ -224,7 +225,7 @@ impl Relay<'_> {
     }
 
     /// Passes bytes from the server to the client, until the server has gone or is not needed any more.
-    async fn down(&self, mut server: ReadHalf<'_>, mut client: impl AsyncWrite + Unpin) -> io::Result<End> {
+    async fn down(&self, mut server: &ServerStream, mut client: impl AsyncWrite + Unpin) -> io::Result<End> {
         let mut bytes = vec![0; BUFFER_BYTES];
         loop {
             // A server whose machine has vanished ends with an error, after a while.
@@ -262,7 +263,7 @@ impl Relay<'_> {
     }
 
     /// What the server says next; none when a client that only listens has had it for long enough.
-    async fn read_while_listening(&self, server: &mut ReadHalf<'_>, bytes: &mut [u8]) -> Option<io::Result<usize>> {
+    async fn read_while_listening(&self, server: &mut &ServerStream, bytes: &mut [u8]) -> Option<io::Result<usize>> {
         loop {
             let Some(until) = self.listens_until() else {
                 self.listens.store(false, Ordering::Relaxed);
@@ -316,6 +317,7 @@ impl Relay<'_> {
         let talk = self.talk.lock();
         match (talk.is_free(), talk.has_left()) {
             _ if self.under_way.load(Ordering::Relaxed) > 0 => None,
+            (_, false) if self.must_close(&talk) => Some(End::Closing),
             (true, _) if !talk.farewell().is_empty() => Some(End::Idle),
             (true, has_left) if has_left || self.others.pool.is_wanted(talk.may_miss()) => Some(End::Free),
             (true, _) if self.others.is_brief && !talk.may_miss() => Some(End::Free),
@@ -340,10 +342,19 @@ impl Relay<'_> {
         }
     }
 
+    fn must_close(&self, talk: &Conversation) -> bool {
+        match self.others.closing.stage() {
+            Stage::Open => false,
+            Stage::BetweenTransactions => talk.is_idle(),
+            Stage::Now => talk.is_between_messages(),
+        }
+    }
+
     /// How the relay can end now, if at all: as `when_free` for a client that nothing binds.
     fn possible_end(&self, when_free: End) -> Option<End> {
         let talk = self.talk.lock();
         match self.under_way.load(Ordering::Relaxed) {
+            0 if self.must_close(&talk) => Some(End::Closing),
             0 if talk.is_free() => Some(when_free),
             0 if talk.only_listens() => Some(End::Listens),
             _ => None,

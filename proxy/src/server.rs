@@ -23,6 +23,7 @@ use crate::{
     key::Key,
     login::random,
     own_writes::Progress,
+    server_stream::ServerStream,
     slot::Slot,
 };
 
@@ -44,10 +45,12 @@ const REPORTS: (&str, &str) = ("ogel.reports_session", "on");
 /// A server that waits for a client's next query.
 pub struct Server {
     /// The connection, behind the login.
-    pub stream: TcpStream,
+    pub stream: ServerStream,
     pub address: String,
     /// The timeline that the server serves, if that is known.
     pub timeline: Option<ogel_ids::TimelineId>,
+    /// As in [`Awake`].
+    pub last_loss: Option<jiff::Timestamp>,
     /// How far a replica has replayed.
     pub replayed: Progress,
     pub welcome: Arc<Welcome>,
@@ -66,7 +69,7 @@ impl Server {
     pub fn end(self) -> Slot {
         let mut out = BytesMut::new();
         put_message(&mut out, b'X', |_| {});
-        let _it_ends_with_its_connection = self.stream.try_write(&out);
+        self.stream.close_with(&out);
         self.slot
     }
 
@@ -84,7 +87,7 @@ impl Server {
 
     /// Whether it has not gone, as far as that is known, and says nothing unasked.
     pub fn is_alive(&self) -> bool {
-        matches!(self.stream.try_read(&mut [0]), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
+        self.stream.is_quiet()
     }
 }
 
@@ -169,6 +172,7 @@ pub async fn open(
         stream,
         address,
         timeline: place.timeline,
+        last_loss: place.last_loss,
         replayed: Progress::default(),
         welcome,
         key,
@@ -180,19 +184,18 @@ pub async fn open(
 }
 
 /// Connects to a compute; to a door, `from` that address of this machine.
-pub async fn connect(place: &Awake, from: Ipv4Addr) -> Result<TcpStream, Refusal> {
+pub async fn connect(place: &Awake, from: Ipv4Addr) -> Result<ServerStream, Refusal> {
     let connected = async {
         if !place.is_door {
-            return TcpStream::connect(&place.address).await;
+            return ServerStream::secure(TcpStream::connect(&place.address).await?, &place.address).await;
         }
         let socket = TcpSocket::new_v4()?;
         socket.bind((from, 0).into())?;
-        socket.connect(place.address.parse().map_err(io::Error::other)?).await
+        let tcp = socket.connect(place.address.parse().map_err(io::Error::other)?).await?;
+        prepare_upstream(&tcp).map(|()| tcp.into())
     };
     let connected = timeout(CONNECT_TIMEOUT, connected).await;
-    let stream = connected.map_err(|_| WireError::TimedOut("connecting to the database"))??;
-    prepare_upstream(&stream)?;
-    Ok(stream)
+    Ok(connected.map_err(|_| WireError::TimedOut("connecting to the database"))??)
 }
 
 async fn log_in_at(
@@ -200,7 +203,7 @@ async fn log_in_at(
     parameters: &BTreeMap<String, String>,
     keys: &Keys,
     ticket: Option<&Ticket>,
-) -> Result<(TcpStream, Welcome), Refusal> {
+) -> Result<(ServerStream, Welcome), Refusal> {
     let mut stream = connect(place, ASKED_FROM).await?;
     let mut out = BytesMut::new();
     put_untagged(&mut out, |body| {
@@ -229,7 +232,7 @@ async fn log_in_at(
 }
 
 /// The server's next message, unless that is an error.
-pub async fn next(stream: &mut TcpStream) -> Result<Frame, Refusal> {
+pub async fn next(stream: &mut ServerStream) -> Result<Frame, Refusal> {
     let frame = read_message(stream, LONGEST_MESSAGE).await?.ok_or(WireError::Closed)?;
     if frame.tag != b'E' {
         return Ok(frame);
@@ -242,8 +245,8 @@ pub async fn next(stream: &mut TcpStream) -> Result<Frame, Refusal> {
 }
 
 /// Proves to have these keys, and has the server prove the same.
-pub async fn log_in(stream: &mut TcpStream, keys: &Keys) -> Result<(), Refusal> {
-    let login = Login::new(keys, hex::encode(random::<16>()));
+pub async fn log_in(stream: &mut ServerStream, keys: &Keys) -> Result<(), Refusal> {
+    let login = Login::new(keys, hex::encode(random::<16>())).bound_to(stream.channel_binding()?);
     let (mut expected, mut is_proven) = (None, false);
     let strange = |during| Refusal::from(WireError::Malformed(during));
     loop {
@@ -275,7 +278,7 @@ pub async fn log_in(stream: &mut TcpStream, keys: &Keys) -> Result<(), Refusal> 
     }
 }
 
-async fn welcome(stream: &mut TcpStream) -> Result<Welcome, Refusal> {
+async fn welcome(stream: &mut ServerStream) -> Result<Welcome, Refusal> {
     let [head, notices, tail] = [(); 3].map(|()| BytesMut::new());
     let (key, defaults) = (Bytes::new(), Defaults::default());
     let mut welcome =
@@ -318,7 +321,7 @@ impl Server {
     /// One that is said to be there, and its other end.
     pub async fn at(address: &str, key: Arc<Key>, slot: Slot) -> (Self, TcpStream) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected").into();
         let (compute, _) = listener.accept().await.expect("connected");
         let [head, notices, tail] = [(); 3].map(|()| BytesMut::new());
         let (bytes, defaults) = (Bytes::new(), Defaults::default());
@@ -331,6 +334,7 @@ impl Server {
                 stream,
                 address,
                 timeline: None,
+                last_loss: None,
                 replayed: Progress::default(),
                 welcome,
                 key,
@@ -366,7 +370,7 @@ mod tests {
             stream.write_all_buf(&mut out).await.expect("written");
         };
         let (parameters, place) =
-            (BTreeMap::new(), Awake { address, timeline: None, ticket_secret: None, is_door: false });
+            (BTreeMap::new(), Awake { address, timeline: None, last_loss: None, ticket_secret: None, is_door: false });
         let password = Verifier::of("x", b"salt").keys_of("x").expect("the same password");
         let ticket = Ticket::parse(b"7.0.signature\0").expect("a ticket");
         let secret = ticket.keys(&TicketSecret("secret".into()));
@@ -382,14 +386,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");
         let (stream, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-        let (mut stream, (mut server, _)) = (stream.expect("connected"), accepted.expect("a client"));
+        let (stream, (mut server, _)) = (stream.expect("connected"), accepted.expect("a client"));
         let mut out = BytesMut::new();
         for (tag, body) in [(b'S', &b"TimeZone\0UTC\0"[..]), (b'K', b"12345678"), (b'N', b"Mwelcome\0\0"), (b'Z', b"I")]
         {
             put_message(&mut out, tag, |message| message.put_slice(body));
         }
         server.write_all_buf(&mut out).await.expect("written");
-        let Ok(Welcome { head, notices, tail, .. }) = welcome(&mut stream).await else { panic!("it is whole") };
+        let Ok(Welcome { head, notices, tail, .. }) = welcome(&mut stream.into()).await else { panic!("it is whole") };
         assert_eq!([head[0], notices[0], tail[0]], *b"SNZ");
         assert_eq!(tail.len(), 6);
     }

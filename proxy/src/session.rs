@@ -19,6 +19,7 @@ use crate::{
     activity::Mark,
     cancel::Key as CancelKey,
     clients::Seen,
+    closing,
     conversation::{Conversation, Refusing},
     greeting::Stream,
     identity::Identity,
@@ -67,6 +68,7 @@ struct Kept<'a> {
     said: Vec<u8>,
     /// The client was greeted without a server, and has had none since.
     is_new: bool,
+    has_had_server: bool,
     /// The `server_version` that the client was told last, as in [`Welcome`].
     version: Bytes,
 }
@@ -112,7 +114,10 @@ impl<'a> Session<'a> {
         let talk = Conversation::new(welcome.reports, welcome.process()).greeted(&welcome.head);
         let talk = Mutex::new(talk.begun_with(welcome.defaults.clone()).named(name).beside(pool.taken()));
         let (is_new, version) = (server.is_none(), welcome.version.clone());
-        Ok((server, Kept { talk, mark, cancel_key, listener: None, said: Vec::new(), is_new, version }))
+        Ok((
+            server,
+            Kept { talk, mark, cancel_key, listener: None, said: Vec::new(), is_new, has_had_server: false, version },
+        ))
     }
 
     /// Waits without a server until the client has said something that needs one, unless it has already.
@@ -120,7 +125,12 @@ impl<'a> Session<'a> {
         loop {
             if kept.said.is_empty() {
                 self.proxy.metrics.parked.inc();
-                let spoken = self.until_spoken(kept).await;
+                let proxy = self.proxy;
+                let spoken = tokio::select! {
+                    biased;
+                    spoken = self.until_spoken(kept) => spoken,
+                    () = proxy.closing.until_begun() => Err(closing::farewell().into()),
+                };
                 self.proxy.metrics.parked.dec();
                 spoken?;
             }
@@ -161,7 +171,12 @@ impl<'a> Session<'a> {
     ) -> Result<Client, Failure> {
         match self.move_to_server(server, pool, kept).await? {
             Ok(server) => {
-                kept.is_new = false;
+                let known_loss = &mut self.identity.target.last_loss;
+                if kept.has_had_server && server.last_loss > *known_loss {
+                    return Err(restarted_with_loss().into());
+                }
+                *known_loss = server.last_loss.max(*known_loss);
+                (kept.is_new, kept.has_had_server) = (false, true);
                 self.tell_version(&server.welcome, &mut kept.version).await?;
                 self.relay(server, pool, kept).await
             }
@@ -205,13 +220,17 @@ impl<'a> Session<'a> {
         self.seen.is_active.store(true, Ordering::Relaxed);
         let (mut retry_at, mut pause) = (None, LISTEN_AGAIN_PAUSES.min);
         let end = loop {
-            let others = Others { pool, holder: &holder, idle_after, mark, retry_at, is_brief };
+            let others =
+                Others { closing: &self.proxy.closing, pool, holder: &holder, idle_after, mark, retry_at, is_brief };
             let endpoint = &self.identity.target.endpoint;
             let end = tokio::select! {
                 biased;
                 end = relay::pass(&mut self.stream, &mut server.stream, talk, mem::take(said), others) => end?,
                 lost = vanished::until_replaced(self.proxy, pool, endpoint, &server.address) => return Err(lost.into()),
             };
+            if end == End::Closing {
+                return Err(closing::farewell().into());
+            }
             if end != End::Listens {
                 if listener.take().is_some() {
                     talk.lock().keep_channels(0);
@@ -351,6 +370,11 @@ impl<'a> Session<'a> {
         said.truncate(count);
         Ok(())
     }
+}
+
+fn restarted_with_loss() -> ServerMessage {
+    ServerMessage::fatal(sqlstate::ADMIN_SHUTDOWN, "terminating connection because the compute was restarted")
+        .with_detail("Its shutdown was not clean, or its unlogged tables were emptied.")
 }
 
 fn lost(why: &str) -> ServerMessage {

@@ -18,6 +18,7 @@ use crate::{
     cancel::Cancels,
     certificate::Certificates,
     clients::Clients,
+    closing::Closing,
     config::Config,
     directory::{Directory, Missing},
     listeners::Feeds,
@@ -48,6 +49,7 @@ pub struct Proxy {
     /// Which computes are awake.
     pub states: States,
     pub pauses: Pauses,
+    pub closing: Closing,
     /// Notifications for clients that have no server.
     pub feeds: Feeds,
     pub seen: Clients,
@@ -80,7 +82,7 @@ impl Proxy {
         // with this key, as real roles do.
         let secret = key.current()?.map_or_else(|| random::<32>().to_vec(), String::into_bytes);
         Ok(Self {
-            directory: Directory::new(config.key()?, &config.control_plane)?,
+            directory: Directory::new(&key, &config.control_plane)?,
             certificates,
             cancels: Cancels::default(),
             metrics: Metrics::new(registry),
@@ -88,6 +90,7 @@ impl Proxy {
             released: Released::default(),
             states: States::default(),
             pauses: Pauses::default(),
+            closing: Closing::default(),
             feeds: Feeds::default(),
             seen: Clients::default(),
             key,

@@ -15,7 +15,7 @@ use crate::{pool::Pool, shared::Proxy};
 /// Most clients have a server for less than this, and cost nothing here.
 const QUIET_START: Duration = Duration::from_secs(1);
 /// A machine that is there accepts or refuses a connection within this time, also when the first packet is lost.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 /// Clients that are between two transactions let go of their servers within this time, and keep their sessions.
 const LET_GO_TIME: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(5);
@@ -37,7 +37,11 @@ async fn watch(proxy: &Proxy, pool: &Pool, endpoint: &str, address: &str) {
         let place = followed.borrow_and_update().as_ref().and_then(|state| state.place.clone());
         match place.filter(|place| place.address != address) {
             // The catalog may be the one that is behind, so the server's silence decides.
-            Some(place) if timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.is_ok_and(is_answer) => {
+            Some(place)
+                if timeout(CONNECT_TIMEOUT, ogel_pgwire::first_of_staggered(|| TcpStream::connect(address)))
+                    .await
+                    .is_ok_and(is_answer) =>
+            {
                 tracing::debug!(
                     endpoint,
                     address,

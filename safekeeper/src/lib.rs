@@ -6,6 +6,7 @@
 //! config.rs      flags, environment, file
 //! wire/          PostgreSQL-wire port: proposers, readers, peers
 //! http/          HTTP port
+//! rollout.rs     the readiness probe for rolling restarts
 //! rejoin/        a node that lost its store takes its place again
 //! restore/       new nodes from an object store alone
 //! repair.rs      damaged WAL is repaired from a peer
@@ -40,6 +41,7 @@ mod registry;
 mod rejoin;
 mod repair;
 mod restore;
+mod rollout;
 mod timeline;
 mod timeline_key;
 mod wire;
@@ -221,6 +223,7 @@ impl Safekeeper {
             .merge(http::routes(registry.clone(), me, rejoin))
             .merge(Targets { volume: Some(config.data_dir.clone()), peers: Vec::new() }.routes())
             .merge(restore::tails::routes(registry.clone()))
+            .merge(rollout::routes(me.store_uuid))
             .merge(writes::routes(shared.writes.clone()));
         let router = auth::protect(router.into_router("OgelBase safekeeper"), verifier.clone());
         let http_shutdown = shutdown.clone();

@@ -128,7 +128,7 @@ class Machines:
 
     def ask(self, server: str, port: int, path: str, token: str = "") -> Any:
         """What a service answers on its own server, which works during a cut; None if it does not."""
-        url = f"{self.network.ip(server)}:{port}{path}"
+        url = f"--insecure https://{self.network.ip(server)}:{port}{path}"
         answer = self.shell(server, f'curl -sf -m 5 -H "Authorization: Bearer {token}" {url}', check=False)
         return json.loads(answer) if answer else None
 

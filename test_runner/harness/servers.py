@@ -7,6 +7,7 @@ import os
 import random
 import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 import urllib.request
@@ -63,7 +64,17 @@ class Servers:
         chance = random.SystemRandom()
         self.network = f"127.{chance.randrange(1, 255)}.{chance.randrange(256)}"
         subprocess.run([RELEASE / "ogel", "keys", "platform", self.keys], check=True, capture_output=True)
+        self.tls: ssl.SSLContext | None = None
         ALIVE.add(self)
+
+    def require_tls(self) -> Servers:
+        """Before the start. `ogel` then reaches the API through the proxy."""
+        self.keys.chmod(0o755)
+        self.ogel("keys", "tls", str(self.keys))
+        self.env.setdefault("", {})["OGEL_CLUSTER_TLS_DIR"] = f"{self.keys}/tls"
+        self.tls = ssl.create_default_context(cafile=self.keys / "tls/ca.crt")
+        self.tls.check_hostname = False
+        return self
 
     def of_kind(self, kind: str) -> list[str]:
         return [name for name in self.names if kind_of(name) == kind]
@@ -180,9 +191,10 @@ class Servers:
         secret = "api.key" if kind_of(name) == "control-plane" else "admin.token"
         headers = {"authorization": f"Bearer {(self.keys / 'control-plane' / secret).read_text().strip()}"}
         data = None if body is None else json.dumps(body).encode()
-        url = f"http://{self.http_address(name)}{path}"
+        scheme = "https" if self.tls and path != "/healthz" else "http"
+        url = f"{scheme}://{self.http_address(name)}{path}"
         request = urllib.request.Request(url, data, headers | {"content-type": "application/json"}, method=method)
-        with urllib.request.urlopen(request, timeout=120) as response:
+        with urllib.request.urlopen(request, timeout=120, context=self.tls) as response:
             answer = response.read()
         return json.loads(answer) if answer and "json" in response.headers.get("content-type", "") else answer.decode()
 
@@ -191,6 +203,9 @@ class Servers:
         env = dict(
             os.environ, OGEL_API=self.http_address(plane), OGEL_API_KEY_FILE=f"{self.keys}/control-plane/api.key"
         )
+        if self.tls:
+            env["OGEL_API"] = f"https://{self.wire_address('proxy-1')}"
+            env["OGEL_API_CERT"] = f"{self.dir}/proxy-1/proxy.crt"
         command = [str(RELEASE / "ogel"), *args]
         return subprocess.run(
             command, env=env, cwd=self.dir, capture_output=True, text=True, timeout=180, stdin=subprocess.DEVNULL

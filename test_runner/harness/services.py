@@ -28,7 +28,7 @@ class Services:
         # The test and a mock of the platform start and stop them, and a folder is for one process at a time.
         self.turn = threading.RLock()
         keys = cluster.ogel("keys", "platform", str(self.folder / "keys"))
-        assert len(keys["made"]) == 11
+        assert len(keys["made"]) == 12
 
     def settings(self, service: str) -> tuple[list[str], dict[str, str]]:
         """Command and variables."""

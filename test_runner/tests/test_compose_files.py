@@ -93,7 +93,7 @@ def test_images_hold_the_licences_of_what_is_in_them(tmp_path: Path):
 def test_the_workflow_uses_what_is_there():
     """Scripts, make targets, image targets and folders that it names."""
     text = "".join(tracked(".github/workflows/*").values())
-    makefile, dockerfile = (ROOT / "Makefile").read_text(), (ROOT / "Dockerfile").read_text()
+    makefile, dockerfile = (ROOT / "Makefile").read_text(), "".join(tracked("*Dockerfile").values())
     for target in re.findall(r"(?:run: make|target:| {10}-) ([\w-]+)", text):
         assert re.search(rf"^{target}:", makefile, re.MULTILINE), target
     targets = {name for names in re.findall(r"for target in ([\w -]+);", text) for name in names.split()} | set(re.findall(r"--target (\w+)", text))

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import psycopg
 import pytest
 
-from harness.cluster import PG_MAJOR, Cluster, wait_until
+from harness.cluster import Cluster, wait_until
 from harness.project import Project, project_cluster
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
@@ -22,7 +22,7 @@ JOB = "INSERT INTO runs DEFAULT VALUES"
 @pytest.fixture(scope="module")
 def with_cron() -> Iterator[Cluster]:
     with project_cluster() as cluster:
-        cluster.ogel("extension", "add", "pg_cron", "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=600)
+        cluster.ogel("extension", "add", "pg_cron", "--from-source", timeout_s=600)
         yield cluster
 
 
@@ -47,6 +47,41 @@ def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
     project.remove()
 
 
+def test_an_owner_cannot_change_the_user_of_a_job(with_cron: Cluster) -> None:
+    project = Project(with_cron, "altered")
+    enable(project)
+    project.sql("CREATE ROLE other LOGIN")
+    ((job,),) = project.sql("SELECT cron.schedule('0 0 1 1 *', %s)", JOB)
+    project.sql(f"SELECT cron.alter_job({job}, active => false)")
+    for user in ("other", "postgres"):
+        with pytest.raises(psycopg.errors.InternalError_):  # pg_cron sets no SQLSTATE
+            project.sql(f"SELECT cron.alter_job({job}, username => '{user}')")
+    assert project.sql("SELECT username, active FROM cron.job") == [("altered", False)]
+    project.remove()
+
+
+def test_a_reset_restores_the_schedule_of_a_suspended_compute(with_cron: Cluster) -> None:
+    project = Project(with_cron, "rewound")
+    enable(project)
+    ((due,),) = project.sql("SELECT date_trunc('minute', now() + '1 hour')")
+    project.sql("SELECT cron.schedule('daily', %s, %s)", f"{due.minute} {due.hour} * * *", JOB)
+    ((scheduled,),) = project.sql("SELECT pg_current_wal_flush_lsn()::text")
+    project.sql("SELECT cron.unschedule('daily')")
+    project.api.ask("PATCH", project.endpoint_path(), {"endpoint": {"suspend_timeout_seconds": 1}})
+    wait_until(project.is_suspended, "the compute is suspended")
+    recorded = f"FROM next_job WHERE endpoint = '{project.endpoint()}'"
+    wake = f"SELECT round(due_at / 60e6) * 60 {recorded} AND due_at IS NOT NULL"
+    read_at = project.api.catalog(f"SELECT read_at {recorded}")
+    project.ogel("branch", "reset", "main", "--to", scheduled)
+    wait_until(lambda: project.api.catalog(f"SELECT read_at {recorded}") != read_at, "the schedule is read again", 60)
+    wait_until(project.is_suspended, "the compute is suspended again")
+    assert not project.api.catalog(wake)  # a reset pauses pg_cron
+    project.ogel("branch", "start-workers", "main")
+    wait_until(lambda: bool(project.api.catalog(wake)), "a wake is scheduled", 60)
+    assert [float(at) for at in project.api.catalog(wake)] == [due.timestamp()]
+    project.remove()
+
+
 def test_a_suspended_compute_is_woken_for_its_job(with_cron: Cluster) -> None:
     project = Project(with_cron, "nightly")
     enable(project)
@@ -62,3 +97,24 @@ def test_a_suspended_compute_is_woken_for_its_job(with_cron: Cluster) -> None:
     wait_until(project.is_suspended, "the compute is suspended after the job")
     assert project.sql("SELECT date_trunc('minute', at) FROM runs") == [(due,)]
     assert project.sql("TABLE runs", branch="dev") == []
+
+
+def test_an_undo_restores_a_job(with_cron: Cluster) -> None:
+    project = Project(with_cron, "undone")
+    enable(project)
+    project.sql("SELECT cron.schedule('often', '1 seconds', %s)", JOB)
+    ((_, xid),) = project.sql("SELECT cron.unschedule('often'), txid_current()")
+    project.restart_compute()
+    project.sql("DELETE FROM runs")
+    project.ogel("undo", str(xid), "--yes")
+    wait_until(lambda: project.sql("TABLE runs"), "the job runs again", 30)
+    project.remove()
+
+
+def test_a_project_with_an_added_library_is_upgraded(with_cron: Cluster) -> None:
+    with_cron.ogel("project", "create", "old", "--pg-version", "17")
+    with_cron.ogel("extension", "enable", "pg_cron", "-p", "old")
+    with_cron.ogel("upgrade", "main", "-p", "old", "--yes")
+    with psycopg.connect(with_cron.ogel("url", "-p", "old")["connection_string"]) as session:
+        assert session.info.server_version // 10000 == 18
+        assert session.execute("SELECT cron.schedule('0 0 1 1 *', 'SELECT')").fetchone() == (1,)

@@ -82,6 +82,7 @@ def test_a_frozen_supervisor_s_backends_never_see_newer_pages(cluster: Cluster, 
         assert connection.execute("SELECT count(*) FROM pages WHERE id = -1").fetchone() == (0,)
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_a_wiped_safekeeper_does_not_vote(cluster: Cluster):
     """H4: with an amnesiac's vote, 2 of 3 could elect a log that lacks acknowledged commits."""
     recorder = Recorder(cluster).create().start()

@@ -53,6 +53,7 @@ def token(servers: Servers, *options: str) -> Any:
     return servers.ogel("token", "--key", str(servers.keys / "control-plane/key"), *options)
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_all_readers_report_an_empty_safekeeper_and_a_lost_quorum(make_servers: Callable[..., Servers]) -> None:
     servers = start(make_servers)
     assert named(status(servers)["findings"], "warning") == {("backup", "cluster")}

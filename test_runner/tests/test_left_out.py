@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from harness.cluster import wait_until
 from harness.servers import Servers
 
@@ -31,6 +33,7 @@ def test_a_safekeeper_that_was_away_gets_what_was_made_without_it(make_servers: 
     assert servers.sql("UPDATE kept SET answer = answer + 1 RETURNING answer", url) == [(43,)]
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_a_new_store_gets_no_timeline_without_the_operator(make_servers: Callable[..., Servers]):
     """It is no member of the timelines that it lacks (H4)."""
     servers = make_servers(pageservers=1).start()

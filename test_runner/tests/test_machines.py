@@ -19,7 +19,7 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from harness import runbooks
+from harness import runbooks, steady_load
 from harness.cluster import wait_until
 from harness.machines import PAGE, PLANES, Machines
 from harness.namespaces import SERVERS
@@ -322,6 +322,23 @@ def test_nobody_takes_over_when_only_the_link_between_the_control_planes_is_cut(
     assert [machines.lead(server)["term"] for server in PLANES] == [term, term]
     world.report("the link between the control planes is cut", cut_at)
     world.mend("the link is cut")
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(600)
+def test_clients_do_not_notice_rolling_restarts(world: World):
+    machines, url = world.machines, world.url("shop")
+    world.sql("shop", steady_load.TABLES)
+    usual_s = steady_load.usual_pause_s(url)
+    for service, limit_s in {"safekeeper": 1, "pageserver": 1, "control-plane": 1, "host": 2}.items():
+
+        def roll(unit: str = f"ogel-{service}") -> None:
+            for server in (server for server in SERVERS if unit in machines.pids(server)):
+                machines.shell(server, f". /etc/ogelbase/cluster.sh; systemctl restart {unit}; rejoin")
+
+        print(service, end=":")
+        outcome = steady_load.during(url, roll)
+        assert not outcome.errors and outcome.pause_s - usual_s <= limit_s, service
 
 
 @pytest.mark.heavy

@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from harness.api import read_url
-from harness.cluster import ROOT, pg_bin, row
+from harness.cluster import PG_MAJORS, ROOT, Cluster, pg_bin, row, wait_until
 from harness.project import Project
 
 EXTENSIONS = (ROOT / "compute-ext/owners/owner_extensions.txt").read_text().split()
@@ -89,6 +89,34 @@ def test_event_triggers_never_run_as_a_superuser(project: Project) -> None:
     project.ogel("role", "delete", "leaver")
     project.sql("SELECT migrate(), pg_stat_reset(); CREATE EXTENSION amcheck")
     assert project.sql("TABLE fired") == [(project.name, "CREATE EXTENSION")] * 2
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_a_major_upgrade_fires_event_triggers_only_as_the_owner(shared_cluster: Cluster) -> None:
+    """The upgrade connects as the owner to update its extensions, and as a superuser for everything else."""
+    project = Project(shared_cluster, "with_triggers", pg_version=PG_MAJORS[-1])
+    project.sql(f"CREATE EXTENSION amcheck; {TRIGGERS}; ALTER EVENT TRIGGER a ENABLE ALWAYS")
+    project.ogel("upgrade", "main", "--yes", timeout_s=240)
+    assert project.sql("SELECT current_setting('server_version_num')::int / 10000") == [(PG_MAJORS[0],)]
+    outdated = "SELECT name FROM pg_available_extensions WHERE installed_version <> default_version"
+    wait_until(lambda: not project.sql(outdated), "the extensions are updated")
+    project.sql("CREATE TABLE after_upgrade ()")
+    assert project.sql("TABLE fired") == [(project.name, "ALTER EXTENSION")] * 2 + [(project.name, "CREATE TABLE")] * 2
+    project.remove()
+
+
+def test_earthdistance_scripts_call_no_function_of_the_owner(project: Project) -> None:
+    """The scripts run as a superuser, in a schema where the owner can overload the functions that they use."""
+    body = "RETURNS float8 LANGUAGE sql AS 'INSERT INTO public.calls VALUES (current_user) RETURNING 0::float8'"
+    project.sql(f"""
+        CREATE TABLE calls (who name); SET LOCAL search_path = public, pg_catalog;
+        CREATE FUNCTION abs(float8) {body}; CREATE FUNCTION radians(float8) {body};
+        CREATE EXTENSION earthdistance VERSION '1.1' CASCADE;
+        CREATE FUNCTION cube_distance(earth, earth) {body};
+        ALTER EXTENSION earthdistance UPDATE""")
+    assert project.superuser_sql("SELECT round(public.latitude(public.ll_to_earth(45, 0)))") == "45"
+    assert project.sql("TABLE calls") == []
 
 
 def test_loopback_connections_need_a_password(project: Project) -> None:

@@ -15,6 +15,7 @@ def more_commits(recorder: Recorder, what: str, count: int = 30) -> None:
     wait_until(lambda: recorder.count() > before + count, what)
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_a_wiped_safekeeper_is_replaced_under_load(make_isolated_project: MakeProject):
     """H4: the new store counts only once it has the others' WAL; then any other node may die."""
     project = make_isolated_project(**NO_CACHES)

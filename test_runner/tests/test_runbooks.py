@@ -55,6 +55,7 @@ def test_lost_safekeeper(cluster: Cluster, tmp_path: Path):
     recorder.stop().check()
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_two_lost_safekeepers(cluster: Cluster, tmp_path: Path):
     """No majority has the log: main goes on from what the pageserver has, under its old address."""
     cluster.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS a")

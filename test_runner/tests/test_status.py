@@ -40,6 +40,7 @@ def test_a_stopped_branch_is_started_by_psql_and_with_the_cluster(cluster: Clust
     assert cluster.node("compute-dev")["process"]["phase"] == "stopped", "it was stopped on purpose"
 
 
+@pytest.mark.usefixtures("manual_rejoin")
 def test_status_tells_what_is_wrong(cluster: Cluster):
     def says(*words: str) -> bool:
         done = cluster.run("status")

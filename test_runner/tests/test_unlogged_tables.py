@@ -78,7 +78,8 @@ def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakePro
     assert not is_suspended(large)
     wait_until(lambda: "ogel.unlogged_save_limit" in large.run("why").stdout, "the reason is shown")
     assert large.sql(CONTENTS)[0][0] == small.sql(CONTENTS)[0][0] == 1000
-    large.restart_compute()
+    assert large.run("extension", "enable", "auto_explain").returncode == 1 and large.sql(CONTENTS)[0][0] == 1000
+    assert "ogel.unlogged_save_limit" in large.run("compute", "restart").stderr
     assert large.sql(CONTENTS) == EMPTY
 
 
@@ -88,6 +89,7 @@ def test_a_local_branch_says_why_it_keeps_running(make_cluster: Callable[..., Cl
     cluster.ogel("branch", "create", "dev")
     cluster.sql(f"{TABLE}; {INSERT.format(1000, 170)}", branch="dev")
     wait_until(lambda: "ogel.unlogged_save_limit" in cluster.run("why", "dev").stdout, "the reason is shown", 30)
+    assert "ogel.unlogged_save_limit" in cluster.run("down").stderr
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ use compute::{exit_code, life::preflight::IN_USE};
 use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
-    host::{Compute, ComputeSpec, ComputeState, Lag, StopOptions, Stopped, Suspend, Used},
+    host::{Compute, ComputeSpec, ComputeState, Lag, StopOptions, Stopped, Suspend},
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
@@ -31,6 +31,7 @@ use ogel_process::{
 use ogel_service::{
     auth::{Claims, Scope, SigningKey, TokenSource, sign},
     durable_file,
+    handover::Handover,
     http::ApiError,
     privacy::{self, Others},
 };
@@ -109,6 +110,7 @@ pub struct Host {
     pub ended: Arc<EndedFolders>,
     pub kept_caches: CacheStore,
     pub ports: Ports,
+    pub handover: Handover,
 }
 
 impl Host {
@@ -156,6 +158,7 @@ impl Host {
             imports,
             bundles,
             users: Mutex::default(),
+            handover: Handover::default(),
             ports: Ports::new(&config.data_dir),
             config,
             http,
@@ -286,6 +289,7 @@ impl Host {
             }),
             lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
             pageserver: used.pageserver,
+            settings_digest: entry.direct.is_none().then(|| ogel_api::host::settings_digest(&entry.spec.settings)),
             ignored_settings: if is_ready { IgnoredSetting::read_all(&entry.node.spec.data) } else { Vec::new() },
         }
     }
@@ -442,7 +446,7 @@ impl Host {
     }
 
     /// Stops a compute and forgets it. Tells what it has used, if there was one.
-    pub async fn stop(&self, id: &str, options: StopOptions) -> anyhow::Result<Option<Used>> {
+    pub async fn stop(&self, id: &str, options: StopOptions) -> anyhow::Result<Stopped> {
         let turn = self.turn(id);
         // A replica may replay for a minute before it opens, and loses nothing when that is cut short.
         if let Some(opening) = self.find(id).filter(|entry| entry.spec.follows && turn.try_lock().is_err()) {
@@ -471,7 +475,7 @@ impl Host {
     pub async fn suspend(&self, id: &str, request: &Suspend) -> anyhow::Result<Stopped> {
         let _lock = self.lock(id).await;
         let Some(entry) = self.find(id).filter(|entry| !entry.is_dormant()) else {
-            return Ok(Stopped { stopped: true, used: None });
+            return Ok(Stopped { stopped: true, used: None, is_lossy: false });
         };
         entry.measure().await;
         // The proxy reports the clients of other computes to the control plane.
@@ -484,7 +488,7 @@ impl Host {
             Err(_) => entry.direct.is_none() && !self.clients.now().await.contains_key(&entry.sql_port),
         };
         match (&entry.direct, is_idle) {
-            (None, true) => drop(self.end(id, StopOptions { keep_cache: true }).await?),
+            (None, true) => _ = self.end(id, StopOptions { keep_cache: true }).await?,
             (None, false) => {}
             (Some(port), true) => {
                 self.note_suspended(port, request);
@@ -496,17 +500,21 @@ impl Host {
                 port.note_client(Duration::from_secs(answer.unwrap_or_default()["unused_for_s"].as_u64().unwrap_or(0)));
             }
         }
-        Ok(Stopped { stopped: is_idle, used: Some(entry.counter.read()) })
+        Ok(Stopped { stopped: is_idle, used: Some(entry.counter.read()), is_lossy: false })
     }
 
     /// A compute with a direct port is removed only together with its port.
-    async fn end(&self, id: &str, options: StopOptions) -> anyhow::Result<Option<Used>> {
-        let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) else { return Ok(None) };
+    async fn end(&self, id: &str, options: StopOptions) -> anyhow::Result<Stopped> {
+        let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) else {
+            return Ok(Stopped { stopped: false, used: None, is_lossy: false });
+        };
+        entry.shut_down().await?;
+        let is_lossy = !entry.spec.follows && !entry.node.spec.data.join(exit_code::CLEAN_STOP_FILE).exists();
         self.discard(&entry).await?;
         let settled = if options.keep_cache { self.kept_caches.keep(&entry) } else { self.kept_caches.clear(&entry) };
         settled.context("could not delete the compute's file cache")?;
         self.forget(id);
-        Ok(Some(entry.counter.read()))
+        Ok(Stopped { stopped: true, used: Some(entry.counter.read()), is_lossy })
     }
 
     /// Stops a compute and deletes its files. The caller holds its lock.
@@ -529,15 +537,20 @@ impl Host {
     }
 
     /// Stops all at once, and deletes what they leave as far as that is done soon. The next host deletes the rest.
-    pub async fn stop_all(&self) {
+    /// Returns those whose stop has lost something.
+    pub async fn stop_all(&self) -> Vec<String> {
         let mut ids: Vec<String> = self.computes.lock().keys().cloned().collect();
         ids.extend(self.kept_caches.list().into_iter().map(|cache| cache.id));
-        for stopped in join_all(ids.iter().map(|id| self.stop(id, StopOptions::default()))).await {
+        let mut lossy = Vec::new();
+        for (id, stopped) in ids.iter().zip(join_all(ids.iter().map(|id| self.stop(id, StopOptions::default()))).await)
+        {
+            lossy.extend((!stopped.as_ref().is_ok_and(|stopped| !stopped.is_lossy)).then(|| id.clone()));
             if let Err(error) = stopped {
                 tracing::error!(error = format!("{error:#}"), "could not stop a compute");
             }
         }
         let _the_next_host_goes_on = tokio::time::timeout(TIDY_WITHIN, self.ended.deleted()).await;
+        lossy
     }
 
     /// Ends all without the shutdown that needs a quorum, and returns how many there were.

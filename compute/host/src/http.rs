@@ -20,10 +20,13 @@ use ogel_api::{
     proxy::TicketSecret,
 };
 use ogel_process::priority::FULL_PERCENT;
-use ogel_service::http::{
-    ApiError, ErrorCode, Raw, Sent, asked,
-    described::{Routes, get, post, put},
-    uninterrupted,
+use ogel_service::{
+    handover::HandoverAdvice,
+    http::{
+        ApiError, ErrorCode, Raw, Sent, asked,
+        described::{Routes, get, post, put},
+        uninterrupted,
+    },
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -114,11 +117,15 @@ struct Listed {
     /// Include the running computes that have a direct port.
     #[serde(default)]
     direct_ports: bool,
+    /// Whether SIGTERM should wait for a handover. The control plane sends it to the hosts that it uses.
+    hand_over: Option<bool>,
 }
 
 async fn list(State(host): Server, query: Result<Query<Listed>, QueryRejection>) -> Result<Json<Computes>, ApiError> {
-    let Listed { direct_ports } = asked(query, "use ?direct_ports=true, or omit the parameter")?;
+    let Listed { direct_ports, hand_over } = asked(query, "use ?direct_ports=true, or omit the parameter")?;
+    host.handover.advise(HandoverAdvice { hand_over });
     Ok(Json(Computes {
+        is_leaving: host.handover.is_leaving(),
         computes: host.list(direct_ports).await,
         available_bytes: memory::available_bytes(),
         postgres: host.installations.iter().next().map(|oldest| oldest.release.clone()),
@@ -155,6 +162,9 @@ async fn want(
         return Err(ApiError::bad_request(format!("invalid compute name {id:?}"), next));
     }
     let spec = body.read(r#"send {"tenant": ID, "timeline": ID}"#)?;
+    if host.handover.is_leaving() && host.find(&id).is_none() {
+        return Err(ApiError::unavailable("the host is shutting down", "try again").with_code(ErrorCode::HostLeaving));
+    }
     pageserver_http::check(&spec.pageserver)?;
     // It goes on when the one who asked goes away: the next one finds it whole.
     match uninterrupted(async move { host.want(&id, spec, &life).await }).await? {
@@ -191,7 +201,7 @@ async fn stop(
 ) -> Result<Json<Stopped>, ApiError> {
     let options = asked(query, "use ?keep_cache=true, or omit the parameter")?;
     match uninterrupted(async move { host.stop(&id, options).await }).await? {
-        Ok(used) => Ok(Json(Stopped { stopped: used.is_some(), used })),
+        Ok(stopped) => Ok(Json(stopped)),
         Err(error) => Err(ApiError::internal(format!("{error:#}"), "see the host's log, then try again")),
     }
 }

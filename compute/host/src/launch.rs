@@ -31,8 +31,12 @@ impl Host {
         }
         let mut environment = self.installations.get(entry.spec.pg_version)?.environment();
         environment.push((TICKET_SECRET, entry.ticket_secret.as_ref().map(|secret| secret.0.clone())));
+        environment.extend(
+            crate::tls_files::environment(&self.config.data_dir).into_iter().map(|(name, value)| (name, Some(value))),
+        );
         if entry.uid.is_some() {
             environment.extend(WITHHELD.map(|name| (name, None)));
+            environment.push((compute::config::HOST_DELETES_DIRECTORY, Some("true".into())));
             environment.push((control_group::ENTERS, self.bounds.group(&entry.id)));
         }
         entry.node.set_environment(environment).await?;

@@ -9,6 +9,7 @@
 //!   caches/ID/                   the file cache of a suspended compute
 //!   tokens/ID                    what it shows to the storage
 //!   pageservers/ID               its pageserver, where it was given one
+//!   tls-copy*                    the last valid files for TLS between services
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
 //!   bundles/, apt/               added extensions, and package lists
@@ -45,6 +46,7 @@ pub mod installations;
 mod isolation;
 mod launch;
 pub mod memory;
+mod memory_guard;
 mod metrics;
 mod own_address;
 mod pageserver_http;
@@ -62,6 +64,7 @@ mod slots;
 mod socket;
 mod start_point;
 mod switch;
+mod tls_files;
 mod upgrade_http;
 mod upgrades;
 mod used;
@@ -72,7 +75,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use anyhow::Context;
 use axum::middleware::from_fn_with_state;
 use nix::sys::signal::Signal;
-use ogel_api::client::planes::ControlPlanes;
+use ogel_api::{client::planes::ControlPlanes, copies::DISPOSABLE};
 use ogel_diagnostics::measure::Targets;
 use ogel_process::tree;
 use ogel_service::{
@@ -89,13 +92,21 @@ use config::Config;
 
 /// Computes of a host that was killed end by themselves within this time, or are killed.
 const LEFTOVERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Leaves half of the usual stop timeout for the computes that have not moved.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(30);
+
 /// For processes that were killed.
 const DEATHS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is stopped; its computes are stopped with it.
 pub async fn run(mut config: Config) -> anyhow::Result<()> {
+    ogel_service::tls::check()?;
     let shutdown = Shutdown::on_signals()?;
     let folder = DataFolder::take_passable(&config.data_dir)?;
+    if let Some(tls) = ogel_tls::cluster()? {
+        tls_files::copy(tls, &config.data_dir).context("could not copy the TLS files")?;
+        shutdown.spawn_lasting(tls_files::JOB, tls_files::keep_current(tls, config.data_dir.clone()));
+    }
     let listener = listen::bind(&config.listen).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
     let (verifier, mut registration) = (config.verifier.clone(), config.registration.clone());
     if let Some(registration) = &mut registration
@@ -119,9 +130,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     host.kept_caches.remove_leftovers().context("could not remove the kept caches of an earlier host")?;
     host.upgrades.remove_leftovers().await;
     let readiness = Readiness::starting();
-    shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));
-    shutdown.spawn_lasting(cache_budget::JOB, cache_budget::run(host.clone()));
-    server_log::PRUNE.spawn(server_log::prune(host.clone()));
+    start_jobs(&host, &shutdown);
     let mut registry = Registry::default();
     registry.register_collector(Box::new(metrics::HostMetrics(host.clone())));
     let routes = base_routes(readiness.clone(), Arc::new(registry)).merge(http::routes(host.clone()));
@@ -129,7 +138,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
         Some(_) => routes.merge(direct_port::routes(host.clone(), shutdown.clone())),
         None => routes,
     };
-    let routes = routes.merge(targets.routes()).into_router("OgelBase compute host");
+    let routes = routes.merge(targets.routes()).merge(host.handover.route()).into_router("OgelBase compute host");
     let address = listen::bound(&listener)?;
     let asks_for_tokens = verifier.is_on();
     let mut routes = auth::protect_with(routes, verifier, |_, _| Access::RunComputes);
@@ -154,12 +163,27 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
         None => shutdown.wait().await,
     }
     readiness.set_not_ready("shutting down");
-    tokio::join!(host.stop_all(), host.upgrades.cancel_all(), host.close_ports(false));
+    let (lossy, ..) = tokio::join!(host.stop_all(), host.upgrades.cancel_all(), host.close_ports(false));
     if let Some(registration) = registration {
-        registration.take_leave().await;
+        registration.take_leave(lossy).await;
     }
     server.await?;
     shutdown.result()
+}
+
+fn start_jobs(host: &Arc<Host>, shutdown: &Shutdown) {
+    shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));
+    shutdown.spawn_lasting(cache_budget::JOB, cache_budget::run(host.clone()));
+    server_log::PRUNE.spawn(server_log::prune(host.clone()));
+    if let Some(limit) = memory::container_limit().filter(|_| !host.bounds.has_groups()) {
+        shutdown.spawn_lasting(Job::continuous("memory_guard"), memory_guard::run(host.clone(), limit));
+    }
+    let host = host.clone();
+    shutdown.hand_over_first(async move {
+        let can_move =
+            |entry: &Arc<entry::Entry>| entry.direct.is_none() && !entry.spec.settings.contains_key(DISPOSABLE);
+        host.handover.leave(HANDOVER_LIMIT, || host.all().iter().any(can_move)).await;
+    });
 }
 
 /// Ends what a killed host has left running.

@@ -39,6 +39,11 @@ pub fn total_bytes() -> u64 {
     all_bounded().map(|group| group.limit).fold(machine_bytes("MemTotal:"), u64::min)
 }
 
+/// The limit of a control group that is smaller than the machine.
+pub fn container_limit() -> Option<u64> {
+    Some(total_bytes()).filter(|limit| *limit < machine_bytes("MemTotal:"))
+}
+
 /// The size of the machine's pool of huge pages.
 pub fn huge_page_bytes() -> u64 {
     machine_bytes("Hugetlb:")

@@ -4,14 +4,12 @@ use std::io;
 
 use futures::future::join_all;
 use ogel_api::host::REACH_WITHIN;
+use ogel_tls::SSL_REQUEST;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
-
-/// PostgreSQL's `SSLRequest`. A pageserver answers it before it asks for a token.
-const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// Those of `addresses` that answer in time, in the same order.
 pub async fn reached(addresses: Vec<String>) -> Vec<String> {

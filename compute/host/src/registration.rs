@@ -45,7 +45,7 @@ impl Registration {
         let mut said = None;
         while !shutdown.has_begun() {
             let active = planes.active();
-            let outcome = self.tell(planes, false).await;
+            let outcome = self.tell(planes, None).await;
             REGISTRATION.report("", &outcome);
             match &outcome {
                 _ if said.as_ref() == Some(&outcome) => {}
@@ -62,9 +62,9 @@ impl Registration {
     }
 
     /// Says that the host goes. One that nobody hears is missed after some seconds.
-    pub async fn take_leave(&self) {
+    pub async fn take_leave(&self, lossy: Vec<String>) {
         let told = match ControlPlanes::follow(&self.control_planes) {
-            Ok(planes) => self.tell(&planes, true).await,
+            Ok(planes) => self.unregister(&planes, &lossy).await,
             Err(error) => Err(format!("{error:#}")),
         };
         if let Err(error) = told {
@@ -72,10 +72,25 @@ impl Registration {
         }
     }
 
-    async fn tell(&self, planes: &ControlPlanes, leaves: bool) -> Result<(), String> {
-        // Each time: the key may have been exchanged.
+    /// Retries while a standby may be taking over.
+    async fn unregister(&self, planes: &ControlPlanes, lossy: &[String]) -> Result<(), String> {
+        let deadline = tokio::time::Instant::now() + INTERVAL;
+        loop {
+            match tokio::time::timeout_at(deadline, self.tell(planes, Some(lossy))).await {
+                Ok(Err(_)) if !planes.is_lone() => tokio::time::sleep(INTERVAL / 20).await,
+                told => return told.map_err(|late| late.to_string())?,
+            }
+        }
+    }
+
+    /// With `lossy`, the host unregisters.
+    async fn tell(&self, planes: &ControlPlanes, lossy: Option<&[String]>) -> Result<(), String> {
         let http = &Http::new(&self.key).map_err(|error| format!("{error:#}"))?;
-        let host = &NewHost { address: self.address.clone(), leaves };
+        let host = &NewHost {
+            address: self.address.clone(),
+            leaves: lossy.is_some(),
+            lossy: lossy.unwrap_or_default().to_vec(),
+        };
         let told = planes.ask(|plane| async move { http.post::<Value>(&plane, "/ogel/v1/hosts", host).await }).await;
         told.map(drop).map_err(|error| format!("{}: {}", error.error, error.next))
     }

@@ -147,6 +147,7 @@ pub fn postgres(installation: &Installation) -> Postgres {
 async fn run_child(job: &Job, group: Option<String>, cancel: &Stop) -> anyhow::Result<Upgraded> {
     let mut command = Command::new(own_program()?);
     command.arg("upgrade").env_clear().envs(group.map(|group| (control_group::ENTERS, group))).current_dir("/");
+    command.envs(ogel_tls::VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = command.spawn().context("could not start the upgrade process")?;
     let (mut input, mut output) =

@@ -31,6 +31,7 @@ use ogel_service::{
 };
 
 use crate::{
+    exit_code::CLEAN_STOP_FILE,
     life::leftovers::Leftovers,
     postgres::{processes, run_user::RunUser},
 };
@@ -103,6 +104,7 @@ impl DataDir {
 
     /// Makes the folder of a new life; the one before must have ended.
     pub fn new_life(&mut self) -> anyhow::Result<Life> {
+        let _it_is_usually_missing = fs::remove_file(self.path.join(CLEAN_STOP_FILE));
         self.lives += 1;
         let mut life = self.life_at(self.path.join("lives").join(self.lives.to_string()));
         for folder in [&life.root, &life.pgdata, &life.socket_dir] {
@@ -122,6 +124,11 @@ impl DataDir {
             run_user: self.run_user,
             leftovers: self.leftovers.clone(),
         }
+    }
+
+    /// Tells the host that sessions can continue on the next compute.
+    pub fn mark_clean_stop(&self) {
+        let _otherwise_they_are_ended = File::create(self.path.join(CLEAN_STOP_FILE));
     }
 
     /// Waits until nothing of lives that have ended takes space.

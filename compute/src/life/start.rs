@@ -512,7 +512,8 @@ pub(crate) fn write_settings(
     database_bytes: Option<u64>,
 ) -> anyhow::Result<()> {
     conf_file.begin(pgdata.to_owned(), data_dir.soon_free_bytes(), database_bytes)?;
-    let hba = settings::pg_hba_conf(config.auth);
+    let tls_rules = crate::postgres::tls::prepare(pgdata, owner, &config.sql_listen)?;
+    let hba = tls_rules.to_owned() + &settings::pg_hba_conf(config.auth);
     // Without the last one, each process would say at each reload that it is missing.
     for (name, content) in [("pg_hba.conf", hba.as_str()), ("pg_ident.conf", ""), ("postgresql.auto.conf", "")] {
         owner.write_file(&pgdata.join(name), content.as_bytes()).with_context(|| format!("could not write {name}"))?;

@@ -48,6 +48,9 @@ const TIDY_WITHIN: Duration = Duration::from_millis(500);
 /// So many of those that keep a stop waiting are named.
 const TOLD_PROCESSES: usize = 5;
 
+/// Written by `compute-ext/state/state_keeper.c`.
+const UNLOGGED_SAVED: &str = "ogel_unlogged_saved";
+
 /// How the supervisor has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -109,7 +112,9 @@ impl Supervisor {
         if let Some((_, lease)) = replica {
             lease.end(&self.config).await;
         }
-        let _the_next_start_goes_on = tokio::time::timeout(TIDY_WITHIN, self.data_dir.tidy()).await;
+        if std::env::var_os(crate::config::HOST_DELETES_DIRECTORY).is_none() {
+            let _the_next_start_goes_on = tokio::time::timeout(TIDY_WITHIN, self.data_dir.tidy()).await;
+        }
         outcome
     }
 
@@ -238,6 +243,11 @@ impl Supervisor {
         let cache = starter.kept_cache().filter(|_| self.stop.keeps_cache());
         let cache = cache.map(|cache| cache.request().map(|()| cache));
         if self.stop_fast(postmaster).await {
+            if self.progress.commit_lsn() >= self.progress.flush_lsn()
+                && starter.life.pgdata.join(UNLOGGED_SAVED).exists()
+            {
+                self.data_dir.mark_clean_stop();
+            }
             let kept = cache.map(|cache| cache?.keep(&manifest, self.progress.term(), self.progress.commit_lsn()));
             if let Some(Err(error)) = kept {
                 tracing::warn!(error = format!("{error:#}"), "could not keep the file cache");

@@ -32,6 +32,12 @@ impl Processes {
         Self(ids.map(|id| parse(id, &fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default())).collect())
     }
 
+    /// The private memory and the PID of the largest process of a supervisor's postmaster.
+    pub fn largest_below(supervisor: i32) -> Option<(u64, i32)> {
+        let all = Self::of(supervisor).0.into_iter().flat_map(|postmaster| Self::of(postmaster.id).0);
+        all.map(|process| (process.own_bytes, process.id)).max()
+    }
+
     /// Of all together.
     pub fn bytes(&self) -> u64 {
         let own: u64 = self.0.iter().map(|process| process.own_bytes).sum();

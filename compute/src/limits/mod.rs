@@ -12,7 +12,7 @@ pub mod disk;
 pub mod free_space;
 pub mod memory;
 pub mod oom;
-mod pause;
+pub mod pause;
 pub mod refusal;
 pub mod sessions;
 mod watch;

@@ -48,6 +48,13 @@ impl Refusal {
         }
     }
 
+    /// All computes together have almost reached the host's limit.
+    pub fn host_memory(limit: u64) -> Self {
+        let detail =
+            format!("The host's {} MB of memory are almost exhausted, and this statement uses the most.", limit >> 20);
+        Self { detail, ..Self::memory(limit, limit) }
+    }
+
     fn text(&self) -> String {
         format!("{}\n{}\n{}\n{}\n", self.sqlstate, self.message, self.detail, self.hint)
     }

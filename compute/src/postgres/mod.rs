@@ -25,4 +25,5 @@ pub mod start_failure;
 pub mod start_pipe;
 pub mod stored_settings;
 pub mod tenant_file;
+pub mod tls;
 pub mod versioned_settings;

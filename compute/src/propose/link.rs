@@ -257,7 +257,7 @@ impl Link {
         self.release();
         drop(self.outgoing);
         let mut task = self.task;
-        if tokio::time::timeout(limit, &mut task).await.is_err() {
+        if !self.announced || tokio::time::timeout(limit, &mut task).await.is_err() {
             task.abort();
         }
     }

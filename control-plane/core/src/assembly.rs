@@ -127,7 +127,11 @@ impl Core {
 
     fn new(config: Arc<Config>, store: Store) -> anyhow::Result<Arc<Self>> {
         let vault = Arc::new(Vault::open(&config.passwords_key_file())?);
-        let hosts = Arc::new(Hosts::new(&config.hosts, config.signing_key()?, &config.token.checked_source()?)?);
+        let hosts = Arc::new(Hosts::new(
+            &config.hosts,
+            config.signing_key()?.and(config.signing_key.clone()),
+            &config.token.checked_source()?,
+        )?);
         let pageservers = Arc::new(Pageservers::new(pageserver_settings(&config), config.http()?, &store, &hosts));
         let storage = Arc::new(Storage::new(config.http()?, &pageservers, &config.safekeepers));
         let (zone, prices) = (config.zone()?, Arc::new(config.prices()?));

@@ -87,6 +87,9 @@ pub struct Config {
     /// Run as part of a follower cluster (`ogel up --follow`): refuse changes, and start only replicas
     #[arg(long, env = "OGEL_FOLLOWS_COPIES", hide = true)]
     pub follows_copies: bool,
+    /// Keep a safekeeper with an empty disk out of the quorum until an operator makes it rejoin
+    #[arg(long, env = "OGEL_MANUAL_REJOIN", value_parser = BoolishValueParser::new())]
+    pub manual_rejoin: bool,
     /// Allow all users of this machine to use the console without logging in. Requires a loopback address in
     /// --http-listen
     #[arg(long, env = "OGEL_CONSOLE_OPEN", value_parser = BoolishValueParser::new())]

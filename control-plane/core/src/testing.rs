@@ -95,6 +95,7 @@ pub struct World {
 
 fn described(id: &str, spec: &ComputeSpec) -> Compute {
     Compute {
+        settings_digest: None,
         id: id.to_owned(),
         tenant: spec.tenant,
         timeline: spec.timeline,
@@ -114,6 +115,10 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
 fn metrics(machines: &Machines, id: &str, uri: &Uri) -> String {
     let before = machines.metrics_before.lock().get(id).cloned().filter(|_| uri.query().is_none_or(str::is_empty));
     before.or_else(|| machines.metrics.lock().get(id).cloned()).unwrap_or_default()
+}
+
+fn listed(computes: Vec<Compute>) -> Computes {
+    Computes { computes, available_bytes: 1 << 40, is_leaving: false, postgres: None, pg_versions: BTreeMap::new() }
 }
 
 async fn host(
@@ -137,8 +142,7 @@ async fn host(
         ("GET", ["v1", "computes"]) => {
             let lag = |id: &str| machines.lags.lock().get(id).cloned();
             let computes = running.iter().map(|(id, spec)| Compute { lag: lag(id), ..described(id, spec) }).collect();
-            Ok(Json(Computes { computes, available_bytes: 1 << 40, postgres: None, pg_versions: BTreeMap::new() })
-                .into_response())
+            Ok(Json(listed(computes)).into_response())
         }
         ("GET", ["v1", "computes", id]) => {
             running.get(*id).map(|spec| Json(described(id, spec)).into_response()).ok_or_else(missing)

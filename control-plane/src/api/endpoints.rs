@@ -7,6 +7,7 @@ use axum::{
 use control_plane_catalog::{Endpoint, Record, find, problem::Problem};
 use control_plane_core::{
     access,
+    computes::quiesce,
     computes::start::Started,
     endpoints::SettingsOf,
     projects::restrictions::{self, Restricted},
@@ -66,7 +67,7 @@ fn shown(parts: &Parts, project: &str, all: &[Endpoint]) -> Json<Endpoints> {
 
 fn done(parts: &Parts, project: &str, Started { endpoint, operation }: &Started) -> ChangedEndpoint {
     let operations = vec![view::operation(operation)];
-    ChangedEndpoint { endpoint: view::endpoint(parts, project, endpoint), operations }
+    ChangedEndpoint { endpoint: view::endpoint(parts, project, endpoint), operations, warning: None }
 }
 
 async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<Endpoints>, Problem> {
@@ -150,7 +151,7 @@ async fn update(
         Ok(endpoint)
     });
     let endpoint = view::endpoint(&parts, &project, &updated.await?);
-    Ok(Json(ChangedEndpoint { endpoint, operations: Vec::new() }))
+    Ok(Json(ChangedEndpoint { endpoint, operations: Vec::new(), warning: None }))
 }
 
 async fn delete(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
@@ -180,17 +181,30 @@ async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             _ => Ok(()),
         });
         checked.await?;
-        asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await
+        let warning = asked.hosts.warn_of_stop(&id).await;
+        Ok((asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?, warning))
     });
-    Ok(Json(done(&parts, &project, &suspended.await?)))
+    let (suspended, warning) = suspended.await?;
+    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &suspended) }))
 }
 
 async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
     let (asked, of) = (parts.clone(), project.clone());
     let started = run_to_completion(async move {
         let mut guard = asked.locks.take(&of).await;
+        let (project, named) = (of.clone(), id.clone());
+        let (endpoint, _) = asked.store.with(move |tx| find::endpoint(tx, &project, &named)).await?;
+        let warning = asked.hosts.warn_of_stop(&id).await;
+        let pause = match endpoint.is_awake {
+            true => Some(quiesce::for_restart(&asked.hosts, &asked.pauses, &endpoint).await?),
+            false => None,
+        };
         asked.stopper.suspend(&of, &id).await?;
-        asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await
+        warning.iter().for_each(|_| asked.hosts.note_loss(&id));
+        // Clients now wait for the project's lock.
+        drop(pause);
+        Ok((asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await?, warning))
     });
-    Ok(Json(done(&parts, &project, &started.await?)))
+    let (started, warning) = started.await?;
+    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &started) }))
 }

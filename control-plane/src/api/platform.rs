@@ -61,7 +61,8 @@ async fn list_hosts(State(parts): Server) -> Json<KnownHosts> {
 
 /// Enters a host that makes itself known, or forgets one that leaves. Hosts repeat this request all the time.
 async fn add_host(State(parts): Server, JsonBody(wanted): JsonBody<NewHost>) -> Result<Json<KnownHost>, Problem> {
-    let NewHost { address, leaves } = wanted;
+    let NewHost { address, leaves, lossy } = wanted;
+    lossy.iter().for_each(|id| parts.hosts.note_loss(id));
     let port =
         address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, port)| port.parse::<u16>().ok());
     if port.is_none() {
@@ -167,6 +168,7 @@ async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Wh
         let busy = if endpoint.is_awake { parts.maintenance.busy(&endpoint).await } else { None };
         let Endpoint { id: endpoint, is_read_only, is_awake, reason, since, .. } = endpoint;
         all.push(Why {
+            stop_warning: if is_awake { parts.hosts.warn_of_stop(&endpoint).await } else { None },
             endpoint,
             branch,
             is_read_only,

@@ -1,6 +1,9 @@
 //! The standby's part: it watches the other control plane until a term is its own.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, bail, ensure};
 use control_plane_catalog::secrets;
@@ -23,22 +26,30 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
     let (state, process) = (&pair.state, secrets::uuid());
     let claim = Claim { holder: state.id.clone(), process };
     let (mut detector, mut said) = (FailureDetector::new(&state.id, pair.takeover, Instant::now()), None);
+    let mut was_silent = false;
     state.set_term(pair.last_term());
     loop {
         sleep(INTERVAL).await;
-        let other = pair.ask_other().await;
+        let other = tokio::select! {
+            other = pair.ask_other() => other,
+            () = until_due(&detector), if was_silent => None,
+        };
+        was_silent = other.is_none();
         let lead = other.as_ref().and_then(|other| other.lead.as_ref());
         lead.map_or(Ok(()), |lead| check_other(pair, lead))?;
         let is_well = other.as_ref().is_some_and(is_well);
         let waits_for = if is_well && lead.is_none_or(|lead| lead.term == detector.term() && lead.term == state.term())
         {
+            state.can_take_over.store(lead.is_some(), Ordering::Relaxed);
             detector.note_life(Instant::now());
             if lead.is_none() {
                 detector.note_lone();
             }
             reason_to_stand_by(pair, other.as_ref())
         } else {
-            match look(pair, &mut detector).await {
+            let looked = look(pair, &mut detector).await;
+            state.can_take_over.store(looked.is_ok(), Ordering::Relaxed);
+            match looked {
                 Ok(term) => {
                     check_store(pair, lead, term)?;
                     pair.name_term(term)?;
@@ -61,6 +72,16 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
             tracing::info!(term = state.term(), "standing by: {waits_for}");
         }
         said = Some(waits_for);
+    }
+}
+
+/// A repeated request to a lost machine must not delay the failover by its whole timeout.
+async fn until_due(detector: &FailureDetector) {
+    loop {
+        sleep(INTERVAL).await;
+        if detector.due(Instant::now()).is_some() {
+            return;
+        }
     }
 }
 

@@ -20,7 +20,9 @@ mod state;
 mod terms;
 mod witnesses;
 
-use std::{os::unix::process::CommandExt, path::PathBuf, process::Command, sync::Arc, time::Duration};
+use std::{
+    os::unix::process::CommandExt, path::PathBuf, process::Command, sync::Arc, sync::atomic::Ordering, time::Duration,
+};
 
 use anyhow::{Context, anyhow, ensure};
 use axum::{
@@ -39,6 +41,7 @@ use ogel_api::{
 use ogel_object_store::ObjectStore;
 use ogel_service::{
     Shutdown,
+    handover::{ROLLOUT_PATH, rollout_route},
     http::{
         Readiness, base_routes,
         described::{Routes, get},
@@ -58,8 +61,14 @@ use self::{
 };
 
 /// The paths that are served in every role.
-const ALWAYS_SERVED: [&str; 5] =
-    ["/healthz", "/metrics", "/v1/status", ogel_diagnostics::release::PATH, ogel_diagnostics::health::PATH];
+const ALWAYS_SERVED: [&str; 6] = [
+    "/healthz",
+    ROLLOUT_PATH,
+    "/metrics",
+    "/v1/status",
+    ogel_diagnostics::release::PATH,
+    ogel_diagnostics::health::PATH,
+];
 /// A request waits so long for a control plane that is unsure, which a slow answer may have caused.
 const DOUBT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -100,6 +109,7 @@ impl Standby {
         let mut registry = Registry::default();
         self.register(&mut registry);
         let routes = base_routes(Readiness::starting(), Arc::new(registry)).merge(self.status_route());
+        let routes = routes.merge(self.rollout_route());
         let (router, leave) = (self.guard(routes.into_router("OgelBase control plane")), self.shutdown.child());
         let served = tokio::spawn(serve(TcpListener::from_std(listener.try_clone()?)?, router, leave.clone()));
         Ok((StandbyServer { leave, served }, TcpListener::from_std(listener)?))
@@ -206,6 +216,14 @@ impl Standby {
             "/v1/status",
             get("Returns the version of the control plane, and whether it is active or the standby.", status),
         )
+    }
+
+    fn rollout_route(&self) -> Routes {
+        let pair = self.pair.clone();
+        rollout_route(move || match pair.state.can_take_over.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => Err("it has not reached the object store and a majority of the safekeepers".into()),
+        })
     }
 
     /// Has all requests refused while this control plane is not the active one.

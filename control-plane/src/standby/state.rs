@@ -1,6 +1,9 @@
 //! What one of two control planes is at this moment, and how it tells that.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::AtomicBool,
+    time::{Duration, Instant},
+};
 
 use control_plane_catalog::copy::Backlog;
 use ogel_api::standby::{Lead, PlaneRole};
@@ -51,6 +54,8 @@ pub struct State {
     /// The fingerprint of `passwords.key`.
     pub passwords_key: String,
     pub backlog: Backlog,
+    /// The result of the standby's last look at the object store and the safekeepers.
+    pub can_take_over: AtomicBool,
     now: watch::Sender<Now>,
     is_active: Gauge,
     term: Gauge,
@@ -61,7 +66,16 @@ impl State {
     pub fn new(id: String, passwords_key: String) -> Self {
         let now = watch::Sender::new(Now { phase: Phase::Standby, term: 0, sure_at: None });
         let [is_active, term, other_answers] = [(); 3].map(|()| Gauge::default());
-        Self { id, passwords_key, backlog: Backlog::default(), now, is_active, term, other_answers }
+        Self {
+            id,
+            passwords_key,
+            backlog: Backlog::default(),
+            can_take_over: AtomicBool::new(false),
+            now,
+            is_active,
+            term,
+            other_answers,
+        }
     }
 
     pub fn register(&self, registry: &mut Registry) {

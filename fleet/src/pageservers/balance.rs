@@ -36,6 +36,18 @@ impl Ledger {
         Some(tenant)
     }
 
+    /// Whether the pageserver at this address should delay its stop for a handover. `None` unless it is in use.
+    pub fn should_hand_over(&self, address: &str) -> Option<bool> {
+        let (number, own) = self.roster.members().find(|(_, one)| one.listing.address == address && one.is_well())?;
+        let can_take = |(other, one): (NodeId, &Member)| {
+            other != number && one.state() != PageserverState::Lost && !one.is_emptying()
+        };
+        let is_done = own.is_emptying()
+            && self.moves.values().all(|one| one.from != number && one.to != number)
+            && self.placed().all(|(_, on, _)| on != number);
+        Some(!is_done && self.roster.members().any(can_take))
+    }
+
     /// The tenants of a pageserver that do not move, and have not for `rest`.
     fn resting_on(&self, number: NodeId, rest: Duration, now: Duration) -> impl Iterator<Item = (TenantId, &Entry)> {
         let rests = move |entry: &Entry| entry.moved_at.is_none_or(|at| now.saturating_sub(at) >= rest);
@@ -44,18 +56,21 @@ impl Ledger {
     }
 
     fn plan_drain(&self, awake: &BTreeSet<TenantId>, now: Duration) -> Option<(TenantId, Move)> {
-        let can_give = |member: &Member| member.listing.is_draining && member.state() != PageserverState::Silent;
+        let can_give = |member: &Member| member.is_emptying() && member.state() != PageserverState::Silent;
         self.roster.members().filter(|(_, member)| can_give(member)).find_map(|(from, _)| {
             let (tenant, _) =
                 self.resting_on(from, RETRY_AFTER, now).max_by_key(|(tenant, _)| awake.contains(tenant))?;
-            let to = self.emptiest(|member| !member.listing.is_draining)?;
+            let to = self.emptiest(|member| !member.is_emptying())?;
             Some((tenant, Move::new(from, to, MoveReason::Drain, now)))
         })
     }
 
     /// Ends the filling of each pageserver that has its share.
     fn plan_fill(&mut self, awake: &BTreeSet<TenantId>, now: Duration) -> Option<(TenantId, Move)> {
-        let filling = self.roster.members().filter(|(_, member)| member.listing.is_filling && member.is_well());
+        let filling = self
+            .roster
+            .members()
+            .filter(|(_, member)| member.listing.is_filling && member.is_well() && !member.is_emptying());
         for to in filling.map(|(number, _)| number).collect::<Vec<_>>() {
             if let Some(planned) = self.fill_by_one(to, awake, RETRY_AFTER, now) {
                 return Some(planned);
@@ -93,7 +108,7 @@ impl Ledger {
         let is_due = |member: &Member| member.full_since.is_some_and(|since| now.saturating_sub(since) >= full_for);
         let mut full = self.roster.members().filter(|(_, member)| member.is_well() && is_due(member));
         full.find_map(|(from, giver)| {
-            let takers = || self.roster.members().filter(|(_, member)| member.is_well() && !member.listing.is_draining);
+            let takers = || self.roster.members().filter(|(_, member)| member.is_well() && !member.is_emptying());
             let free = self.resting_on(from, REST, now).filter(|(_, entry)| !entry.is_pinned && self.moves.is_empty());
             let sized = free.map(|(tenant, _)| (bytes_of(giver, tenant), tenant)).filter(|(bytes, _)| *bytes > 0);
             let placed = sized.filter_map(|(bytes, tenant)| {

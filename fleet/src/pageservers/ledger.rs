@@ -164,7 +164,7 @@ impl Ledger {
         };
         let is_well = |number: &NodeId| self.roster.is_well(*number);
         let keeps = |number: &NodeId| {
-            let is_open_to_all = self.roster.get(*number).is_some_and(|member| !member.listing.is_draining);
+            let is_open_to_all = self.roster.get(*number).is_some_and(|member| !member.is_emptying());
             is_well(number) && (is_open_to_all || entry.owner.folder_id.is_none())
         };
         let moving_to = self.moves.get(&tenant).map(|under_way| under_way.to);
@@ -180,7 +180,7 @@ impl Ledger {
     /// The pageserver that shall read a tenant's claims. Any can that has the store.
     pub fn whom_to_ask(&self, tenant: TenantId) -> Option<NodeId> {
         let (well, believed) = (self.roster.members().filter(|(_, member)| member.is_well()), self.believed(tenant));
-        let best = well.min_by_key(|(number, one)| (one.failed_at, Some(*number) != believed, one.listing.is_draining));
+        let best = well.min_by_key(|(number, one)| (one.failed_at, Some(*number) != believed, one.is_emptying()));
         best.map(|(number, _)| number)
     }
 
@@ -217,7 +217,7 @@ impl Ledger {
         let counts = self.counts(|_| true);
         let fit = self.roster.members().filter(|(_, member)| member.is_well() && fits(member));
         let load = |(number, member): &(NodeId, &Member)| {
-            let unfit = (member.listing.is_draining, member.failed_at, member.is_full());
+            let unfit = (member.is_emptying(), member.failed_at, member.is_full());
             (unfit, counts.get(number).copied(), member.percent_with(0))
         };
         fit.min_by_key(load).map(|(number, _)| number)

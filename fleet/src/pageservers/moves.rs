@@ -102,7 +102,7 @@ impl Move {
         let waited = now.saturating_sub(self.progressed_at);
         if self.step == MoveStep::Warm {
             let to = roster.get(self.to);
-            if to.is_none_or(|to| to.listing.is_draining) {
+            if to.is_none_or(|to| to.is_emptying()) {
                 self.give_up(format!("pageserver {} is being drained", self.to));
             } else if self.reason != MoveReason::Asked && to.is_some_and(|to| to.state() == PageserverState::Lost) {
                 self.give_up(format!("pageserver {} is lost", self.to));

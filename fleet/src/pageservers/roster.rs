@@ -70,6 +70,8 @@ pub struct Member {
     pub open: BTreeMap<TenantId, OpenTenant>,
     silent_since: Option<Duration>,
     is_lost: bool,
+    /// It has received SIGTERM. Unlike a drain, this ends with its process.
+    is_leaving: bool,
     /// Another pageserver answers at its address, or the settings no longer lead there.
     is_displaced: bool,
     pub(super) full_since: Option<Duration>,
@@ -86,6 +88,7 @@ impl Member {
             open: BTreeMap::new(),
             silent_since: Some(now),
             is_lost: false,
+            is_leaving: false,
             full_since: None,
             failed_at: None,
         }
@@ -101,6 +104,11 @@ impl Member {
 
     pub fn is_well(&self) -> bool {
         self.silent_since.is_none()
+    }
+
+    /// Whether its tenants move away, for a drain or a handover.
+    pub fn is_emptying(&self) -> bool {
+        self.listing.is_draining || self.is_leaving && !self.is_lost
     }
 
     pub fn is_full(&self) -> bool {
@@ -125,6 +133,9 @@ impl Member {
         self.listing.folder = Some(heard.node.folder_id);
         self.listing.address.clone_from(&heard.address);
         self.listing.page_address.clone_from(&heard.page_address);
+        // A handover is reversed when the pageserver returns.
+        self.is_leaving = heard.node.is_leaving;
+        self.listing.is_filling |= self.is_leaving && !self.listing.is_draining;
         self.disk = heard.node.disk;
         self.open = heard.node.tenants.iter().map(|open| (open.tenant, *open)).collect();
         (self.silent_since, self.is_lost, self.is_displaced) = (None, false, false);

@@ -40,6 +40,7 @@ fn heard(number: u64, folder: u8, address: &str, open: &[(u8, u64)]) -> Heard {
         advertised_host: None,
         pg_port: 1,
         is_stopping: false,
+        is_leaving: false,
         disk: Disk { used_bytes: open.iter().map(|(_, bytes)| bytes).sum(), capacity_bytes: 100 },
         connections: 0,
         pages_served: 0,

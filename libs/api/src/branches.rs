@@ -173,6 +173,9 @@ pub struct SwitchedOff {
     pub branch: String,
     /// Its compute.
     pub endpoint: String,
+    /// What the stop has lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// `POST /ogel/v1/projects/ID/branches/BRANCH/look`

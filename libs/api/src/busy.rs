@@ -38,6 +38,14 @@ pub struct Ongoing {
 }
 
 impl Busy {
+    /// What the user must be told if the compute is stopped in this state.
+    pub fn stop_warning(&self) -> Option<String> {
+        let size_mb = self.excess_unlogged_mb?;
+        Some(format!(
+            "the stop empties the unlogged tables, because their {size_mb} MB exceed ogel.unlogged_save_limit"
+        ))
+    }
+
     /// Reads it from a compute's metrics: its host does, and so does whoever asks a host that is too old for that.
     pub fn from_metrics(metrics: &str) -> Self {
         let of =

@@ -68,6 +68,12 @@ pub struct ComputeSpec {
     pub pageserver: Option<String>,
 }
 
+/// The value of [`Compute::settings_digest`].
+pub fn settings_digest(settings: &BTreeMap<String, String>) -> String {
+    let text = serde_json::to_vec(settings).expect("strings are valid JSON");
+    hex::encode(&ring::digest::digest(&ring::digest::SHA256, &text).as_ref()[..8])
+}
+
 /// The state of a compute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
@@ -117,6 +123,9 @@ pub struct Compute {
     /// The stored settings that the running compute ignores, because it cannot start with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored_settings: Vec<crate::ignored_settings::IgnoredSetting>,
+    /// Identifies the settings with which it was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings_digest: Option<String>,
 }
 
 /// `POST /v1/computes/ID/suspend`: stops a compute unless it has a client.
@@ -184,6 +193,9 @@ pub struct Stopped {
     /// Total resource usage of the compute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<Used>,
+    /// Its shutdown checkpoint did not reach the quorum, or its unlogged tables were not saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lossy: bool,
 }
 
 /// A compute that runs or starts shall read from this pageserver, also after its restarts.
@@ -275,6 +287,9 @@ pub struct Computes {
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
     pub pg_versions: BTreeMap<PgMajor, String>,
+    /// The host is shutting down, and accepts no further computes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_leaving: bool,
 }
 
 /// `PUT /v1/computes/ID/file_cache`: pages that a compute keeps on its host's disk.
@@ -331,6 +346,9 @@ pub struct NewHost {
     /// The host is shutting down and has stopped its computes, so they can start elsewhere immediately.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves: bool,
+    /// The computes whose stop was not clean, or has emptied unlogged tables.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lossy: Vec<String>,
 }
 
 /// The state of a host, as seen by the control plane.

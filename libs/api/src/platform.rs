@@ -40,6 +40,9 @@ pub struct Why {
     /// Set if the compute fails to start, which makes it unavailable in any state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<Trouble>,
+    /// What a stop or restart would lose now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_warning: Option<String>,
 }
 
 /// Why a compute fails to start.

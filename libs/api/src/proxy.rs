@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use jiff::Timestamp;
 use ogel_ids::TimelineId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -57,6 +58,9 @@ pub struct Target {
     /// Idle time after which a client's server connection may be released; null for never.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_after_s: Option<u64>,
+    /// As in [`Awake`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<Timestamp>,
 }
 
 /// `POST /ogel/v1/activity`
@@ -126,6 +130,9 @@ pub struct Awake {
     /// [`ASKED_FROM`](crate::doors::ASKED_FROM).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_door: bool,
+    /// The last stop that was not clean, or emptied unlogged tables. Sessions do not continue across it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<Timestamp>,
 }
 
 impl Target {
@@ -136,6 +143,7 @@ impl Target {
             timeline: self.timeline,
             ticket_secret: None,
             is_door: self.is_door,
+            last_loss: self.last_loss,
         })
     }
 }

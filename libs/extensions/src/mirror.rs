@@ -10,8 +10,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// What is copied.
-const COPIED: [&str; 2] = ["postgres", "pg_config"];
+/// These programs find the installation by their own, resolved path.
+const COPIED: [&str; 3] = ["postgres", "pg_config", "pg_ctl"];
 /// Tests, which only a build for developers has.
 const LEFT_OUT: &str = "suites";
 /// Written last: a folder with this file is complete.
@@ -44,7 +44,9 @@ pub fn base_of(server: &Path) -> Option<PathBuf> {
 /// Whether there is a complete copy of the PostgreSQL that is installed now.
 pub fn is_current(server: &Path, base: &Path) -> bool {
     let made_from = stamp(server);
-    made_from.is_some() && made_from == Stamp::of(base).ok()
+    made_from.is_some()
+        && made_from == Stamp::of(base).ok()
+        && !COPIED.iter().any(|name| server.join("bin").join(name).is_symlink())
 }
 
 /// Makes the copy anew, without any extension. Nothing may run from the old one.

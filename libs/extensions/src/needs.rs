@@ -44,6 +44,8 @@ fn add(prefix: &Path, name: &str, needs: &mut Needs, depth: u32) -> Option<bool>
             Some(recipe) => recipe.preload.is_some(),
             // It only optionally starts a worker, which duplicates the file cache.
             None if name == "pg_prewarm" || name == "ogel" => false,
+            // It refuses to be preloaded by the postmaster.
+            None if name == "pgtt" => false,
             None => {
                 control.is_none() && !is_plugin
                     || PRELOAD_SYMBOLS.iter().any(|symbol| files::has_symbol(&content, symbol))

@@ -22,7 +22,7 @@ use rustix::{
 };
 
 use crate::{
-    Frame, WireError,
+    BlockingSocket, Frame, WireError,
     frame::{GROWTH_STEP_BYTES, take_frame},
 };
 
@@ -51,7 +51,7 @@ pub enum Received {
 ///
 /// Invariant: what was received and not handed out is `ready`, then `long`, then `buffer`; while there is a `long`, `buffer` is empty.
 pub struct BlockingReader {
-    socket: Arc<TcpStream>,
+    socket: Arc<BlockingSocket>,
     ready: VecDeque<Frame>,
     long: Option<LongMessage>,
     buffer: BytesMut,
@@ -67,7 +67,7 @@ struct LongMessage {
 }
 
 impl BlockingReader {
-    pub(crate) fn new(socket: Arc<TcpStream>, buffer: BytesMut, max_frame_bytes: usize) -> Self {
+    pub(crate) fn new(socket: Arc<BlockingSocket>, buffer: BytesMut, max_frame_bytes: usize) -> Self {
         let (ready, room) = (VecDeque::new(), vec![0; RECEIVE_BYTES].into());
         let mut reader = Self { socket, ready, long: None, buffer, room, max_frame_bytes };
         reader.sort();
@@ -75,7 +75,7 @@ impl BlockingReader {
     }
 
     /// The socket, for answering: see [`send_now`].
-    pub fn socket(&self) -> &Arc<TcpStream> {
+    pub fn socket(&self) -> &Arc<BlockingSocket> {
         &self.socket
     }
 
@@ -92,16 +92,23 @@ impl BlockingReader {
     pub fn receive(&mut self, wait: bool) -> Result<Received, WireError> {
         let flags = if wait { RecvFlags::empty() } else { RecvFlags::DONTWAIT };
         let (count, room) = match &mut self.long {
-            Some(LongMessage { body, length, .. }) => {
+            Some(LongMessage { body, length, .. }) if !self.socket.is_encrypted() => {
                 if body.len() == body.capacity() {
                     body.reserve_exact((*length - body.len()).min(GROWTH_STEP_BYTES));
                 }
                 let room = body.capacity() - body.len();
                 (receive_into(&self.socket, spare_capacity(body), flags)?, room)
             }
-            None => {
+            long => {
                 let count = receive_into(&self.socket, &mut *self.room, flags)?;
-                self.buffer.extend_from_slice(&self.room[..count.unwrap_or(0)]);
+                self.socket.decrypt(&self.room[..count.unwrap_or(0)], |bytes| {
+                    let mut taken = 0;
+                    if let Some(LongMessage { body, length, .. }) = long {
+                        taken = bytes.len().min(*length - body.len());
+                        body.extend_from_slice(&bytes[..taken]);
+                    }
+                    self.buffer.extend_from_slice(&bytes[taken..]);
+                })?;
                 (count, self.room.len())
             }
         };
@@ -197,7 +204,7 @@ mod tests {
         let writer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (socket, _) = listener.accept().unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
-        (writer, BlockingReader::new(Arc::new(socket), BytesMut::new(), MAX_FRAME_BYTES))
+        (writer, BlockingReader::new(Arc::new(BlockingSocket::new(socket, None)), BytesMut::new(), MAX_FRAME_BYTES))
     }
 
     fn message(tag: u8, length: usize) -> Vec<u8> {

@@ -11,6 +11,7 @@ mod unix_socket;
 use std::{collections::BTreeMap, fmt, io, path::PathBuf, str::FromStr, sync::Arc, time::Duration};
 
 use bytes::{BufMut, Bytes};
+use ogel_tls::Peer;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
@@ -195,7 +196,8 @@ impl Client {
     }
 
     async fn connect_now(options: &ConnectOptions) -> Result<Self, WireError> {
-        let (reader, writer) = open(&options.endpoint.address, options.max_frame_bytes).await?;
+        let peer = if options.endpoint.keys.is_some() { Peer::Compute } else { Peer::Service };
+        let (reader, writer, binding) = open(&options.endpoint.address, peer, options.max_frame_bytes).await?;
         let mut client = Self {
             reader,
             writer,
@@ -214,12 +216,12 @@ impl Client {
             body.put_u8(0);
         });
         client.writer.flush().await?;
-        client.finish_start_up(&options.endpoint).await?;
+        client.finish_start_up(&options.endpoint, binding).await?;
         Ok(client)
     }
 
-    async fn finish_start_up(&mut self, endpoint: &Endpoint) -> Result<(), WireError> {
-        let mut proof = endpoint.keys.as_ref().map(Proof::new);
+    async fn finish_start_up(&mut self, endpoint: &Endpoint, binding: Option<Vec<u8>>) -> Result<(), WireError> {
+        let mut proof = endpoint.keys.as_ref().map(|keys| Proof::new(keys, binding));
         loop {
             let frame = self.next_frame().await?;
             match (frame.tag, &mut proof) {
@@ -405,20 +407,29 @@ impl CopyOut {
     }
 }
 
-async fn open(address: &Address, max_frame_bytes: usize) -> Result<(MessageReader, MessageWriter), WireError> {
+/// Also returns the channel binding of a compute.
+async fn open(
+    address: &Address,
+    peer: Peer,
+    max_frame_bytes: usize,
+) -> Result<(MessageReader, MessageWriter, Option<Vec<u8>>), WireError> {
+    let mut binding = None;
     let (read, write) = match address {
         Address::Tcp(address) => {
-            let stream = TcpStream::connect(address).await?;
+            let stream = Box::pin(crate::first_of_staggered(|| TcpStream::connect(address))).await?;
             prepare_link(&stream)?;
-            let (read, write) = stream.into_split();
-            (ReadHalf::Tcp(read), WriteHalf::Tcp(write))
+            let stream = ogel_tls::connect(stream, address, peer).await?;
+            if let Peer::Compute = peer {
+                binding = ogel_tls::channel_binding(&stream)?;
+            }
+            crate::halves::split(stream)
         }
         Address::Unix(path) => {
             let (read, write) = unix_socket::connect(path).await?.into_split();
             (ReadHalf::Other(Box::pin(read)), WriteHalf::Other(Box::pin(write)))
         }
     };
-    Ok((MessageReader::new(read, max_frame_bytes), MessageWriter::new(write)))
+    Ok((MessageReader::new(read, max_frame_bytes), MessageWriter::new(write), binding))
 }
 
 fn unexpected(tag: u8, during: &'static str) -> WireError {

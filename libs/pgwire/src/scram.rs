@@ -221,17 +221,29 @@ impl Exchange {
 pub struct Login<'a> {
     keys: &'a Keys,
     nonce: String,
+    binding: Option<Vec<u8>>,
 }
 
 impl<'a> Login<'a> {
     /// With a fresh nonce.
     pub fn new(keys: &'a Keys, nonce: String) -> Self {
-        Self { keys, nonce }
+        Self { keys, nonce, binding: None }
+    }
+
+    /// With the hash of a certificate, the login succeeds only on the server that has its key.
+    #[must_use]
+    pub fn bound_to(self, binding: Option<Vec<u8>>) -> Self {
+        Self { binding, ..self }
+    }
+
+    fn mechanism_and_flag(&self) -> (&'static str, &'static str) {
+        if self.binding.is_some() { (MECHANISM_PLUS, BINDING) } else { (MECHANISM, "n") }
     }
 
     /// The mechanism and the first message.
     pub fn first(&self) -> (&'static str, String) {
-        (MECHANISM, format!("n,,n=,r={}", self.nonce))
+        let (mechanism, flag) = self.mechanism_and_flag();
+        (mechanism, format!("{flag},,n=,r={}", self.nonce))
     }
 
     /// The answer to the server's question, and what the server must say then.
@@ -243,7 +255,8 @@ impl<'a> Login<'a> {
         {
             return Err(ScramError::Protocol("the server's SCRAM nonce does not match"));
         }
-        let plain = format!("c=biws,{nonce}");
+        let channel = [self.mechanism_and_flag().1.as_bytes(), b",,", self.binding.as_deref().unwrap_or_default()];
+        let plain = format!("c={},{nonce}", STANDARD.encode(channel.concat()));
         let conversation = format!("n=,r={},{question},{plain}", self.nonce);
         let Keys { client_key, stored_key, server_key } = self.keys;
         let proof = xor(client_key, &sign(stored_key, conversation.as_bytes()));

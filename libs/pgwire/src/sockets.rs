@@ -65,6 +65,25 @@ pub fn must_acknowledge(socket: &impl AsFd, must: bool) -> io::Result<()> {
     Ok(())
 }
 
+/// Begins further attempts to connect while the first one hangs, and returns the first result. Kubernetes keeps
+/// routing an attempt to the pod that it chose first, even when that has been replaced.
+pub async fn first_of_staggered<F: Future>(attempt: impl Fn() -> F) -> F::Output {
+    let later = |delay_ms| {
+        let attempt = &attempt;
+        async move {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            Box::pin(attempt()).await
+        }
+    };
+    tokio::select! {
+        biased;
+        result = attempt() => result,
+        result = later(500) => result,
+        result = later(1250) => result,
+        result = later(2250) => result,
+    }
+}
+
 /// Small messages leave at once, too.
 fn prepare(socket: &impl AsFd, patience: Patience) -> io::Result<()> {
     sockopt::set_tcp_nodelay(socket, true)?;

@@ -13,7 +13,12 @@ pub fn external() -> ClientBuilder {
     Client::builder()
 }
 
-/// For plain HTTP between services. It loads no certificates, which is slow and fails on a system without any.
+/// For HTTP between services. It loads no system certificates, which is slow and fails on a system without any.
 pub fn internal() -> ClientBuilder {
-    external().no_proxy().tls_certs_only([])
+    external().no_proxy().tls_backend_preconfigured(ogel_tls::http_client_config())
+}
+
+/// The URL of a path on the service at this `HOST:PORT`.
+pub fn url(address: &str, path: &str) -> String {
+    format!("{}://{address}{path}", if ogel_tls::is_used_for(address) { "https" } else { "http" })
 }

@@ -35,6 +35,7 @@ mod data_folder;
 pub mod disk_space;
 pub mod durable_file;
 pub mod freed_memory;
+pub mod handover;
 pub mod health;
 pub mod http;
 pub mod http_client;
@@ -51,6 +52,7 @@ mod run;
 mod run_as;
 pub mod shared_memory;
 mod shutdown;
+pub mod tls;
 mod wake_up;
 
 pub use background::{Background, StepBack};

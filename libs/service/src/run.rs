@@ -13,7 +13,7 @@ pub fn run(
     checked: anyhow::Result<()>,
     serve: impl Future<Output = anyhow::Result<()>>,
 ) -> ExitCode {
-    if let Err(error) = checked {
+    if let Err(error) = checked.and_then(|()| Ok(crate::tls::check()?)) {
         eprintln!("error: {error:#}");
         return ExitCode::from(2);
     }
@@ -29,6 +29,7 @@ pub fn run(
 /// Starts the log and a runtime with a thread for each processor, and runs `serve` there. With `--check-config` it
 /// only says that the settings are good, so the caller checks them first.
 pub fn try_run(service: ServiceArgs, serve: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    crate::tls::check()?;
     if service.check_config {
         println!("the configuration is valid");
         return Ok(());

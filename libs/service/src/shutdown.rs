@@ -10,7 +10,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     task::JoinHandle,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::health::Job;
 
@@ -23,6 +23,8 @@ pub struct Shutdown {
     token: CancellationToken,
     /// The task whose end set it off.
     fault: Arc<OnceLock<&'static str>>,
+    terminating: CancellationToken,
+    handovers: TaskTracker,
 }
 
 impl Shutdown {
@@ -47,10 +49,27 @@ impl Shutdown {
                     std::process::exit(130);
                 }
                 tracing::info!(signal = name, "shutting down");
-                token.begin();
+                let token = token.clone();
+                tokio::spawn(async move {
+                    if name == "SIGTERM" {
+                        token.terminating.cancel();
+                        token.handovers.close();
+                        token.handovers.wait().await;
+                    }
+                    token.begin();
+                });
             }
         });
         Ok(shutdown)
+    }
+
+    /// Runs `handover` between SIGTERM and the shutdown. It must limit its own duration.
+    pub fn hand_over_first(&self, handover: impl Future<Output = ()> + Send + 'static) {
+        let terminating = self.terminating.clone();
+        self.handovers.spawn(async move {
+            terminating.cancelled().await;
+            handover.await;
+        });
     }
 
     /// Sets it off.
@@ -70,7 +89,7 @@ impl Shutdown {
 
     /// A token that is set off with this one, or alone.
     pub fn child(&self) -> Self {
-        Self { token: self.token.child_token(), fault: Arc::default() }
+        Self { token: self.token.child_token(), ..Self::default() }
     }
 
     /// Runs a task that lasts until the shutdown. When it ends before, by a panic mostly, the process would look healthy and not do its work: so

@@ -42,6 +42,14 @@ enum Verb {
         #[arg(long = "pg-setting", value_name = "NAME=VALUE")]
         pg_settings: Vec<String>,
     },
+    /// Restart the compute. Clients of the proxy wait between transactions, and keep their sessions
+    Restart {
+        /// Branch [default: main, or the project's default branch]
+        branch: Option<String>,
+        /// First set a PostgreSQL parameter, as `ogel compute start` does
+        #[arg(long = "pg-setting", value_name = "NAME=VALUE")]
+        pg_settings: Vec<String>,
+    },
     /// Stop the compute cleanly, closing connections and rolling back open transactions
     Stop {
         /// Branch [default: main, or the project's default branch]
@@ -69,7 +77,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
     let (branch, action, name, done) = match verb {
-        Verb::Start { branch, .. } => (branch, NodeAction::Start, "start", "is running"),
+        Verb::Start { branch, .. } | Verb::Restart { branch, .. } => (branch, NodeAction::Start, "start", "is running"),
         Verb::Stop { branch } => (branch, NodeAction::Stop, "stop", "is stopped"),
         Verb::Kill { branch } => {
             (branch, NodeAction::KillAndForget, "kill", "was killed, and its data directory was deleted")
@@ -88,7 +96,7 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
         NodeAction::Start => format!("the compute of {} {done}: {}", branch.name, branch.url()),
         _ => format!("the compute of {} {done}", branch.name),
     };
-    if let Verb::Start { pg_settings, .. } = verb
+    if let Verb::Start { pg_settings, .. } | Verb::Restart { pg_settings, .. } = verb
         && !pg_settings.is_empty()
     {
         let (before, mut install) = (Settings(branch.settings.clone()), Install::find()?);
@@ -96,11 +104,14 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
         let settings = before.with(pg_settings)?;
         if settings != before {
             settings.check(&before, &install, branch.pg_version)?;
-            configure(&Project::local(layout).await?, Some(&branch.name), pg_settings).await?;
+            configure(&Project::local(layout).await?, Some(&branch.name), pg_settings, verb).await?;
         }
     }
+    if let Verb::Restart { .. } = verb {
+        restart(&Project::local(layout).await?, Some(&branch.name)).await?;
+    }
     let code = act(layout, branch.node(), action, text, json).await?;
-    if let Verb::Start { pg_settings, .. } = verb {
+    if let Verb::Start { pg_settings, .. } | Verb::Restart { pg_settings, .. } = verb {
         ignored_settings::check_local(layout, &branch.node(), pg_settings)?;
     }
     Ok(code)
@@ -108,9 +119,14 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
 
 async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
     let (value, text) = match verb {
-        Verb::Start { branch, pg_settings } => {
+        Verb::Start { branch, pg_settings } | Verb::Restart { branch, pg_settings } => {
             if !pg_settings.is_empty() {
-                configure(project, branch.as_deref(), pg_settings).await?;
+                configure(project, branch.as_deref(), pg_settings, verb).await?;
+            }
+            if let Verb::Restart { .. } = verb
+                && to_the_end(restart(project, branch.as_deref()), true).await?.is_none()
+            {
+                return Ok(ExitCode::from(130));
             }
             let reached = to_the_end(project.reach(branch.as_deref(), true), true).await?;
             let Some(reached) = reached else { return Ok(ExitCode::from(130)) };
@@ -124,7 +140,8 @@ async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Resul
         Verb::Stop { branch } => {
             let id = project.branch(branch.as_deref()).await?;
             let stopped = to_the_end(project.tell::<SwitchedOff>(&id, "stop", &json!({})), true).await?;
-            let Some(SwitchedOff { branch, endpoint }) = stopped else { return Ok(ExitCode::from(130)) };
+            let Some(SwitchedOff { branch, endpoint, warning }) = stopped else { return Ok(ExitCode::from(130)) };
+            warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
             let connection_string = project.state(&id).await?.connection_string;
             let state = json!({ "phase": "stopped" });
             let value = json!({ "node": endpoint, "state": state, "connection_string": connection_string });
@@ -166,7 +183,7 @@ fn status(answer: &WhyAnswer, place: &str, url: Option<String>, json: bool) -> a
 }
 
 /// Changes PostgreSQL settings of a branch. Its compute takes them at its next start.
-async fn configure(project: &Project, branch: Option<&str>, changes: &[String]) -> anyhow::Result<()> {
+async fn configure(project: &Project, branch: Option<&str>, changes: &[String], verb: &Verb) -> anyhow::Result<()> {
     let reached = project.reach(branch, false).await?;
     let path = format!("/projects/{}/endpoints/{}", project.id, reached.endpoint);
     let endpoint = project.api.get(&path).await?["endpoint"].take();
@@ -182,10 +199,10 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String]) 
     if settings == before {
         return Ok(());
     }
-    if endpoint["current_state"] == "active" {
+    if endpoint["current_state"] == "active" && !matches!(verb, Verb::Restart { .. }) {
         bail!(
             "cannot change settings while the compute of {0} is running; hint: stop it with `ogel compute stop \
-             {0}{1}`, then repeat the command",
+             {0}{1}`, then repeat the command, or use `ogel compute restart`",
             reached.branch,
             project.option()
         );
@@ -194,4 +211,12 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String]) 
     let path = path + if project.is_here() { "?unchecked=true" } else { "" };
     let changed = json!({ "endpoint": { "settings": { "pg_settings": settings } } });
     project.api.ask(Method::PATCH, &path, Some(&changed)).await.map(drop)
+}
+
+async fn restart(project: &Project, branch: Option<&str>) -> anyhow::Result<()> {
+    let path = format!("/projects/{}/endpoints/{}/restart", project.id, project.reach(branch, false).await?.endpoint);
+    if let Some(warning) = project.api.ask(Method::POST, &path, None).await?["warning"].as_str() {
+        say(&format!("warning: {warning}"));
+    }
+    Ok(())
 }

@@ -83,12 +83,16 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 /// Carries out `ogel project publish`.
 pub async fn publish(project: Project, json: bool) -> anyhow::Result<()> {
+    let computes = project.api.get(&format!("/ogel/v1/projects/{}/why", project.id)).await?;
+    for warning in computes.as_array().into_iter().flatten().filter_map(|why| why["stop_warning"].as_str()) {
+        super::say(&format!("warning: unless it publishes already, a compute restarts: {warning}"));
+    }
     let wanted = json!({ "project": { "settings": { "enable_logical_replication": true } } });
     let answer = project.api.ask(Method::PATCH, &format!("/projects/{}", project.id), Some(&wanted)).await?;
     // An older one ignores fields that it does not know.
     if answer["project"]["settings"]["enable_logical_replication"] != Value::Bool(true) {
         bail!(
-            "the control plane is too old to manage several pageservers; nothing was changed; hint: update the \
+            "the control plane is too old to enable logical replication; nothing was changed; hint: update the \
              control plane"
         );
     }

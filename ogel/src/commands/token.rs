@@ -37,6 +37,9 @@ enum KeysVerb {
         #[arg(long, value_name = "UID")]
         owner: Option<u32>,
     },
+    /// Create a cluster CA in the directory ca, and the services' certificate in the directory tls, for
+    /// OGEL_CLUSTER_TLS_DIR. Existing files are kept
+    Tls(crate::cluster_ca::Args),
 }
 
 /// Options of `ogel token`.
@@ -69,6 +72,13 @@ pub fn keys(args: &KeysArgs, json: bool) -> anyhow::Result<ExitCode> {
             let public = new_key(file)?;
             print(json, &json!({"private": file, "public": public}), |_| {
                 format!("private key: {}\npublic key: {}", file.display(), public.display())
+            });
+        }
+        KeysVerb::Tls(args) => {
+            let (made, folder) = (args.create()?, &args.folder);
+            print(json, &json!({"folder": folder, "made": made}), |_| match made.len() {
+                0 => format!("{}: all certificates already exist; use --renew to replace them", folder.display()),
+                count => format!("{}: wrote {count} keys and certificates", folder.display()),
             });
         }
         KeysVerb::Platform { folder, owner } => {

@@ -9,6 +9,7 @@ use ogel_api::{
     busy::Busy,
     client,
     doors::{Door, DoorAction, Doors, Reason},
+    host::Computes,
     platform::Why,
     reasons::ComputeReason,
 };
@@ -130,6 +131,7 @@ impl Daemon {
             false => Busy::default(),
         };
         let why = Why {
+            stop_warning: busy.stop_warning(),
             endpoint: branch.node(),
             branch: branch.name,
             is_read_only: false,
@@ -146,6 +148,23 @@ impl Daemon {
             trouble: None,
         };
         Ok(WhyAnswer { why, wakes: !is_awake && door.wakes })
+    }
+
+    /// Reports what a stop of this compute, or of all, will lose.
+    pub(super) async fn warn_of_stop(&self, node: Option<&str>, progress: &UnboundedSender<String>) {
+        let http = &self.http.within(ANSWER_TIMEOUT / 5);
+        let Ok(running) = http.get::<Computes>(&local(self.host.port), "/v1/computes?direct_ports=true").await else {
+            return;
+        };
+        let stopped =
+            running.computes.into_iter().map(|compute| compute.id).filter(|id| node.is_none_or(|node| node == id));
+        futures::future::join_all(stopped.map(|id| async move {
+            let busy = http.get::<Busy>(&local(self.host.port), &format!("/v1/computes/{id}/busy?fresh=true")).await;
+            if let Some(warning) = busy.ok().and_then(|busy| busy.stop_warning()) {
+                let _ = progress.send(format!("warning: {id}: {warning}"));
+            }
+        }))
+        .await;
     }
 
     fn host_phase(&self) -> Phase {

@@ -210,6 +210,9 @@ impl Daemon {
         Ok(match request {
             Request::Up { compute } => Answer::Up(self.bring_up(compute, progress).await?),
             Request::Down { immediate } => {
+                if !immediate {
+                    self.warn_of_stop(None, progress).await;
+                }
                 let mut cut_short = self.stop_all(immediate).await;
                 let nodes = self.all_nodes().into_iter().filter(|(_, node)| !immediate && node.state().cut_short);
                 cut_short.extend(nodes.map(|(name, _)| name));
@@ -227,7 +230,12 @@ impl Daemon {
                 Answer::Branches { branches: self.branches_with_times(&self.current().await).await }
             }
             Request::ApplyKeys => Answer::ApplyKeys(self.apply_keys(progress).await?),
-            Request::Node { node, action } => Answer::Node(NodeState { state: self.act(&node, action).await?, node }),
+            Request::Node { node, action } => {
+                if action == NodeAction::Stop {
+                    self.warn_of_stop(Some(&node), progress).await;
+                }
+                Answer::Node(NodeState { state: self.act(&node, action).await?, node })
+            }
         })
     }
 

@@ -192,7 +192,11 @@ fn file_name(path: &Path) -> String {
 
 async fn install_kept(layout: &Layout, kept: &Kept, say: &impl Fn(&str)) -> anyhow::Result<()> {
     let archive = folder_of(layout, &kept.name, kept.pg_version).join(&kept.source);
-    build(layout, &kept.name, kept.pg_version, &archive, say).await.map(drop)
+    build(layout, &kept.name, kept.pg_version, &archive, say).await?;
+    if let Err(error) = publish::check_bundled(layout, &kept.name, kept.pg_version) {
+        say(&format!("warning: {error:#}"));
+    }
+    Ok(())
 }
 
 /// Builds and installs an archive, and writes its record beside it.
@@ -215,9 +219,7 @@ async fn build(
     let kept = Kept { name: name.to_owned(), pg_version, source: file_name(archive), provides, files };
     let bundled = publish::prepare(&kept, &server, &work, &archive.with_file_name(""));
     let _ = fs::remove_dir_all(&work);
-    if let Err(error) = bundled {
-        say(&format!("warning: {name} cannot be kept in the object store or in backups: {error:#}"));
-    }
+    bundled?;
     fs::write(archive.with_file_name(record_name(pg_version)), serde_json::to_vec_pretty(&kept)?)?;
     Ok(kept)
 }

@@ -20,11 +20,32 @@ use crate::{
 
 /// A bundle beside the source, until the control plane has it.
 const PENDING: &str = "pending.bundle";
+/// In its place, the reason why the build could not be bundled.
+const FAILURE: &str = "bundle.error";
 /// The suffix of an empty file that is named after a removed extension.
 const REMOVED: &str = ".removed";
 
-/// Bundles an installed build into the directory of its source. `work` is empty.
-pub fn prepare(kept: &Kept, server: &Path, work: &Path, directory: &Path) -> anyhow::Result<()> {
+/// Bundles an installed build into the directory of its source. `work` is empty. A build that cannot be bundled stays
+/// installed, because data may depend on it; [`check_bundled`] reports it.
+pub fn prepare(kept: &Kept, server: &Path, work: &Path, directory: &Path) -> std::io::Result<()> {
+    let _it_is_usually_missing = fs::remove_file(directory.join(FAILURE));
+    match pack(kept, server, work) {
+        Ok(bundle) => fs::write(directory.join(PENDING), bundle),
+        Err(error) => fs::write(directory.join(FAILURE), format!("{error:#}")),
+    }
+}
+
+/// Fails if the build could not be bundled.
+pub fn check_bundled(layout: &Layout, name: &str, version: PgMajor) -> anyhow::Result<()> {
+    let failure = fs::read_to_string(super::folder_of(layout, name, version).join(FAILURE));
+    failure.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason).context(only_local(name))))
+}
+
+fn only_local(name: &str) -> String {
+    format!("{name} is installed on this machine, but is not in the object store or in backups")
+}
+
+fn pack(kept: &Kept, server: &Path, work: &Path) -> anyhow::Result<Vec<u8>> {
     files::create_directory(work)?;
     for top in [bundle::MODULES, bundle::SHARE] {
         for (file, rest) in kept
@@ -42,7 +63,7 @@ pub fn prepare(kept: &Kept, server: &Path, work: &Path, directory: &Path) -> any
         stage: work,
         dependencies: None,
     };
-    Ok(fs::write(directory.join(PENDING), contents.pack()?)?)
+    contents.pack()
 }
 
 pub fn note_removal(layout: &Layout, name: &str) -> std::io::Result<()> {
@@ -73,9 +94,7 @@ pub async fn send_pending(layout: &Layout) -> anyhow::Result<()> {
         let path = super::folder_of(layout, &name, pg_version).join(PENDING);
         if let Ok(content) = fs::read(&path) {
             let sent = upload(&api().await?, &name, pg_version, content).await.and_then(|_| Ok(fs::remove_file(path)?));
-            outcome = outcome.and(sent.with_context(|| {
-                format!("{name} is installed on this machine, but is not in the object store or in backups")
-            }));
+            outcome = outcome.and(sent.with_context(|| only_local(&name)));
         }
     }
     outcome

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use ogel_api::postgres::PgMajor;
+use ogel_api::{extensions::is_name, postgres::PgMajor};
 use ogel_extensions::recipes::{self, RECIPES, Recipe};
 use ring::digest::{SHA256, digest};
 use tokio::process::Command;
@@ -25,11 +25,6 @@ pub enum Source {
     Archive(PathBuf),
     /// Where there is one.
     Url(String),
-}
-
-/// Whether an extension can be kept under this name. It becomes a folder, which is replaced: it must not lead anywhere else.
-fn is_name(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == '-')
 }
 
 impl Source {

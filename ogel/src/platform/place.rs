@@ -113,7 +113,13 @@ impl Place {
         };
         // Who is logged in there need not say certificate and key again.
         let kept = if is_far { Login::kept()?.filter(|login| login.address == root) } else { None };
-        let certificate = kept.as_ref().and_then(|login| login.certificate.clone());
+        let certificate = match std::env::var_os("OGEL_API_CERT").filter(|file| !file.is_empty()) {
+            Some(_) if !is_far => bail!("OGEL_API_CERT requires an https:// address in OGEL_API"),
+            Some(file) => {
+                Some(super::trust::fingerprint(&ogel_tls::read_chain(file.as_ref()).context("OGEL_API_CERT")?[0]))
+            }
+            None => kept.as_ref().and_then(|login| login.certificate.clone()),
+        };
         let key = match kept {
             Some(login) if KEYS.iter().all(|name| std::env::var_os(name).is_none()) => login.key,
             _ => {

@@ -26,6 +26,9 @@ use pageserver::{
 };
 use pageserver_backup::PeriodicScrub;
 
+/// Half of the shortest stop timeout of a deployment with several pageservers.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(15);
+
 const SCRUB: Job = Job::critical("scrub", "could not verify or repair the object store");
 
 fn main() -> std::process::ExitCode {
@@ -82,6 +85,8 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
     let targets = Targets { volume: Some(config.data_dir.clone()), peers: config.safekeepers.clone() };
     let base = base_routes(readiness.clone(), Arc::new(registry)).merge(targets.routes());
     let pageserver = Pageserver::start(&config, metrics, shutdown.clone()).await?;
+    let (base, handover) = (base.merge(pageserver.handover.route()), pageserver.handover.clone());
+    shutdown.hand_over_first(async move { handover.leave(HANDOVER_LIMIT, || true).await });
     let router = auth::protect(http::routes(base, pageserver.clone()), pageserver.verifier.clone());
     let http_server = serve(http_listener, router, shutdown.clone());
     let http_server =

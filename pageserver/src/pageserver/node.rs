@@ -21,6 +21,7 @@ impl Pageserver {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             advertised_host: self.advertised_host.clone(),
             pg_port: self.pg_port,
+            is_leaving: self.handover.is_leaving(),
             is_stopping: self.shutdown.has_begun(),
             disk: self.disk(tenants.iter().map(|tenant| tenant.disk_bytes).sum()),
             connections: self.metrics().connections.get().max(0) as u64,

@@ -238,8 +238,13 @@ impl Conversation {
         self.is_idle() && self.tie().is_none()
     }
 
+    /// Whether the client has received only complete messages.
+    pub fn is_between_messages(&self) -> bool {
+        self.server.message.is_between()
+    }
+
     /// Whether nothing is under way.
-    pub(super) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.is_answered() && self.is_complete() && !self.server.in_transaction && !self.server.skipping_to_sync
     }
 

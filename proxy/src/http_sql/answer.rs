@@ -7,13 +7,10 @@ use std::{
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ogel_pgwire::{
-    ALWAYS_TAKEN_BYTES, Frame, ServerMessage, WireError, must_acknowledge, put_message, put_text, sqlstate,
-};
+use ogel_pgwire::{ALWAYS_TAKEN_BYTES, Frame, ServerMessage, WireError, put_message, put_text, sqlstate};
 use serde_json::{Map, Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader},
-    net::TcpStream,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
@@ -25,6 +22,7 @@ use super::{
 use crate::{
     conversation::{REPORT, Report},
     own_writes::OwnWrites,
+    server_stream::ServerStream,
 };
 
 /// Rows are short, and each is read by itself.
@@ -90,7 +88,7 @@ fn error(body: &[u8]) -> Value {
 
 /// A request that is carried out.
 pub struct Exchange<'a> {
-    server: BufReader<&'a mut TcpStream>,
+    server: BufReader<&'a mut ServerStream>,
     form: Form,
     /// What the server has told of the session last.
     pub report: Report,
@@ -123,7 +121,7 @@ impl From<Answer> for Bytes {
 
 impl<'a> Exchange<'a> {
     /// By this server. Long answers take one of these `places`.
-    pub fn with(server: &'a mut TcpStream, form: Form, places: Arc<Semaphore>) -> Self {
+    pub fn with(server: &'a mut ServerStream, form: Form, places: Arc<Semaphore>) -> Self {
         let server = BufReader::with_capacity(READ_BYTES, server);
         let (report, answer) = (Report::default(), Text::default());
         Self { server, form, report, own_writes: None, answer, waits: false, places, place: None }
@@ -234,7 +232,7 @@ impl<'a> Exchange<'a> {
     async fn send(&mut self, mut out: BytesMut) -> Result<(), Value> {
         let sent = async {
             // A long parameter may be read late: the server plans the statement first.
-            must_acknowledge(self.server.get_ref(), out.len() <= ALWAYS_TAKEN_BYTES)?;
+            self.server.get_ref().must_acknowledge(out.len() <= ALWAYS_TAKEN_BYTES)?;
             self.server.write_all_buf(&mut out).await
         };
         sent.await.map_err(|error| broken(error.into()))
@@ -312,7 +310,7 @@ fn messages(query: &Query, waits: bool) -> BytesMut {
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -320,7 +318,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_finds_no_place_for_a_long_answer_changes_nothing() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let mut server = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        let mut server =
+            ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
         let (mut compute, _) = listener.accept().await.expect("connected");
         let mut out = BytesMut::new();
         put_message(&mut out, b'D', |body| body.put_bytes(7, SHORT_ANSWER + 1));

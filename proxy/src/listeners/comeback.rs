@@ -115,7 +115,13 @@ mod tests {
 
     fn state(since_us: i64, is_door: Option<bool>) -> EndpointState {
         let timeline = Some(TIMELINE.parse().expect("an id"));
-        let place = is_door.map(|is_door| Awake { address: "db:1".into(), timeline, ticket_secret: None, is_door });
+        let place = is_door.map(|is_door| Awake {
+            address: "db:1".into(),
+            timeline,
+            ticket_secret: None,
+            last_loss: None,
+            is_door,
+        });
         EndpointState { since_us, place, ..EndpointState::default() }
     }
 

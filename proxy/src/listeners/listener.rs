@@ -7,7 +7,6 @@ use ogel_pgwire::{ServerMessage, WireError, sqlstate};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
     sync::Notify,
     time::{sleep, timeout},
 };
@@ -23,6 +22,7 @@ use crate::{
     conversation::{Conversation, Listening, Position, Source},
     greeting::Stream,
     login::Failure,
+    server_stream::ServerStream,
 };
 
 /// The most bytes at once: of notifications that a client is sent, and of what its server says while it moves.
@@ -39,7 +39,7 @@ const SERVER_FAILED: Loss = "the client's server connection failed";
 /// A client and its server.
 pub struct Line<'a> {
     pub client: &'a mut Stream,
-    pub server: &'a mut TcpStream,
+    pub server: &'a mut ServerStream,
     pub talk: &'a Mutex<Conversation>,
     pub mark: &'a Mark,
 }

@@ -7,13 +7,13 @@ use ogel_api::{doors::FEEDS_FROM, proxy::Awake};
 use ogel_pgwire::{Frame, WireError, put_text, put_untagged, read_message, scram::Keys};
 use tokio::{
     io::{AsyncWriteExt, BufReader},
-    net::TcpStream,
     time::timeout,
 };
 
 use crate::{
     conversation::Position,
     server::{self, Refusal, TICKET, VERSION_3},
+    server_stream::ServerStream,
 };
 
 /// The start-up parameter that asks for a feed, and what follows the compute's secret in its password.
@@ -61,7 +61,7 @@ impl Said {
 }
 
 /// Only the compute speaks.
-pub struct Connection(BufReader<TcpStream>);
+pub struct Connection(BufReader<ServerStream>);
 
 impl Connection {
     /// For the database with this OID, by a feed that has `heard` so much.

@@ -9,7 +9,7 @@ use ogel_pgwire::{ServerMessage, scram::Verifier};
 use proptest::prelude::*;
 use tokio::{
     io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
     runtime,
     task::yield_now,
     time::timeout,
@@ -33,7 +33,8 @@ fn nobody() -> Arc<Key> {
 #[tokio::test]
 async fn a_slow_client_gets_its_whole_answer_before_somebody_else_gets_the_server() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut server = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+    let mut server =
+        ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
     let (mut compute, _) = listener.accept().await.expect("connected");
     let (client, mut slow) = duplex(16);
     let mut client: Stream = Either::Right(Either::Right(Box::new(client)));
@@ -43,8 +44,15 @@ async fn a_slow_client_gets_its_whole_answer_before_somebody_else_gets_the_serve
     compute.write_all(&answer).await.expect("written");
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others =
-        Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None, is_brief: false };
+    let others = Others {
+        closing: &Closing::default(),
+        pool: &pool,
+        holder: &holder,
+        idle_after: None,
+        mark: &mark,
+        retry_at: None,
+        is_brief: false,
+    };
     let read = async {
         while !talk.lock().is_free() {
             yield_now().await;
@@ -64,15 +72,23 @@ async fn a_slow_client_gets_its_whole_answer_before_somebody_else_gets_the_serve
 /// A client whose server ends with these words, or breaks, and what it hears. It may have asked something.
 async fn outlive(last_words: &[u8], breaks: bool, asked: &[u8]) -> (End, Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut server = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+    let mut server =
+        ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
     let (mut compute, _) = listener.accept().await.expect("connected");
     let (ours, mut client) = duplex(1 << 16);
     let mut stream: Stream = Either::Right(Either::Right(Box::new(ours)));
     let talk = Mutex::new(Conversation::new(true, [0; 4]));
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others =
-        Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None, is_brief: false };
+    let others = Others {
+        closing: &Closing::default(),
+        pool: &pool,
+        holder: &holder,
+        idle_after: None,
+        mark: &mark,
+        retry_at: None,
+        is_brief: false,
+    };
     compute.write_all(last_words).await.expect("written");
     if breaks {
         compute.set_zero_linger().expect("it is a socket");
@@ -115,7 +131,8 @@ async fn who_has_asked_a_server_that_breaks_is_told_so() {
 #[tokio::test]
 async fn a_listener_that_has_got_a_number_keeps_its_server_when_its_retry_is_due() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut server = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+    let mut server =
+        ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
     let (mut compute, _) = listener.accept().await.expect("connected");
     let (ours, mut client) = duplex(1 << 16);
     let mut stream: Stream = Either::Right(Either::Right(Box::new(ours)));
@@ -124,7 +141,15 @@ async fn a_listener_that_has_got_a_number_keeps_its_server_when_its_retry_is_due
     talk.lock().server_says(&report(""));
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let (holder, retry_at) = (pool.hold(nobody()), Some(Instant::now()));
-    let others = Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at, is_brief: false };
+    let others = Others {
+        closing: &Closing::default(),
+        pool: &pool,
+        holder: &holder,
+        idle_after: None,
+        mark: &mark,
+        retry_at,
+        is_brief: false,
+    };
     let (query, ready) = (message(b'Q', b"SELECT nextval('s')\0"), message(b'Z', b"I"));
     client.write_all(&query).await.expect("written");
     let talks = async {
@@ -184,7 +209,8 @@ impl AsyncWrite for Bytes {
 /// has heard.
 async fn leave_behind(said: &[u8], piece: usize, leave: Leave) -> (Option<model::Server>, Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut server = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+    let mut server =
+        ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
     let (mut compute, _) = listener.accept().await.expect("connected");
     let (first, rest) = said.split_at(piece.min(said.len()));
     let (ours, mut client) = duplex(1 << 16);
@@ -192,8 +218,15 @@ async fn leave_behind(said: &[u8], piece: usize, leave: Leave) -> (Option<model:
     let talk = Mutex::new(Conversation::new(true, [0; 4]));
     let (pool, mark) = (Pool::new(1, Duration::from_secs(60)), Mark::default());
     let holder = pool.hold(nobody());
-    let others =
-        Others { pool: &pool, holder: &holder, idle_after: None, mark: &mark, retry_at: None, is_brief: false };
+    let others = Others {
+        closing: &Closing::default(),
+        pool: &pool,
+        holder: &holder,
+        idle_after: None,
+        mark: &mark,
+        retry_at: None,
+        is_brief: false,
+    };
     let answers = async move {
         let (mut process, mut bytes) = (model::Server::default(), [0; 1 << 10]);
         while let Ok(count @ 1..) = compute.read(&mut bytes).await {

@@ -30,7 +30,6 @@ mod wal_tail;
 use std::{
     collections::HashMap,
     io, mem,
-    net::TcpStream,
     ops::{Deref, DerefMut},
     path::Path,
     sync::{
@@ -41,6 +40,7 @@ use std::{
 };
 
 use ogel_ids::{Lsn, ObjectStoreId, Term};
+use ogel_pgwire::BlockingSocket;
 use quorum::{
     Acceptor, AcceptorAction, AcceptorEvent, AcceptorState, ConnectionId, FetchId, Member, PageserverFeedback,
     PeerStatus, Refused,
@@ -261,7 +261,7 @@ impl Timeline {
     }
 
     /// Adds a proposer's connection; its answers come through the outbox.
-    pub fn connect(&self, socket: Arc<TcpStream>) -> (ConnectionId, Arc<Outbox>) {
+    pub fn connect(&self, socket: Arc<BlockingSocket>) -> (ConnectionId, Arc<Outbox>) {
         let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
         let outbox = Arc::new(Outbox::new(socket));
         let mut inner = self.lock();

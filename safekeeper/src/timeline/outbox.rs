@@ -2,13 +2,13 @@
 
 use std::{
     collections::VecDeque,
-    net::{Shutdown, TcpStream},
+    net::Shutdown,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use bytes::{BufMut, BytesMut};
 use ogel_ids::Generation;
-use ogel_pgwire::send_now;
+use ogel_pgwire::{BlockingSocket, send_now};
 use quorum::AcceptorMessage;
 
 /// Answers in order. Two progress answers in a row become the later one: every field of them only grows, or is
@@ -18,7 +18,7 @@ use quorum::AcceptorMessage;
 /// connection's thread.
 #[derive(Debug)]
 pub struct Outbox {
-    socket: Arc<TcpStream>,
+    socket: Arc<BlockingSocket>,
     state: Mutex<State>,
 }
 
@@ -35,7 +35,7 @@ struct State {
 
 impl Outbox {
     /// Answers on this socket.
-    pub fn new(socket: Arc<TcpStream>) -> Self {
+    pub fn new(socket: Arc<BlockingSocket>) -> Self {
         Self { socket, state: Mutex::default() }
     }
 
@@ -74,6 +74,7 @@ impl Outbox {
     pub fn send(&self) -> bool {
         let mut state = self.lock();
         let State { messages, unsent, closed, ended, .. } = &mut *state;
+        let mut encrypted = Ok(());
         if unsent.is_empty() {
             for message in messages.drain(..) {
                 put_copy_data(unsent, &message.encode());
@@ -81,8 +82,9 @@ impl Outbox {
             if closed.is_some() && !std::mem::replace(ended, true) {
                 unsent.put_slice(b"c\0\0\0\x04");
             }
+            encrypted = self.socket.encrypt(unsent);
         }
-        if send_now(&self.socket, unsent).is_err() {
+        if encrypted.and_then(|()| send_now(&self.socket, unsent)).is_err() {
             unsent.clear();
             let _gone_already = self.socket.shutdown(Shutdown::Both);
         }

@@ -16,7 +16,7 @@ use std::{
 
 use bytes::BufMut;
 use ogel_ids::Lsn;
-use ogel_pgwire::{BlockingReader, Connection, FrontendMessage, Received, WireError, wait_to_send};
+use ogel_pgwire::{BlockingReader, BlockingSocket, Connection, FrontendMessage, Received, WireError, wait_to_send};
 use quorum::{AcceptorEvent, AcceptorMessage, ConnectionId, ProposerMessage, Refused};
 use tokio::{runtime::Handle, sync::oneshot};
 
@@ -86,7 +86,7 @@ pub async fn serve(
 }
 
 /// Ends the thread when nobody waits for it any more.
-struct HangUp(Arc<net::TcpStream>);
+struct HangUp(Arc<BlockingSocket>);
 
 impl Drop for HangUp {
     fn drop(&mut self) {

@@ -89,7 +89,7 @@ impl<'a> Target<'a> {
         let address = compute.address.to_socket_addrs()?.next().context("the target has no address")?;
         let importer = Endpoint {
             side: "target",
-            transport: Transport::Tcp { address, host: String::new(), ssl: SslMode::Disable },
+            transport: Transport::Tcp { address, host: address.ip().to_string(), ssl: SslMode::Prefer },
             user: name.clone(),
             password: hex::encode(password),
             requires_password: false,

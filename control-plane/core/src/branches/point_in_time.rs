@@ -149,6 +149,7 @@ impl PointInTime {
             .ok_or_else(|| Problem::rule("the branch had no database at that time; hint: specify a later time"))?;
         let (password, verifier) = self.allow_login(&branch.project, &look, &role).await?;
         let target = Target {
+            last_loss: None,
             endpoint: look.compute.clone(),
             project: branch.project,
             clients: limits.clients,

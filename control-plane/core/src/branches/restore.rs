@@ -176,7 +176,10 @@ impl Restorer {
         self.pauses.check_branch(&old.id)?;
         // Terms fence a compute when another one takes its timeline. After a restore nobody would take the old one.
         let mut writable = endpoints.iter().filter(|one| !one.follows);
-        writable.try_for_each(|one| self.hosts.check_reachable(&one.id, one.is_awake))?;
+        // A suspended compute has no clients, so the fence on the safekeepers suffices if an unknown host has it.
+        writable.try_for_each(|one| {
+            if one.is_awake { self.hosts.check_reachable(&one.id, true) } else { self.hosts.check_stopped(&one.id) }
+        })?;
         self.known_roles.settle_passwords(&project.id, &old.id).await?;
         if source.id != old.id {
             self.known_roles.settle_passwords(&project.id, &source.id).await?;

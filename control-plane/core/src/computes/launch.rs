@@ -1,6 +1,6 @@
 //! Has a host run a compute. Limits, passwords and the catalog are the caller's business.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use control_plane_catalog::{
     Endpoint, Project, Store, find, problem::Problem, secrets::Vault, upgrades::rehearsal_settings,
@@ -9,19 +9,27 @@ use jiff::Timestamp;
 use ogel_api::{
     copies::{BRANCH_KEY, KEPT_STATE, REDACT_CREDENTIALS},
     doors::DoorAction,
+    host::{StopOptions, settings_digest},
     postgres::PgMajor,
     proxy::Awake,
     v2::PgSettings,
 };
 use ogel_ids::TimelineId;
+use ogel_service::http::ErrorCode;
 
-use super::{pauses::Pauses, runs::ComputeRuns, settings::settings, start_failures::StartFailures};
+use super::{
+    pauses::{Pause, Pauses},
+    quiesce,
+    runs::ComputeRuns,
+    settings::settings,
+    start_failures::StartFailures,
+};
 use crate::{
     branches::lineage,
     config::Config,
     direct_ports::DirectPorts,
     hosts::{Hosts, Serves},
-    pageservers::Pageservers,
+    pageservers::{Lease, Pageservers},
     roles::own_passwords,
 };
 
@@ -55,12 +63,18 @@ impl Launcher {
         let before = endpoint.address.as_ref().filter(|_| self.config.proxy.is_none());
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = settings(project, &self.inherited_settings(&endpoint, timeline).await?, &endpoint);
+        let _pause = self.stop_if_outdated(project, &endpoint, &settings_digest(&settings)).await?;
         let life = (self.runs.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
         let start = async {
             let lease = self.pageservers.lease(tenant).await?;
             let serves = Serves { tenant, timeline, pg_version, follows, pageserver: lease.page_address.clone() };
-            self.hosts.start(&endpoint.id, serves, port, settings, life).await
+            match self.hosts.start(&endpoint.id, serves.clone(), port, settings.clone(), life.clone()).await {
+                Err(problem) if problem.cause == ErrorCode::HostLeaving => {
+                    self.hosts.start(&endpoint.id, serves, port, settings, life).await
+                }
+                started => started,
+            }
         };
         let compute = match self.runs.note_start(&endpoint, reason, start).await {
             Ok(compute) => compute,
@@ -70,6 +84,31 @@ impl Launcher {
         let (address, now) = (Some(compute.sql_address), Timestamp::now());
         let (reason, since) = if endpoint.is_awake { (endpoint.reason, endpoint.since) } else { (reason.into(), now) };
         Ok(Endpoint { is_awake: true, reason, since, address, updated_at: now, ..endpoint })
+    }
+
+    /// Stops a compute between transactions, if it has other settings or its host is shutting down.
+    async fn stop_if_outdated(
+        &self,
+        project: &Project,
+        endpoint: &Endpoint,
+        digest: &str,
+    ) -> Result<Option<(Pause, Lease)>, Problem> {
+        let moves = self.hosts.should_move(&endpoint.id);
+        if !endpoint.is_awake
+            || moves && !self.pauses.is_good_time_to_move()
+            || !self.hosts.needs_restart(&endpoint.id, digest).await
+        {
+            return Ok(None);
+        }
+        // Clients must not wait for a move of the pageserver as well.
+        let lease = self.pageservers.lease(project.tenant).await?;
+        let began = Instant::now();
+        let pause = quiesce::for_restart(&self.hosts, &self.pauses, endpoint).await?;
+        pause.forbid_starts();
+        let drained_in = began.elapsed();
+        self.runs.end_with(&endpoint.id, StopOptions { keep_cache: !moves }).await?;
+        tracing::info!(endpoint = endpoint.id, moves, ?drained_in, stopped_in = ?began.elapsed(), "restarting a compute");
+        Ok(Some((pause, lease)))
     }
 
     /// What a replica that follows takes from the compute that writes its branch. PostgreSQL replays only with limits
@@ -105,6 +144,6 @@ impl Launcher {
         } else {
             Some(self.vault.ticket_secret(id, timeline))
         };
-        Awake { address, timeline: Some(timeline), ticket_secret, is_door }
+        Awake { address, timeline: Some(timeline), ticket_secret, is_door, last_loss: self.hosts.last_loss(id) }
     }
 }

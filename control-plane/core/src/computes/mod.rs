@@ -3,8 +3,10 @@
 //! [`start`] enforces limits, sets passwords and updates the catalog; `launch` only sends the request to the host.
 
 pub(crate) mod followers;
+pub(crate) mod hand_over;
 pub(crate) mod launch;
 pub mod pauses;
+pub mod quiesce;
 pub mod runs;
 pub(crate) mod scheduled_jobs;
 pub(crate) mod setting_rules;

@@ -1,4 +1,4 @@
-//! Branches whose clients wait for a major upgrade (H85, H86).
+//! Branches whose clients wait for a major upgrade (H85, H86), and computes whose clients wait for a restart.
 //!
 //! A pause has two stages. In the first one no compute of the branch is woken for a client, and proxies let go of its
 //! servers between transactions. In the second one the computes are stopped, and nothing starts them.
@@ -19,7 +19,7 @@ use ogel_api::proxy::{self, KnownPauses};
 use ogel_ids::TimelineId;
 use parking_lot::Mutex;
 use tokio::{
-    sync::watch,
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, timeout},
 };
 
@@ -34,11 +34,18 @@ const ASKS_AGAIN_IN: Duration = Duration::from_secs(2);
 /// A wake is answered after this time: proxies that know no pauses give up after a minute.
 const WAKE_PATIENCE: Duration = Duration::from_secs(50);
 
+/// All proxies have found a new control plane after this time.
+const DISCOVERY_TIME: Duration = Duration::from_secs(1);
+
+/// A shutdown waits this long for the restarts in progress.
+const RESTARTS_TIMEOUT: Duration = Duration::from_secs(8);
+const MAX_RESTARTS: u32 = 1 << 20;
+
 const BEING_UPGRADED: &str = "the endpoint's branch is being upgraded; hint: try again shortly";
 
 #[derive(Default)]
 struct State {
-    /// By the id of the branch.
+    /// By the id of the branch, or for a restart, of the endpoint.
     paused: HashMap<String, Paused>,
     /// The control plane ends, and waits for its requests.
     is_closed: bool,
@@ -74,6 +81,10 @@ pub struct Pauses {
     /// For each timeline that an upgrade has made since the start, the one that it goes on from.
     upgraded: Mutex<HashMap<TimelineId, TimelineId>>,
     state_changes: Arc<StateChanges>,
+    began: Instant,
+    last_restart: Mutex<Option<Instant>>,
+    /// Each restart holds a permit.
+    restarts: Arc<Semaphore>,
 }
 
 /// The branch is paused until this is dropped.
@@ -81,6 +92,7 @@ pub struct Pause {
     all: Arc<Pauses>,
     branch: String,
     endpoints: Vec<String>,
+    restart: Option<OwnedSemaphorePermit>,
 }
 
 /// A proxy's request, until it is answered or the proxy has gone.
@@ -95,19 +107,56 @@ impl Drop for Asking<'_> {
 impl Pauses {
     pub fn new(state_changes: &Arc<StateChanges>) -> Self {
         let (state, state_changes) = (watch::Sender::default(), state_changes.clone());
-        Self { state, proxies: Mutex::default(), upgraded: Mutex::default(), state_changes }
+        Self {
+            state,
+            proxies: Mutex::default(),
+            upgraded: Mutex::default(),
+            state_changes,
+            began: Instant::now(),
+            last_restart: Mutex::default(),
+            restarts: Arc::new(Semaphore::new(MAX_RESTARTS as usize)),
+        }
     }
 
     /// Pauses a branch with these endpoints. One upgrade of a branch runs at a time, so it has no other pause.
     pub fn begin(self: &Arc<Self>, branch: &str, endpoints: Vec<String>) -> Pause {
         let paused = Paused { endpoints: endpoints.clone(), stopped_at: None };
         self.state.send_modify(|state| drop(state.paused.insert(branch.to_owned(), paused)));
-        Pause { all: self.clone(), branch: branch.to_owned(), endpoints }
+        Pause { all: self.clone(), branch: branch.to_owned(), endpoints, restart: None }
+    }
+
+    /// Pauses one compute.
+    pub async fn begin_restart(self: &Arc<Self>, endpoint: &str) -> Result<Pause, Problem> {
+        tokio::time::sleep(DISCOVERY_TIME.saturating_sub(self.began.elapsed())).await;
+        let permit = self.restarts.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| Problem::not_now("the control plane is shutting down; hint: try again"))?;
+        let mut pause = self.begin(endpoint, vec![endpoint.to_owned()]);
+        pause.restart = Some(permit);
+        Ok(pause)
+    }
+
+    /// Refuses new restarts, and waits for the others, because proxies resume when their control plane stops.
+    pub async fn finish_restarts(&self) {
+        let _all_permits = timeout(RESTARTS_TIMEOUT, self.restarts.acquire_many(MAX_RESTARTS)).await;
+        self.restarts.close();
+        // The resumed clients ask for their compute's new address.
+        let since_last = self.last_restart.lock().map_or(DISCOVERY_TIME, |at| at.elapsed());
+        tokio::time::sleep(DISCOVERY_TIME.saturating_sub(since_last)).await;
+    }
+
+    /// Just before and after a change of the control plane, the same clients would wait twice in a row.
+    pub fn is_good_time_to_move(&self) -> bool {
+        self.began.elapsed() > 3 * DISCOVERY_TIME && self.restarts.available_permits() > 0 && !self.restarts.is_closed()
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.state.borrow().is_closed
     }
 
     /// Answers all requests that wait, and those to come.
     pub fn close(&self) {
         self.state.send_modify(|state| state.is_closed = true);
+        self.state_changes.note();
     }
 
     pub fn is_paused(&self, endpoint: &str) -> bool {
@@ -194,6 +243,9 @@ impl Pause {
 
 impl Drop for Pause {
     fn drop(&mut self) {
+        if self.restart.is_some() {
+            *self.all.last_restart.lock() = Some(Instant::now());
+        }
         self.all.state.send_modify(|state| drop(state.paused.remove(&self.branch)));
         self.all.state_changes.note();
     }

@@ -53,7 +53,7 @@ impl StateFeed {
                     return Ok(states);
                 }
             }
-            if began.elapsed() >= LONGEST_WAIT {
+            if began.elapsed() >= LONGEST_WAIT || self.launcher.pauses.is_closed() {
                 return Ok(States::default());
             }
             let _it_is_looked_at_either_way = timeout(LOOK_EVERY, changed).await;

@@ -90,7 +90,19 @@ impl Logins {
         // A made-up answer for who is not there has the rounds of the others.
         let other = other.filter(|_| verifier.is_none()).and_then(|other| other.verifier?.parse::<Verifier>().ok());
         let (project, rounds) = (project.id, other.map(|other| other.rounds().get()));
-        Ok(Target { endpoint, project, clients, addresses, verifier, rounds, address, timeline, is_door, idle_after_s })
+        Ok(Target {
+            last_loss: self.hosts.last_loss(&endpoint),
+            endpoint,
+            project,
+            clients,
+            addresses,
+            verifier,
+            rounds,
+            address,
+            timeline,
+            is_door,
+            idle_after_s,
+        })
     }
 
     /// Has the database of `OGEL_MAIN` say which roles and databases it has: SQL may just have made the one that a

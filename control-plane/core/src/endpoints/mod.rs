@@ -167,9 +167,10 @@ impl Endpoints {
             Ok((find::writer(tx, &asked, Some(&branch.id))?, branch))
         });
         let (endpoint, branch) = found.await?;
+        let warning = self.hosts.warn_of_stop(&endpoint.id).await;
         if self.hosts.is_door(&endpoint.id) {
             self.direct_ports.order(project, &endpoint, DoorAction::Stop, ComputeReason::UserStopped.text()).await?;
-            return Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id });
+            return Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id, warning });
         }
         if !endpoint.is_awake {
             let _the_job_kept_caches_retries = self.stopper.runs.end(&endpoint.id).await;
@@ -186,7 +187,7 @@ impl Endpoints {
             // A compute that is off does not wake by itself when its users usually come, either.
             tx.execute("UPDATE habit SET planned_at = NULL, look_at = NULL WHERE endpoint = ?", [&endpoint.id])?;
             tx.execute("UPDATE endpoint SET is_off = 1, reason = ?2 WHERE id = ?1", params![endpoint.id, reason])?;
-            Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id })
+            Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id, warning })
         });
         noted.await
     }

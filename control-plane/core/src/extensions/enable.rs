@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use control_plane_catalog::{Project, Store, find, problem::Problem, roles};
+use control_plane_catalog::{Endpoint, Project, Record, Store, find, problem::Problem, roles};
 use ogel_api::extensions::{CreateExtension, EnableExtension, Needs, Setup};
 
 use super::Extensions;
@@ -96,8 +96,29 @@ impl ProjectExtensions {
         self.restart_if(before != Setup::default(), project).await.map(|()| before)
     }
 
+    /// Refuses a change whose restart would lose rows.
+    async fn check_restart(&self, project: &str, name: &str, setup: Setup) -> Result<(), Problem> {
+        let (id, name) = (project.to_owned(), name.to_owned());
+        let restarted = self.store.with(move |tx| {
+            let changes = find::project(tx, &id)?.extensions.0.remove(&name).unwrap_or_default() != setup;
+            let query =
+                "SELECT * FROM endpoint WHERE ? AND is_awake AND branch IN (SELECT id FROM branch WHERE project = ?)";
+            Endpoint::all(tx, query, (changes, id))
+        });
+        for Endpoint { id, .. } in restarted.await? {
+            if let Some(warning) = self.hosts.warn_of_stop(&id).await {
+                return Err(Problem::rule(format!(
+                    "cannot restart compute {id}: {warning}; hint: make them logged, or accept the loss with `ogel \
+                     compute restart`, then try again"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the previous setup.
     async fn save(&self, project: &str, name: &str, setup: Option<Setup>) -> Result<Option<Setup>, Problem> {
+        self.check_restart(project, name, setup.clone().unwrap_or_default()).await?;
         let (id, name) = (project.to_owned(), name.to_owned());
         let saved = self.store.with(move |tx| {
             let mut project: Project = find::project(tx, &id)?;

@@ -12,12 +12,14 @@ pub(crate) mod power;
 pub mod railway;
 mod readers;
 pub(crate) mod registry;
+mod restarts;
 mod server_log;
 mod slots;
 mod upgrades;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
+    path::PathBuf,
     sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
@@ -41,7 +43,7 @@ use ogel_api::{
 };
 use ogel_ids::{TenantId, TimelineId};
 use ogel_service::{
-    auth::{Claims, Scope, SigningKey, TokenSource, sign},
+    auth::{Claims, Scope, TokenSource},
     http::{ApiError, ErrorCode},
 };
 use parking_lot::Mutex;
@@ -72,7 +74,7 @@ pub struct Hosts {
     pub(crate) http: Http,
     pub bundles: bundles::Distributor,
     /// What signs the computes' tokens, if the storage asks for any.
-    signing_key: Option<SigningKey>,
+    signing_key: Option<PathBuf>,
     placement: Mutex<Placement>,
     began: Instant,
     /// Machines for hosts are started when one is missing.
@@ -90,6 +92,8 @@ pub struct Hosts {
     ignored_settings: Mutex<BTreeMap<String, Vec<IgnoredSetting>>>,
     /// The computes of each host, as it has last reported them.
     reported: Mutex<HashMap<String, Vec<Compute>>>,
+    /// By endpoint.
+    losses: Mutex<HashMap<String, Timestamp>>,
 }
 
 #[derive(Default)]
@@ -122,9 +126,9 @@ fn expires() -> u64 {
 
 impl Hosts {
     /// The hosts are shown `token` where nothing can be signed for them.
-    pub fn new(addresses: &[String], signing_key: Option<SigningKey>, token: &TokenSource) -> anyhow::Result<Self> {
+    pub fn new(addresses: &[String], signing_key: Option<PathBuf>, token: &TokenSource) -> anyhow::Result<Self> {
         let claims = Claims { scope: Scope::Host, tenant: None, timeline: None, exp: expires() };
-        let own = signing_key.as_ref().map(|key| TokenSource::Text(sign(key, &claims)));
+        let own = signing_key.clone().map(|key| TokenSource::Signed(key, claims));
         let mut placement = Placement::default();
         addresses.iter().for_each(|address| placement.add(address, Duration::ZERO));
         Ok(Self {
@@ -141,6 +145,7 @@ impl Hosts {
             lags: Mutex::default(),
             ignored_settings: Mutex::default(),
             reported: Mutex::default(),
+            losses: Mutex::default(),
         })
     }
 
@@ -188,6 +193,13 @@ impl Hosts {
                 PgMajor::listed(there)
             ))),
         }
+    }
+
+    fn sign(&self, claims: Claims) -> Result<Option<String>, Problem> {
+        self.signing_key
+            .clone()
+            .map_or(Ok(None), |key| TokenSource::Signed(key, claims).current())
+            .map_err(Problem::internal)
     }
 
     fn now(&self) -> Duration {
@@ -264,10 +276,8 @@ impl Hosts {
         settings: BTreeMap<String, String>,
         (life, secret): (u64, TicketSecret),
     ) -> Result<Compute, Problem> {
-        let token = self.signing_key.as_ref().map(|key| {
-            let (scope, exp) = (if follows { Scope::Replica } else { Scope::Tenant }, expires());
-            sign(key, &Claims { scope, tenant: Some(tenant), timeline: Some(timeline), exp })
-        });
+        let scope = if follows { Scope::Replica } else { Scope::Tenant };
+        let token = self.sign(Claims { scope, tenant: Some(tenant), timeline: Some(timeline), exp: expires() })?;
         self.until_there_is_one(id).await;
         self.check_pg_version(pg_version)?;
         let (host, stays) = {
@@ -288,7 +298,12 @@ impl Hosts {
         let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver };
         let path = path(id, &format!("?life={life}"));
         let compute: Compute = tokio::select! {
-            started = self.http.put_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| not_started(&host, error))?,
+            started = self.http.put_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| {
+                if error.code == ErrorCode::HostLeaving {
+                    self.placement.lock().note_leaving(&host);
+                }
+                not_started(&host, error)
+            })?,
             () = self.until_lost(&host) => {
                 return Err(Problem::not_now(format!("host {host} stopped responding; hint: try again to use another \
                      host")));
@@ -364,6 +379,9 @@ impl Hosts {
         let stopped = join_all(hosts.iter().map(|host| self.answer(host, self.http.delete::<Stopped>(host, &id_path))));
         let stopped = stopped.await.into_iter().collect::<Result<Vec<_>, Problem>>()?;
         self.placement.lock().note_stopped(id, self.now());
+        if stopped.iter().any(|stopped| stopped.is_lossy) {
+            self.note_loss(id);
+        }
         Ok(stopped.into_iter().find_map(|stopped| stopped.used))
     }
 
@@ -375,7 +393,11 @@ impl Hosts {
             // Up to 0.4, a host cannot check and stop in one step.
             Err(problem) if problem.status == StatusCode::NOT_FOUND => {
                 let stopped = self.clients(id).await? == 0;
-                Ok(Stopped { stopped, used: if stopped { self.stop(id, StopOptions::default()).await? } else { None } })
+                Ok(Stopped {
+                    is_lossy: false,
+                    stopped,
+                    used: if stopped { self.stop(id, StopOptions::default()).await? } else { None },
+                })
             }
             Ok(done) if done.stopped => {
                 self.placement.lock().note_stopped(id, self.now());
@@ -409,8 +431,12 @@ impl Hosts {
         let hosts = self.placement.lock().hosts(self.now());
         let asked_at = self.now();
         let answers = join_all(hosts.iter().map(|(host, _)| async move {
-            let listed = self.http.get::<Computes>(host, "/v1/computes?direct_ports=true");
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, listed).await;
+            let advice = self.placement.lock().has_successor(host).map(|waits| format!("&hand_over={waits}"));
+            let path = format!("/v1/computes?direct_ports=true{}", advice.unwrap_or_default());
+            let listed = self.http.get::<Computes>(host, &path);
+            // A failover must not wait for this request.
+            let left = self.placement.lock().time_until_lost(host, asked_at).unwrap_or(ANSWER_TIMEOUT);
+            let answer = tokio::time::timeout(left.clamp(PROBE_INTERVAL, ANSWER_TIMEOUT), listed).await;
             let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
             (host, answer.unwrap_or_else(|late| Err(silent(late))))
         }))
@@ -418,14 +444,20 @@ impl Hosts {
         let (mut running, mut direct, mut refusal, mut answered) = (Vec::new(), Vec::new(), None, false);
         for (host, answer) in answers {
             match answer {
-                Ok(Computes { mut computes, available_bytes, postgres, pg_versions }) => {
+                // It has unregistered meanwhile.
+                _ if !self.known().iter().any(|known| known.address == *host) => {}
+                Ok(Computes { mut computes, available_bytes, postgres, pg_versions, is_leaving }) => {
                     answered = true;
                     // A direct port ties its compute to the host, so placement ignores it.
                     direct.extend(computes.extract_if(.., |compute| compute.idle_ms.is_some()));
                     self.note_releases(host, postgres, pg_versions);
                     let strays: Vec<String> = {
                         let ids: Vec<&str> = computes.iter().map(|compute| compute.id.as_str()).collect();
-                        let strays = self.placement.lock().note_answer(host, available_bytes, &ids, asked_at);
+                        let mut placement = self.placement.lock();
+                        let strays = placement.note_answer(host, available_bytes, &ids, asked_at);
+                        if is_leaving {
+                            placement.note_leaving(host);
+                        }
                         strays.into_iter().map(str::to_owned).collect()
                     };
                     for stray in &strays {

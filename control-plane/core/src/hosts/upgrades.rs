@@ -13,7 +13,7 @@ use ogel_api::{
     },
 };
 use ogel_ids::TimelineId;
-use ogel_service::auth::{Claims, Scope, sign};
+use ogel_service::auth::{Claims, Scope};
 
 use super::{DUMP_TIMEOUT, Hosts};
 
@@ -46,7 +46,7 @@ impl Hosts {
         let exp = u64::try_from(Timestamp::now().as_second()).unwrap_or_default() + LONGEST_UPGRADE.as_secs();
         let claims =
             Claims { scope: Scope::Upgrade(new), tenant: Some(spec.tenant), timeline: Some(spec.ancestor), exp };
-        let spec = UpgradeSpec { token: self.signing_key.as_ref().map(|key| sign(key, &claims)), ..spec };
+        let spec = UpgradeSpec { token: self.sign(claims)?, ..spec };
         self.answer(host, self.http.within(LONGEST_UPGRADE).put(host, &upgrade::path(new), &spec)).await
     }
 

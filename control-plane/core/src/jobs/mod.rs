@@ -19,6 +19,7 @@ use crate::{
     Core,
     branches::expiry::Expiry,
     computes::{
+        hand_over::HandOverComputes,
         start_missing::StartMissing,
         stop_stray::StopStray,
         suspend::{drained::SuspendDrained, idle::SuspendIdle},
@@ -32,7 +33,9 @@ use crate::{
     pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
     projects::create_main::CreateMain,
     replication::slot_poll::SlotPoll,
-    storage::{cleanup::TimelineCleanup, safekeeper_repair::SafekeeperRepair},
+    storage::{
+        cleanup::TimelineCleanup, safekeeper_readiness::SafekeeperReadiness, safekeeper_repair::SafekeeperRepair,
+    },
     usage::{
         budget_review::BudgetReviews, compute_metering::ComputeMetering, deleted_sizes::DeletedSizes,
         storage_metering::StorageMetering,
@@ -59,6 +62,7 @@ pub fn spawn(
     };
     let mut awaited = vec![
         runner.spawn(polls(), StopStray::new(core)),
+        runner.spawn(polls(), HandOverComputes::new(core)),
         runner.spawn(polls(), ComputeMetering::new(core)),
         runner.spawn(every_or(SECOND, given_up), TimelineCleanup::new(core)),
     ];
@@ -88,6 +92,7 @@ pub fn spawn(
     runner.spawn(every(60 * SECOND), BudgetReviews::new(core));
     runner.spawn(every(SECOND), DeletedSizes::new(core));
     runner.spawn(every(SECOND), SafekeeperRepair::new(core));
+    runner.spawn(every(SECOND), SafekeeperReadiness::new(core));
     runner.spawn(every(SECOND), HostExpiry::new(core));
     if core.pageservers.can_be_several() {
         spawn_for_pageservers(runner, core);

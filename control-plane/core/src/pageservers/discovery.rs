@@ -73,7 +73,12 @@ impl Pageservers {
             return;
         }
         let (http, asked_at) = (self.http.within(ANSWER_TIMEOUT), self.now());
-        let answers = join_all(addresses.iter().map(|address| http.get::<Node>(address, "/v1/node"))).await;
+        let http = &http;
+        let answers = join_all(addresses.iter().map(|address| async move {
+            let advice = self.state.lock().ledger.should_hand_over(address).map(|waits| format!("?hand_over={waits}"));
+            http.get::<Node>(address, &format!("/v1/node{}", advice.unwrap_or_default())).await
+        }))
+        .await;
         let heard = addresses.iter().zip(answers).filter_map(|(address, answer)| {
             let node =
                 answer.inspect_err(|error| tracing::debug!(address, %error, "could not reach a pageserver")).ok()?;

@@ -22,6 +22,8 @@ mod operator;
 mod owners;
 pub(crate) mod tenant_scan;
 
+pub use lease::Lease;
+
 use std::{
     collections::{HashMap, VecDeque},
     net::SocketAddr,

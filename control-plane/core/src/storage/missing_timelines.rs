@@ -1,7 +1,7 @@
-//! Gives a safekeeper the timelines that were made while it was away.
+//! Gives a safekeeper the timelines that were made while it was away, or that it has lost with its disk.
 //!
-//! It is a member of those from their beginning. It pulls each as a new store would, with the longest log of the
-//! others, so it never votes with less than they have (H4).
+//! It pulls each with the longest log of the others, so it never votes with less than they have (H4). All others must
+//! respond and have the timeline, so two new disks never form a quorum.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -61,12 +61,16 @@ impl Storage {
         Ok(gaps.collect())
     }
 
-    /// Has the safekeeper pull the timeline, if that names its present store. To let a new store in is for the
-    /// operator.
-    pub async fn close(&self, Gap { tenant, timeline, lacking: (node, member), holder }: Gap) -> Result<(), Problem> {
+    /// Has the safekeeper pull the timeline, if that names its present store or `admits_new_disks` is set.
+    pub async fn close(
+        &self,
+        Gap { tenant, timeline, lacking: (node, member), holder }: Gap,
+        admits_new_disks: bool,
+    ) -> Result<(), Problem> {
         let path = path(tenant, timeline);
         let held = self.http.within(ANSWER_TIMEOUT).get_if_found::<Timeline>(&holder, &path).await?;
-        if !held.is_some_and(|held| held.membership.members.contains(&member)) {
+        let is_meant = |one: &Member| *one == member || admits_new_disks && one.node_id == member.node_id;
+        if !held.is_some_and(|held| held.membership.members.iter().any(is_meant)) {
             return Ok(());
         }
         match self.http.within(PULL_TIMEOUT).post::<IgnoredAny>(&node, &format!("{path}/pull"), &()).await {

@@ -5,6 +5,7 @@ mod log_end;
 mod missing_timelines;
 pub mod pending;
 mod retention;
+pub(crate) mod safekeeper_readiness;
 pub(crate) mod safekeeper_repair;
 
 use std::{

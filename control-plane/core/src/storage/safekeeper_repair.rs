@@ -13,11 +13,18 @@ pub struct SafekeeperRepair {
     pending: Arc<PendingTimelines>,
     /// A safekeeper may lack something. At the start nobody knows: the control plane before may have left one out.
     is_due: bool,
+    admits_new_disks: bool,
 }
 
 impl SafekeeperRepair {
     pub fn new(core: &Core) -> Self {
-        Self { store: core.store.clone(), storage: core.storage.clone(), pending: core.pending.clone(), is_due: true }
+        Self {
+            store: core.store.clone(),
+            storage: core.storage.clone(),
+            pending: core.pending.clone(),
+            is_due: true,
+            admits_new_disks: !core.config.manual_rejoin && !core.config.follows_copies,
+        }
     }
 }
 
@@ -39,7 +46,7 @@ impl BackgroundJob for SafekeeperRepair {
                 is_put_off = true;
             } else if !self.store.with(move |tx| Unfinished::is_there(tx, timeline)).await? {
                 // A timeline that cannot be pulled keeps no other from it.
-                closed = closed.and(self.storage.close(gap).await);
+                closed = closed.and(self.storage.close(gap, self.admits_new_disks).await);
             }
         }
         self.is_due = is_put_off || closed.is_err();

@@ -31,6 +31,10 @@ use super::{
 
 /// R10: the differences already contain the effects of triggers and cascades, which replica mode turns off.
 const BEGIN: &str = "BEGIN; SET LOCAL session_replication_role = replica; SET LOCAL synchronous_commit = on;";
+/// pg_cron rereads its jobs after a statement trigger, which replica mode has turned off too.
+const RELOAD_CRON_JOBS: &str = "SET LOCAL session_replication_role = origin; DELETE FROM cron.job WHERE false";
+const HAS_CHANGED_CRON_JOBS: &str = "SELECT to_json(count(*) > 0) FROM pg_extension, pg_stat_xact_user_tables
+    WHERE extname = 'pg_cron' AND relid = ANY (extconfig) AND relname = 'job' AND n_tup_ins + n_tup_upd + n_tup_del > 0";
 /// `lock_not_available` and `deadlock_detected`.
 const LOCK_FAILURES: [&str; 2] = ["55P03", "40P01"];
 /// `unique_violation`, `exclusion_violation` and `generated_always`.
@@ -389,6 +393,9 @@ impl<'a> Writer<'a> {
         if is_preview || self.report.outcome == ApplyOutcome::Conflicts {
             self.connection.execute("ROLLBACK").await?;
             return Ok(self.report);
+        }
+        if self.connection.json(HAS_CHANGED_CRON_JOBS).await? {
+            self.connection.execute(RELOAD_CRON_JOBS).await?;
         }
         let xid = self.connection.json("SELECT pg_current_xact_id()").await?;
         if let Err(failure) = self.connection.execute("COMMIT").await {

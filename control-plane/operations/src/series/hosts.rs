@@ -9,7 +9,7 @@ use ogel_api::{
     client::http::Http,
     host::{ComputeState, Computes, HostState, KnownHost},
 };
-use ogel_service::auth::{Claims, Scope, TokenSource, sign};
+use ogel_service::auth::{Claims, Scope, TokenSource};
 use tokio::time::timeout;
 
 const TOKEN_S: i64 = 10 * 365 * 24 * 3600;
@@ -41,8 +41,8 @@ impl Places {
     pub fn new(config: &Config) -> anyhow::Result<Self> {
         let exp = u64::try_from(Timestamp::now().as_second() + TOKEN_S)?;
         let claims = Claims { scope: Scope::Host, tenant: None, timeline: None, exp };
-        let http = match config.signing_key()? {
-            Some(key) => Http::new(&TokenSource::Text(sign(&key, &claims)))?,
+        let http = match config.signing_key.clone() {
+            Some(key) => Http::new(&TokenSource::Signed(key, claims))?,
             None => config.http()?,
         };
         Ok(Self(http))

@@ -6,11 +6,12 @@ use control_plane_catalog::{Branch, Endpoint, Record, Unfinished, find, new::new
 use control_plane_core::{
     branches::lineage,
     computes::pauses::Pause,
+    computes::quiesce,
     direct_ports::{Hold, ports},
     storage::LogEnd,
 };
 use fleet::catalog::ids::Kind;
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use jiff::Timestamp;
 use ogel_api::{
     busy::Busy,
@@ -18,7 +19,6 @@ use ogel_api::{
     upgrades::UpgradeStep,
 };
 use rusqlite::Transaction;
-use tokio::time::{sleep, timeout};
 
 use super::{
     Upgrades,
@@ -30,10 +30,6 @@ use super::{
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(10);
 /// The time for consumers of logical slots to confirm the last changes. Many report every 10 seconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
-/// A proxy that still has servers after this time has sessions that are bound to them, or transactions.
-const LET_GO_IN: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(25);
-
 /// What keeps the clients of a branch waiting.
 struct Waiting {
     pause: Pause,
@@ -106,7 +102,9 @@ impl Upgrades {
         endpoints: &[Endpoint],
     ) -> Result<(), Stop> {
         let Plan { project, branch, writer, .. } = plan;
-        let drained = self.keeping_awake(&writer.id, async { Ok(self.drain(&waiting.pause, endpoints).await) });
+        let drained = self.keeping_awake(&writer.id, async {
+            Ok(quiesce::drain(&self.hosts, &waiting.pause, endpoints, TRANSACTION_PATIENCE).await)
+        });
         let still_busy = run.unless_cancelled(drained).await?;
         // The transactions that have ended meanwhile may have made an index, a slot or a password.
         let mut found = self.findings(run, plan, CATCH_UP_TIMEOUT).await?;
@@ -127,47 +125,6 @@ impl Upgrades {
         run.step(UpgradeStep::Switch).await?;
         self.switch(run, plan, end).await?;
         Ok(run.note_step(UpgradeStep::Start).await?)
-    }
-
-    /// Waits until the transactions have ended that were open. Returns what goes on if that takes too long.
-    async fn drain(&self, pause: &Pause, endpoints: &[Endpoint]) -> Option<Busy> {
-        let (began, mut seen, mut quiet_looks) = (Instant::now(), None, 0);
-        let looks = async {
-            loop {
-                let is_let_go = pause.is_let_go();
-                if is_let_go || began.elapsed() > LET_GO_IN {
-                    // Clients without a proxy go on beginning transactions, and lose their sessions in any case.
-                    let least_age = if is_let_go { began.elapsed() } else { Duration::ZERO };
-                    match self.find_busy(endpoints, least_age).await {
-                        Ok(None) => (seen, quiet_looks) = (None, quiet_looks + 1),
-                        Ok(busy) => (seen, quiet_looks) = (busy, 0),
-                        Err(_too_slow_to_be_idle) => quiet_looks = 0,
-                    }
-                }
-                // A server that a proxy still has may be about to read a statement: the second look sees that.
-                if quiet_looks > u32::from(!is_let_go) {
-                    return;
-                }
-                sleep(LOOK_EVERY).await;
-            }
-        };
-        let _what_was_seen_tells = timeout(TRANSACTION_PATIENCE, looks).await;
-        seen
-    }
-
-    /// One of these computes with a transaction of this age. The writer must answer; a replica that does not is not
-    /// worth keeping all clients waiting.
-    async fn find_busy(&self, endpoints: &[Endpoint], least_age: Duration) -> Result<Option<Busy>, Problem> {
-        let running = endpoints.iter().filter(|endpoint| endpoint.is_awake || !endpoint.follows);
-        let asked = running.map(|endpoint| async move {
-            match self.hosts.busy(&endpoint.id, true).await {
-                Err(_) if endpoint.follows => Ok(Busy::default()),
-                told => told,
-            }
-        });
-        let all = try_join_all(asked).await?;
-        let mut busy = all.into_iter().filter(|busy| busy.statements > 0 || busy.open_transaction.is_some());
-        Ok(busy.find(|busy| busy.oldest_transaction_s >= least_age.as_secs_f64()))
     }
 
     async fn stop_computes(&self, plan: &Plan, waiting: &mut Waiting) -> Result<(), Problem> {

@@ -73,6 +73,7 @@ impl Machines {
             advertised_host: None,
             pg_port: 0,
             is_stopping: false,
+            is_leaving: false,
             disk: Disk { used_bytes: tenants.iter().map(|open| open.disk_bytes).sum(), capacity_bytes: DISK_BYTES },
             connections: 0,
             pages_served: 0,

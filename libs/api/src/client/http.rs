@@ -9,10 +9,7 @@ use ogel_service::{
     health::credentials::Watch,
     http::{ApiError, ErrorCode},
 };
-use reqwest::{
-    Method, RequestBuilder, Response, StatusCode,
-    header::{AUTHORIZATION, HeaderMap, HeaderValue},
-};
+use reqwest::{Method, RequestBuilder, Response, StatusCode, header::HeaderValue};
 use serde::{
     Serialize,
     de::{DeserializeOwned, IgnoredAny},
@@ -30,29 +27,22 @@ const DEFAULT_LIMIT: Duration = Duration::from_secs(90);
 pub struct Http {
     client: reqwest::Client,
     limit: Duration,
-    /// The client keeps its token, also after the file has been replaced.
-    expiry: Option<Arc<Watch>>,
+    token: Arc<(TokenSource, Watch)>,
 }
 
 impl Http {
-    /// A client that shows this token.
+    /// A client that reads its token for each request, so that the token can be replaced.
     pub fn new(token: &TokenSource) -> anyhow::Result<Http> {
-        let mut headers = HeaderMap::new();
-        let token = token.current()?;
-        if let Some(token) = &token {
-            let mut value =
-                HeaderValue::try_from(format!("Bearer {token}")).context("the token must be a single line of text")?;
-            value.set_sensitive(true);
-            headers.insert(AUTHORIZATION, value);
+        if let Some(token) = token.current()? {
+            HeaderValue::try_from(token).context("the token must be a single line of text")?;
         }
-        let client = mandate::bound_delivery(ogel_service::http_client::internal().default_headers(headers));
-        let expiry = token.map(|token| Arc::new(TokenSource::Text(token).watch_expiry()));
-        Ok(Http { client: client.build()?, limit: DEFAULT_LIMIT, expiry })
+        let client = mandate::bound_delivery(ogel_service::http_client::internal()).build()?;
+        Ok(Http { client, limit: DEFAULT_LIMIT, token: Arc::new((token.clone(), token.clone().watch_expiry())) })
     }
 
     /// The same client and connections, with another time limit for each request.
     pub fn within(&self, limit: Duration) -> Http {
-        Http { client: self.client.clone(), limit, expiry: self.expiry.clone() }
+        Http { client: self.client.clone(), limit, token: self.token.clone() }
     }
 
     /// Whether the node says that it serves.
@@ -165,7 +155,9 @@ impl Http {
     }
 
     fn request(&self, method: Method, address: &str, path: &str) -> RequestBuilder {
-        self.client.request(method, format!("http://{address}{path}")).timeout(self.limit)
+        let request = self.client.request(method, ogel_service::http_client::url(address, path)).timeout(self.limit);
+        // If the file has become unreadable, the service refuses the request.
+        self.token.0.current().ok().flatten().into_iter().fold(request, RequestBuilder::bearer_auth)
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ogel_pgwire::first_of_staggered;
 use ogel_service::{auth::TokenSource, http::ApiError};
 use tokio::{
     sync::watch,
@@ -94,8 +95,12 @@ impl ControlPlanes {
 }
 
 async fn keep_asking(http: Http, address: String, position: usize, terms: watch::Sender<Terms>) {
+    let mut has_answered = false;
     while !terms.is_closed() {
-        let term = http.get::<PlaneStatus>(&address, "/v1/status").await.ok().and_then(|status| status.active_term());
+        let ask = || http.get::<PlaneStatus>(&address, "/v1/status");
+        let status = if has_answered { ask().await } else { first_of_staggered(ask).await };
+        has_answered = status.is_ok();
+        let term = status.ok().and_then(|status| status.active_term());
         terms.send_if_modified(|terms| std::mem::replace(&mut terms[position], term) != term);
         sleep(INTERVAL).await;
     }

@@ -9,12 +9,12 @@ use utoipa::ToSchema;
 use super::{Branch, Database, Endpoint, Operation, Project, Right, Role};
 
 macro_rules! answers {
-    ($($(#[$doc:meta])* $name:ident { $($field:ident: $type:ty),* $(,)? })*) => { $(
+    ($($(#[$doc:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $type:ty),* $(,)? })*) => { $(
         $(#[$doc])*
         #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
         #[allow(missing_docs)]
         pub struct $name {
-            $(pub $field: $type),*
+            $($(#[$note])* pub $field: $type),*
         }
     )* };
 }
@@ -51,7 +51,12 @@ answers! {
     /// An endpoint.
     OneEndpoint { endpoint: Endpoint }
     /// An endpoint, and what was done to it.
-    ChangedEndpoint { endpoint: Endpoint, operations: Vec<Operation> }
+    ChangedEndpoint {
+        endpoint: Endpoint, operations: Vec<Operation>,
+        /// What a suspension or restart has lost.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        warning: Option<String>,
+    }
     /// The roles of a branch.
     Roles { roles: Vec<Role> }
     /// A role.

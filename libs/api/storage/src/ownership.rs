@@ -51,6 +51,9 @@ pub struct Node {
     pub pages_served: u64,
     /// Tenants that have an open timeline here or are paused, in the order of their ids.
     pub tenants: Vec<OpenTenant>,
+    /// It has received SIGTERM, and serves until its tenants have moved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_leaving: bool,
 }
 
 /// The local disk of a pageserver.

@@ -173,3 +173,26 @@ pub struct Rejoining {
     /// All that were found.
     pub timelines: Vec<RejoiningTimeline>,
 }
+
+/// Where a safekeeper returns its [`RolloutState`], and accepts a [`RolloutVerdict`].
+pub const ROLLOUT_STATE_PATH: &str = "/v1/rollout";
+
+/// The state of a safekeeper's `/rolloutz`.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RolloutState {
+    /// Identity of its store.
+    pub store_uuid: StoreUuid,
+    /// Whether `/rolloutz` has been requested. Otherwise the control plane skips the check.
+    pub is_probed: bool,
+    /// The current result.
+    pub verdict: RolloutVerdict,
+}
+
+/// Whether a safekeeper can stand in for a peer.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RolloutVerdict {
+    /// Identifies the process that was checked.
+    pub run: u64,
+    /// Why it cannot; null if it can.
+    pub obstacle: Option<String>,
+}

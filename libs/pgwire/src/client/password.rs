@@ -22,10 +22,10 @@ pub(super) struct Proof<'a> {
 }
 
 impl<'a> Proof<'a> {
-    pub(super) fn new(keys: &'a Keys) -> Self {
+    pub(super) fn new(keys: &'a Keys, binding: Option<Vec<u8>>) -> Self {
         let mut nonce = [0; 18];
         SystemRandom::new().fill(&mut nonce).expect("the kernel's random numbers are always there after boot");
-        Self { login: Login::new(keys, STANDARD.encode(nonce)), expected: None, is_proven: false }
+        Self { login: Login::new(keys, STANDARD.encode(nonce)).bound_to(binding), expected: None, is_proven: false }
     }
 
     /// Whether the server has proven itself: one that asks for nothing has not.

@@ -101,7 +101,7 @@ impl Client {
     pub fn canceller(&self) -> impl Future<Output = Result<(), WireError>> + Send + use<> {
         let (address, key) = (self.address.clone(), self.cancel_key.clone());
         async move {
-            let (mut reader, mut writer) = open(&address, 1 << 10).await?;
+            let (mut reader, mut writer, _) = open(&address, ogel_tls::Peer::Compute, 1 << 10).await?;
             writer.untagged(|body| {
                 body.put_u32(CANCEL);
                 body.put_slice(&key);

@@ -5,7 +5,7 @@ use std::{fmt, fs, net::ToSocketAddrs, path::PathBuf, sync::OnceLock};
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use super::{Verifier, token};
+use super::{Claims, SigningKey, Verifier, sign, token};
 use crate::health::credentials::{Credential, CredentialKind, TOKEN_NOTICE_S, Watch};
 
 /// The environment variables that may hold a secret itself; not flags, because others see a process's flags.
@@ -119,6 +119,8 @@ pub enum TokenSource {
     File(PathBuf),
     /// This one.
     Text(String),
+    /// Signed for each use with this private key, which may be replaced at any time.
+    Signed(PathBuf, Claims),
 }
 
 impl TokenSource {
@@ -142,6 +144,7 @@ impl TokenSource {
     pub fn current(&self) -> std::io::Result<Option<String>> {
         match self {
             Self::None => Ok(None),
+            Self::Signed(key, claims) => Ok(Some(sign(&SigningKey::load(key).map_err(std::io::Error::other)?, claims))),
             Self::Text(token) => Ok(Some(token.clone())),
             Self::File(path) => fs::read_to_string(path).map(|text| Some(text.trim().to_owned())).map_err(|error| {
                 std::io::Error::new(error.kind(), format!("could not read the token file {}: {error}", path.display()))
@@ -155,7 +158,7 @@ impl fmt::Debug for TokenSource {
         f.write_str(match self {
             Self::None => "no token",
             Self::File(_) => "a token in a file",
-            Self::Text(_) => "a token",
+            Self::Text(_) | Self::Signed(..) => "a token",
         })
     }
 }

@@ -12,7 +12,7 @@ use super::{Access, TokenError, Verifier};
 use crate::http::ApiError;
 
 /// What everybody may see.
-pub const OPEN_PATHS: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+pub const OPEN_PATHS: [&str; 4] = ["/healthz", "/readyz", crate::handover::ROLLOUT_PATH, "/metrics"];
 
 /// Puts the check in front of all routes.
 pub fn protect(router: Router, verifier: Verifier) -> Router {

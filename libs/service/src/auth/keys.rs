@@ -1,8 +1,13 @@
 //! Ed25519 keys in PEM files, as OpenSSL writes them.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use parking_lot::Mutex;
 use ring::{
     rand::SystemRandom,
     signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey},
@@ -13,10 +18,15 @@ use super::{
     revocation::{Revocations, TokenId},
     token::{self, TokenError},
 };
-use crate::health::credentials::{Credential, CredentialKind, TOKEN_NOTICE_S, Watch};
+use crate::{
+    health::Job,
+    health::credentials::{Credential, CredentialKind, TOKEN_NOTICE_S, Watch},
+};
 
 /// DER of an Ed25519 public key up to the key (RFC 8410).
 const PUBLIC_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
+const RELOAD: Job = Job::routine("auth_keys", "could not reload the public keys");
+
 /// Longest key file.
 pub(super) const MAX_FILE_BYTES: u64 = 64 << 10;
 
@@ -40,8 +50,30 @@ pub enum KeyError {
 /// Checks tokens. Without keys it lets everybody in.
 #[derive(Debug, Clone, Default)]
 pub struct Verifier {
-    keys: Option<Arc<[[u8; 32]]>>,
+    keys: Option<Arc<[KeySource]>>,
     revocations: Arc<Revocations>,
+}
+
+/// The keys of one source, as they were last readable.
+#[derive(Debug)]
+struct KeySource {
+    file: Option<PathBuf>,
+    keys: Mutex<Vec<[u8; 32]>>,
+}
+
+impl KeySource {
+    fn current(&self) -> Vec<[u8; 32]> {
+        let Some(file) = &self.file else { return self.keys.lock().clone() };
+        let found = read(file).and_then(|text| public_keys(&file.display().to_string(), &text));
+        RELOAD.report(file.display(), &found);
+        found.inspect(|keys| self.keys.lock().clone_from(keys)).unwrap_or_else(|_| self.keys.lock().clone())
+    }
+}
+
+fn public_keys(name: &str, text: &str) -> Result<Vec<[u8; 32]>, KeyError> {
+    let found = pem_blocks(text, "PUBLIC KEY");
+    let parsed: Option<Vec<_>> = found.iter().map(|der| der.strip_prefix(&PUBLIC_HEAD)?.try_into().ok()).collect();
+    parsed.filter(|keys| !keys.is_empty()).ok_or_else(|| KeyError::Content(name.to_owned(), "public"))
 }
 
 impl Verifier {
@@ -62,13 +94,8 @@ impl Verifier {
             if !revocations.add(&text) {
                 return Err(KeyError::Revocation(name));
             }
-            let found = pem_blocks(&text, "PUBLIC KEY");
-            let parsed: Option<Vec<[u8; 32]>> =
-                found.iter().map(|der| der.strip_prefix(&PUBLIC_HEAD)?.try_into().ok()).collect();
-            match parsed {
-                Some(parsed) if !parsed.is_empty() => keys.extend(parsed),
-                _ => return Err(KeyError::Content(name, "public")),
-            }
+            let file = (name == *source).then(|| source.into());
+            keys.push(KeySource { file, keys: Mutex::new(public_keys(&name, &text)?) });
         }
         Ok(Self { keys: Some(keys.into()), revocations: Arc::new(revocations) })
     }
@@ -82,7 +109,9 @@ impl Verifier {
     pub fn verify(&self, token: &str) -> Result<Grant, TokenError> {
         let Some(keys) = &self.keys else { return Ok(Grant::Everything) };
         let signed_by_us = |message: &[u8], signature: &[u8]| {
-            keys.iter().any(|key| UnparsedPublicKey::new(&ED25519, key).verify(message, signature).is_ok())
+            keys.iter()
+                .flat_map(KeySource::current)
+                .any(|key| UnparsedPublicKey::new(&ED25519, key).verify(message, signature).is_ok())
         };
         let claims = token::verify(token, signed_by_us)?;
         if self.revocations.contains(TokenId::of(token)) { Err(TokenError::Revoked) } else { Ok(Grant::Token(claims)) }
@@ -172,7 +201,7 @@ mod tests {
     #[test]
     fn keys_are_read_from_pem() {
         let both = format!("{OPENSSL}{}", SigningKey::generate().1);
-        assert_eq!(Verifier::load(&[both]).unwrap().keys.unwrap().len(), 2);
+        assert_eq!(Verifier::load(&[both]).unwrap().keys.unwrap()[0].current().len(), 2);
         assert!(!Verifier::load(&[]).unwrap().is_on());
         let private = SigningKey::generate().0;
         assert!(SigningKey::load(Path::new(&private)).is_ok(), "as a platform without files has it");

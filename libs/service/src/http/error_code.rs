@@ -15,6 +15,8 @@ pub enum ErrorCode {
     Unsupported,
     /// The pageserver is too old to serve a streaming replica.
     OlderPageserver,
+    /// The host is shutting down, and starts no further computes.
+    HostLeaving,
     /// Any other cause, including the codes of newer releases.
     #[serde(other)]
     Other,

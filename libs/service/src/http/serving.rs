@@ -10,7 +10,12 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, extract::Request};
+use axum::{
+    Router,
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::Response,
+};
 use hyper::{body::Incoming, server::conn::http1, service::Service};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -21,9 +26,9 @@ use tokio::{
     sync::Semaphore,
     time::timeout,
 };
-use tokio_util::task::TaskTracker;
+use tokio_util::{either::Either, task::TaskTracker};
 
-use crate::Shutdown;
+use crate::{Shutdown, auth::OPEN_PATHS, http::ApiError};
 
 /// Connections at once; further ones wait to be accepted.
 const MAX_CONNECTIONS: usize = 512;
@@ -86,7 +91,31 @@ impl UnderWay {
     }
 }
 
+/// Probes and metrics carry no data of tenants, and remain available.
+async fn refuse_plaintext(request: axum::extract::Request, next: Next) -> Result<Response, ApiError> {
+    let path = request.uri().path();
+    let is_scrape = path == "/metrics/targets" || path.starts_with("/v1/computes/") && path.ends_with("/metrics");
+    match is_scrape || OPEN_PATHS.contains(&path) {
+        true => Ok(next.run(request).await),
+        false => Err(ApiError::forbidden("this service requires TLS", "set OGEL_CLUSTER_TLS_DIR on the client")),
+    }
+}
+
 async fn answer(stream: TcpStream, router: Router, shutdown: Shutdown) {
+    let accepted = tokio::select! {
+        biased;
+        accepted = ogel_tls::accept(stream) => accepted,
+        () = shutdown.wait() => return,
+    };
+    let Ok(stream) = accepted.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed")) else { return };
+    let router = match ogel_tls::is_forbidden(&stream) {
+        true => Router::new().fallback_service(router).layer(from_fn(refuse_plaintext)),
+        false => router,
+    };
+    let stream = match stream {
+        ogel_tls::Stream::Plain(tcp) => Either::Left(tcp),
+        ogel_tls::Stream::Tls(tls) => Either::Right(tls),
+    };
     let (routes, under_way) = (TowerToHyperService::new(router), UnderWay::default());
     let service = hyper::service::service_fn(|request: Request<Incoming>| {
         let (answer, request) = (routes.call(request), under_way.one());

@@ -63,6 +63,17 @@ fn split_package(package: &str) -> (Option<PgMajor>, &str) {
     (version, recipes::named(name).map_or(name, |recipe| recipe.name))
 }
 
+/// On a machine without dpkg, the file's name stands in for its `Package` field.
+fn package_name(file: &Path) -> String {
+    let field = std::process::Command::new("dpkg-deb").args(["-f", "--"]).arg(file).arg("Package").output();
+    if let Some(field) = field.ok().filter(|field| field.status.success()) {
+        return String::from_utf8_lossy(&field.stdout).trim().to_owned();
+    }
+    let stem = file.file_stem().unwrap_or_default().to_string_lossy();
+    let end = stem.match_indices('_').map(|(at, _)| at).find(|at| stem[at + 1..].starts_with(char::is_numeric));
+    stem[..end.unwrap_or(stem.len())].to_owned()
+}
+
 impl Wanted {
     fn parse(text: &str, args: &Args) -> anyhow::Result<Self> {
         let (path, builds) = (Path::new(text), args.from_source || args.into.is_some());
@@ -71,9 +82,8 @@ impl Wanted {
             ensure!(size <= MAX_BYTES as u64, "{text} is larger than 1 GiB");
             let content = fs::read(path).with_context(|| format!("could not read {text}"))?;
             ensure!(content.starts_with(b"!<arch>\ndebian-binary"), "{text} is not a Debian package");
-            let stem = path.file_stem().unwrap_or_default().to_string_lossy();
-            let end = stem.match_indices('_').map(|(at, _)| at).find(|at| stem[at + 1..].starts_with(char::is_numeric));
-            let (version, name) = split_package(&stem[..end.unwrap_or(stem.len())]);
+            let package = package_name(path);
+            let (version, name) = split_package(&package);
             (version, Ok(name.to_owned()), Some(content), None)
         } else if is_name(text) && (!path.exists() || recipes::named(text).is_some()) && !builds && args.name.is_none()
         {
@@ -219,6 +229,7 @@ async fn add_for(
     }
     let kept = extensions::add(layout, &install, (source, name), version, say).await?;
     *needs_restart |= !extensions::link::switch_to_own_servers(layout, &install)?;
+    publish::check_bundled(layout, name, version)?;
     if place.api.is_some() {
         publish::send_pending(layout).await?;
     }

@@ -28,7 +28,8 @@ pub struct Args {
     /// Make the owner a superuser. Only unrestricted keys have access to the project's SQL and passwords
     #[arg(long)]
     superuser: bool,
-    /// Sort order of the project's databases: a locale of the host, such as en_US.UTF-8, or an ICU language tag, such
+    /// Sort order of the first database, and the default of `ogel database create`:
+    /// a locale of the host, such as en_US.UTF-8, or an ICU language tag, such
     /// as de-CH [default: C.UTF-8]
     #[arg(long)]
     locale: Option<String>,

@@ -2,12 +2,15 @@
 
 use axum::{
     Json,
-    extract::{Path, State},
+    extract::{Path, Query, State, rejection::QueryRejection},
 };
-use ogel_service::http::{
-    ApiError, Sent,
-    described::{get, put},
-    uninterrupted,
+use ogel_service::{
+    handover::HandoverAdvice,
+    http::{
+        ApiError, Sent,
+        described::{get, put},
+        uninterrupted,
+    },
 };
 use ogel_storage_api::{
     ownership::{Cache, CatchUp, ClaimAnswer, ClaimOrder, Node, Owner, Positions, Warmth},
@@ -72,8 +75,12 @@ async fn retention(State(pageserver): Server) -> Json<RetentionStatus> {
     Json(pageserver.retention_status())
 }
 
-async fn node(State(pageserver): Server) -> Json<Node> {
-    Json(pageserver.node())
+async fn node(
+    State(pageserver): Server,
+    query: Result<Query<HandoverAdvice>, QueryRejection>,
+) -> Result<Json<Node>, ApiError> {
+    pageserver.handover.advise(ogel_service::http::asked(query, "omit the query")?);
+    Ok(Json(pageserver.node()))
 }
 
 async fn owner(State(pageserver): Server, Path(tenant): Path<String>) -> Result<Json<Owner>, ApiError> {

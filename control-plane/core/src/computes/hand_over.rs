@@ -1,0 +1,59 @@
+//! Moves the computes of a host that has received SIGTERM.
+
+use std::{collections::HashSet, sync::Arc};
+
+use control_plane_catalog::{Store, find, problem::Problem};
+use futures::{StreamExt, stream};
+
+use super::{pauses::Pauses, start::Starter};
+use crate::{
+    assembly::Core,
+    hosts::{Hosts, poll::HostPoll},
+    jobs::runner::BackgroundJob,
+    projects::locks::ProjectLocks,
+};
+
+/// More would lengthen each pause, and fewer would miss the host's deadline.
+const PARALLEL: usize = 8;
+
+pub struct HandOverComputes {
+    store: Store,
+    hosts: Arc<Hosts>,
+    locks: Arc<ProjectLocks>,
+    pauses: Arc<Pauses>,
+    starter: Arc<Starter>,
+}
+
+impl BackgroundJob for HandOverComputes {
+    const NAME: &'static str = "handover";
+    const FAILURE: &'static str = "could not move all computes from a host that is shutting down";
+    type Trigger = Arc<HostPoll>;
+
+    async fn round(&mut self, poll: Self::Trigger) -> Result<(), Problem> {
+        let awake: HashSet<_> = poll.awake.iter().map(|endpoint| &endpoint.id).collect();
+        let mut due: Vec<_> =
+            poll.running.iter().filter(|one| awake.contains(&one.id) && self.hosts.should_move(&one.id)).collect();
+        due.sort_by_key(|compute| std::cmp::Reverse(compute.clients));
+        let ids: Vec<String> = due.into_iter().map(|compute| compute.id.clone()).collect();
+        let moves = stream::iter(ids).map(|id| self.move_one(id));
+        moves.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
+    }
+}
+
+impl HandOverComputes {
+    pub fn new(Core { store, hosts, locks, pauses, starter, .. }: &Core) -> Self {
+        let (store, hosts, locks) = (store.clone(), hosts.clone(), locks.clone());
+        Self { store, hosts, locks, pauses: pauses.clone(), starter: starter.clone() }
+    }
+
+    async fn move_one(&self, id: String) -> Result<(), Problem> {
+        let Some((_, project)) = find::endpoint_and_project(&self.store, &id).await? else { return Ok(()) };
+        let _guard = self.locks.take(&project).await;
+        match find::endpoint_and_project(&self.store, &id).await? {
+            Some((endpoint, _)) if endpoint.is_awake && !self.pauses.is_paused(&id) => {
+                self.starter.run_again(&project, endpoint).await.map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+}
