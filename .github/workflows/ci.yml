@@ -39,7 +39,8 @@ jobs:
       - uses: ./.github/actions/setup
       - name: A release tag matches the version
         if: github.ref_type == 'tag'
-        run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+        run: |
+          for file in Cargo.toml kubernetes/controller/Cargo.toml; do grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" $file; done
       - run: .ci/run verify
 
   test:
@@ -86,6 +87,7 @@ jobs:
           for target in safekeeper pageserver control-plane proxy compute ogel; do
             docker build --build-arg ARTIFACTS=localhost/ogelbase/artifacts --target "$target" -t "localhost/ogelbase/$target" .
           done
+          docker build -f kubernetes/controller/Dockerfile -t localhost/ogelbase/controller .
           docker image ls 'localhost/ogelbase/*'
       - name: Start them, and run a query
         run: |
@@ -101,7 +103,7 @@ jobs:
         run: |
           echo "$TOKEN" | docker login "$REGISTRY" -u "$GITHUB_ACTOR" --password-stdin
           repository="$REGISTRY/${GITHUB_REPOSITORY,,}"
-          for target in safekeeper pageserver control-plane proxy compute ogel; do
+          for target in safekeeper pageserver control-plane proxy compute ogel controller; do
             docker tag "localhost/ogelbase/$target" "$repository/$target:$TAG-${{ matrix.architecture }}"
             docker push "$repository/$target:$TAG-${{ matrix.architecture }}"
           done
@@ -119,7 +121,7 @@ jobs:
           TOKEN: ${{ secrets.GITHUB_TOKEN }}
         run: |
           echo "$TOKEN" | docker login "$REGISTRY" -u "$GITHUB_ACTOR" --password-stdin
-          for target in safekeeper pageserver control-plane proxy compute ogel; do
+          for target in safekeeper pageserver control-plane proxy compute ogel controller; do
             image="$REGISTRY/${GITHUB_REPOSITORY,,}/$target:$TAG"
             docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
           done
@@ -151,9 +153,28 @@ jobs:
           gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --generate-notes || true
           gh release upload "$GITHUB_REF_NAME" target/package/*.tar.gz target/package/*.deb --clobber
 
+  chart:
+    needs: [manifests, packages]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v5
+      - env:
+          GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
+        run: |
+          repository="$REGISTRY/${GITHUB_REPOSITORY,,}"
+          sed -i "s|localhost/ogelbase|$repository|" kubernetes/chart/values.yaml
+          helm package kubernetes/chart --version "${TAG#v}" --app-version "$TAG"
+          echo "$GH_TOKEN" | helm registry login "$REGISTRY" -u "$GITHUB_ACTOR" --password-stdin
+          helm push ogelbase-*.tgz "oci://$repository/charts"
+          gh release upload "$TAG" ogelbase-*.tgz --clobber
+
   # `ogel install` needs one file with the checksums of all architectures.
   checksums:
-    needs: packages
+    needs: [packages, chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -74,6 +74,25 @@ jobs:
           rustup toolchain install "$version" --profile minimal
           pgxn/limit-memory cargo "+$version" check --locked --workspace
 
+  # Hosted runners have only cgroup v2. The variable names the label of a runner with cgroup v1 and micromamba.
+  kubernetes:
+    needs: changed
+    if: vars.KUBERNETES_RUNNER != '' && (github.event_name != 'schedule' || needs.changed.outputs.passes == '0')
+    runs-on: ${{ vars.KUBERNETES_RUNNER }}
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init --shm-size 4g --cgroupns private
+      volumes: [/var/cache/ogelbase, "/usr/local/bin/micromamba:/usr/local/bin/micromamba:ro"]
+    env:
+      DOCKER_HOST: unix:///var/cache/ogelbase/docker/docker.sock
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+        with:
+          packages: debootstrap docker-compose docker.io
+      - run: .ci/run test-kubernetes
+
   suite:
     needs: build
     strategy:
@@ -156,7 +175,7 @@ jobs:
         with:
           packages: >-
             debootstrap
-            ${{ contains(fromJSON('["test-compose", "test-railway", "test-upgrade"]'), matrix.target) && 'docker-compose docker.io' || '' }}
+            ${{ contains(fromJSON('["test-apps", "test-compose", "test-extensions", "test-railway", "test-upgrade"]'), matrix.target) && 'docker-compose docker.io' || '' }}
       - uses: actions/cache/restore@v5
         with:
           path: |

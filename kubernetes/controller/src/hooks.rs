@@ -1,0 +1,90 @@
+//! The chart's hooks. Helm does not own what they create, so `helm uninstall` keeps it.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, ensure};
+use k8s_openapi::{
+    ByteString,
+    api::core::v1::{ConfigMap, PersistentVolumeClaim, Secret},
+};
+use kube::{
+    Api, Client,
+    api::{ObjectMeta, Patch, PatchParams, PostParams},
+};
+use serde_json::json;
+
+use crate::{api::ControlPlanes, connection};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// For images to be pulled, and volumes to be provisioned.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(900);
+
+fn named(name: &str) -> ObjectMeta {
+    ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() }
+}
+
+/// One Secret holds all keys, so that they are created and backed up together. `A/B` becomes the key `A.B`.
+pub async fn store_keys(client: Client, name: &str, directory: &Path, claim: &str) -> anyhow::Result<()> {
+    let secrets = Api::<Secret>::default_namespaced(client.clone());
+    if secrets.get_opt(name).await?.is_some() {
+        println!("keeping the keys in Secret {name}");
+        return Ok(());
+    }
+    ensure!(
+        Api::<PersistentVolumeClaim>::default_namespaced(client).get_opt(claim).await?.is_none(),
+        "volume {claim} exists, but Secret {name} does not; hint: restore the Secret, or delete the volumes"
+    );
+    let mut data = BTreeMap::new();
+    for service in fs::read_dir(directory)? {
+        for file in fs::read_dir(service?.path())? {
+            let path = file?.path();
+            data.insert(
+                path.strip_prefix(directory)?.to_string_lossy().replace('/', "."),
+                ByteString(fs::read(&path)?),
+            );
+        }
+    }
+    secrets
+        .create(&PostParams::default(), &Secret { metadata: named(name), data: Some(data), ..Secret::default() })
+        .await?;
+    println!("created Secret {name}");
+    Ok(())
+}
+
+pub async fn check_version(client: Client, name: &str) -> anyhow::Result<()> {
+    let maps = Api::<ConfigMap>::default_namespaced(client);
+    let minor = |version: &str| version.split('.').take(2).map(str::parse).collect::<Result<Vec<u32>, _>>();
+    if let Some(installed) = maps.get_opt(name).await?.and_then(|map| map.data?.remove("version")) {
+        ensure!(
+            minor(&installed).with_context(|| format!("ConfigMap {name} has an invalid version"))? <= minor(VERSION)?,
+            "cannot downgrade from {installed} to {VERSION}, which may not read the migrated data; hint: restore a \
+             backup, or if no service of {installed} has started, delete ConfigMap {name}"
+        );
+    }
+    let map = ConfigMap {
+        metadata: named(name),
+        data: Some([("version".into(), VERSION.into())].into()),
+        ..ConfigMap::default()
+    };
+    maps.patch(name, &PatchParams::apply("ogelbase").force(), &Patch::Apply(map)).await?;
+    Ok(())
+}
+
+pub async fn first_project(client: Client, api: &ControlPlanes, name: &str, secret: &str) -> anyhow::Result<()> {
+    let began = Instant::now();
+    let project = loop {
+        match api.ensure_project(name, json!({})).await {
+            Err(error) if began.elapsed() < STARTUP_TIMEOUT => println!("waiting for the cluster: {error:#}"),
+            outcome => break outcome?,
+        }
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    };
+    let uri = api.connection_string(&project, None).await?;
+    connection::write(&Api::default_namespaced(client), secret, None, &uri, api.proxy_ca.as_deref()).await
+}
