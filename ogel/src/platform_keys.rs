@@ -110,7 +110,7 @@ mod tests {
     fn what_is_there_stays_and_fits_together() {
         let folder = tempfile::tempdir().unwrap();
         let read = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
-        assert_eq!(make(folder.path(), None).unwrap().len(), 11);
+        assert_eq!(make(folder.path(), None).unwrap().len(), 12);
         let key = read("control-plane/key");
         assert_eq!(make(folder.path(), None).unwrap(), [] as [PathBuf; 0]);
         let verifier = Verifier::load(&[read("storage/keys.pub")]).unwrap();

@@ -213,7 +213,9 @@ def test_scaling(measure: Measure) -> None:
     assert [one["projects"] > 0 for one in ogel("pageserver list")["pageservers"]] == [True] * 3
 
 
-@pytest.mark.parametrize("value", ["safekeeper.replicas=5", "host.runAsRoot=false", "hosts=3", "trial=true"])
+@pytest.mark.parametrize(
+    "value", ["safekeeper.replicas=5", "host.runAsRoot=false", "hosts=3", "trial=true", "tls.mode=accept"]
+)
 def test_unsafe_values_are_refused(value: str) -> None:
     with pytest.raises(RuntimeError):
         k8s.upgrade(value)
