@@ -105,8 +105,12 @@ def test_a_token_is_announced_while_the_control_plane_still_uses_it(make_servers
     file.write_text(token(servers, "--scope", "admin", "--days", "20")["token"])
     servers.env["control-plane"] = {"OGEL_AUTH_TOKEN_FILE": str(file)}
     servers.start()
-    file.write_text(token(servers, "--scope", "admin")["token"])
     assert ("expiry", "control-plane") in named(status(servers)["findings"], "warning")
+    file.write_text(token(servers, "--scope", "admin")["token"])
+    wait_until(
+        lambda: ("expiry", "control-plane") not in named(status(servers)["findings"], "warning"),
+        "the control plane uses the new token",
+    )
 
 
 def test_tokens_and_certificates_are_announced_before_they_expire(

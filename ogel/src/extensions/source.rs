@@ -66,7 +66,11 @@ impl Source {
             .rfind(['-', '_'])
             .filter(|at| stem[at + 1..].trim_start_matches('v').starts_with(|c: char| c.is_ascii_digit()));
         let name: String = stem[..version.unwrap_or(stem.len())].to_ascii_lowercase();
-        ensure!(is_name(&name), "could not derive an extension name from {file:?}; hint: specify one with --name");
+        // A remaining dot belongs to a version, as in v1.0.tar.gz.
+        ensure!(
+            is_name(&name) && !name.contains('.'),
+            "could not derive an extension name from {file:?}; hint: specify one with --name"
+        );
         Ok(name)
     }
 
