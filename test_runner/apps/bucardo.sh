@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2016,SC2034
 # Needs a superuser and PL/PerlU. The project's owner and database are those that the installer expects.
-packages=bucardo
+packages="bucardo postgresql-client"
 options="--superuser --bare-names default"
 run() { bucardo --dbhost "$PGHOST" --dbport "$PGPORT" --dbname "$PGDATABASE" --dbpass "$PGPASSWORD" "$@"; }
 setup() {
