@@ -6,7 +6,7 @@ LIMITED_CARGO = pgxn/limit-memory $(CARGO)
 TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
-CHECKED_GOALS = $(filter test% chaos mutate-layers verify lint fix docs-reference console-types,$(MAKECMDGOALS))
+CHECKED_GOALS = $(filter test% chaos mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS))
 OGEL_PROFILE ?= $(if $(filter-out test-package test-kubernetes test-compose test-railway test-upgrade,$(CHECKED_GOALS)),checked,release)
 export OGEL_PROFILE
 RELEASE := $(TARGET)/$(OGEL_PROFILE)
@@ -127,7 +127,7 @@ test-slow: postgres-all ext build-rust ## The tests that are marked slow, which 
 
 # The heavy tests in these files have their own targets.
 OWN_TARGETS = apps compose debian_extensions export extension_suites listening kubernetes machines major_upgrade many_listeners older_program own_writes \
-	package publishing railway_deploy random_import random_undo restore upgrade upgrade_operation
+	package publishing railway_deploy random_import random_masking random_undo restore upgrade upgrade_operation
 test-heavy: postgres-all ext build-rust ## The long cluster tests that no other target runs
 	$(PYTHON) -m pytest test_runner -m "heavy and not chaos" $(OWN_TARGETS:%=--ignore=test_runner/tests/test_%.py) $(PYTEST_ARGS)
 
@@ -171,6 +171,9 @@ test-row-history: postgres-all ext build-rust ## Random diffs, undos and merges,
 test-random-undo: postgres ext build-rust ## Undos and merges with random schemas, migrations and writers, compared with stock PostgreSQL (N=200, SEED=)
 	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_undo.py -m heavy -s $(PYTEST_ARGS)
 
+test-random-masking: postgres ext build-rust ## Refreshes of masked projects after random writes, migrations, resets and kills, compared with full copies (N=200, SEED=, ROUNDS=2)
+	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_masking.py -m heavy $(PYTEST_ARGS)
+
 test-export: postgres-all ext build-rust ## Exports at random points in time, checked on stock PostgreSQL (MOMENTS=10)
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
@@ -210,6 +213,9 @@ moves: postgres ext build-rust ## Moves between pageservers under load, and a cr
 
 mutate-layers: ## Disable each rule of the layer store in turn, and require a test to fail; RULES="S1 S9" selects
 	$(MODULE) suites.mutate_layers $(RULES)
+
+mutate-masking: postgres ext build-rust ## Disable each rule of masked projects in turn, and require a test to fail; RULES="M1 M9" selects
+	$(MODULE) suites.mutate_masking $(RULES)
 
 mutate-replica: postgres ext build-rust ## Disable each rule of a replica in turn, and require a test to fail; RULES="H59 H62" selects
 	$(MODULE) suites.mutate_replica $(RULES)
@@ -337,6 +343,7 @@ bench-small-databases: postgres ext build-rust ## Commits, cold start, branch cr
 bench-compaction-schemes: postgres ext build-rust ## Writes, store size and cold reads of a small project, with and without levels
 bench-encryption: postgres ext build-rust ## CPU time of ingest and uncached page reads, with and without encryption at rest
 bench-tls: postgres ext build-rust ## Commits and cold scans, with and without TLS between services
+bench-masking: postgres ext build-rust ## The first copy and refreshes of a masked 5 GB project, compared with pg_dump | pg_restore
 bench-failover: postgres ext build-rust ## Failover time of a killed or frozen pageserver with 200 active projects (BENCH_ARGS="--projects 1")
 bench-tenants: postgres-all ext build-rust ## Errors, latency, memory and cost of 1,000 projects over 30 minutes
 bench-wake: postgres-all ext build-rust ## Warm-up time after a suspension, with and without the list of hot pages
@@ -350,7 +357,7 @@ bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-l
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption tls failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption tls masking failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

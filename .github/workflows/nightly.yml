@@ -107,6 +107,7 @@ jobs:
           - test-import
           - test-row-history
           - test-random-import
+          - test-random-masking
           - test-random-undo
           - test-years
           - test-restore
@@ -126,6 +127,7 @@ jobs:
           - chaos
           - moves
           - mutate-layers
+          - mutate-masking
           - mutate-replica
           - regress
           - regress-proxy

@@ -18,6 +18,7 @@ export const routes: Route[] = [
   { path: "/projects/:project", name: "Overview", load: () => import("./screens/overview") },
   { path: "/projects/:project/branches", name: "Branches", scope: "both", load: () => import("./screens/branches") },
   { path: "/projects/:project/replicas", name: "Replicas", load: () => import("./screens/replicas") },
+  { path: "/projects/:project/masking", name: "Masking", load: () => import("./screens/masking") },
   { path: "/projects/:project/usage", name: "Usage", load: () => import("./screens/usage") },
   { path: "/projects/:project/log", name: "Operations", load: () => import("./screens/log") },
   { path: "/projects/:project/settings", name: "Settings", scope: "both", load: () => import("./screens/settings") },

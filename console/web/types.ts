@@ -56,6 +56,7 @@ export type OnConflict = Schemas["OnConflict"];
 export type Outlook = Schemas["Outlook"];
 export type OverviewPage = Schemas["Overview"];
 export type OverviewProject = Schemas["ProjectCard"];
+export type Masking = Schemas["Masking"];
 export type Replica = Schemas["Replica"];
 export type RowChange = Schemas["RowChange"];
 export type Series = Schemas["Series"];

@@ -29,6 +29,7 @@ const FORGET_THE_MACHINES: &str = "
     DELETE FROM served;
     DELETE FROM move;
     DELETE FROM import;
+    UPDATE masking SET baseline = NULL, due_at = (unixepoch() + every_s) * 1000000;
     UPDATE habit SET planned_at = NULL, look_at = NULL;
     UPDATE endpoint SET is_awake = 0, reason = 'nobody has connected since the cluster was restored' WHERE is_awake AND (follows OR NOT is_read_only);";
 const BRANCHES: &str = "

@@ -100,6 +100,8 @@ enum Command {
     Diff(commands::history::diff::Args),
     /// Reverse one committed transaction, and keep all later changes
     Undo(commands::history::apply::UndoArgs),
+    /// Keep a copy of a project without its personal data, for developers and agents
+    Mask(commands::mask::Args),
     /// Create, list, restore and delete named snapshots of branches
     Snapshot(commands::snapshot::Args),
     /// Create, list and delete read replicas
@@ -298,6 +300,7 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Replica(args) => commands::replica::run(&layout, &args, json).await,
             Command::Upgrade(args) => commands::upgrade::run(&layout, &args, json).await,
             Command::Import(args) => commands::import::run(&layout, &args, json).await,
+            Command::Mask(args) => commands::mask::run(&layout, &args, json).await,
             Command::Export(args) => commands::export::run(&layout, &args, json).await,
             Command::Project(args) => commands::project::run(&layout, &args, json).await,
             Command::Use(args) => commands::use_project::run(&layout, &args, json).await,

@@ -97,13 +97,19 @@ impl Comparison {
             OLD => text_array(&self.old_values),
             _ => text_array(self.columns.iter().map(|column| text_of(&column.name))),
         };
-        Some(match self.blocks {
-            None => format!("SELECT {values} FROM ONLY {table} t"),
-            Some(_) => format!(
-                "SELECT r.v FROM (TABLE pg_temp.own_versions EXCEPT TABLE {THEIR_VERSIONS} ORDER BY 1) m, LATERAL (
-                     SELECT {values} FROM ONLY {table} t WHERE t.ctid = m.tid OFFSET 0) r(v)"
-            ),
-        })
+        match self.blocks {
+            None => Some(format!("SELECT {values} FROM ONLY {table} t")),
+            Some(_) => self.changed_rows(side, &values),
+        }
+    }
+
+    /// Selects expressions over `t` for the listed row versions that the other side lacks.
+    pub fn changed_rows(&self, side: usize, values: &str) -> Option<String> {
+        let table = self.names[side].as_ref()?;
+        Some(format!(
+            "SELECT r.* FROM (TABLE pg_temp.own_versions EXCEPT TABLE {THEIR_VERSIONS} ORDER BY 1) m, LATERAL (
+                 SELECT {values} FROM ONLY {table} t WHERE t.ctid = m.tid OFFSET 0) r"
+        ))
     }
 
     /// Runs on the new side once it has the old rows. Returns the counts as the JSON of a `TableChanges`.

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from harness.cluster import ROOT
 from suites.layer_mutations import MUTATIONS
-from suites.mutation import Mutation, choose, report, rewritten
+from suites.mutation import Mutation, choose, report, rewritten, with_switches
 
 SWITCH = "OGEL_MUTATION"
 PACKAGES = {"pageserver": "pageserver", "backup": "pageserver-backup"}
@@ -26,36 +26,12 @@ TEST_FAILED = 101
 TIMEOUT_S = 300
 
 
-def locate(mutation: Mutation, source: str) -> tuple[int, int]:
-    """Returns the span of the rule's expression. Whitespace is ignored, so reformatting does not affect it."""
-    parts = re.split(r"\[\[|\]\]", mutation.rule) if "[[" in mutation.rule else ["", mutation.rule, ""]
-    before, rule, after = (r"\s*".join(map(re.escape, "".join(part.split()))) for part in parts)
-    found = list(re.finditer(rf"{before}\s*({rule})\s*{after}", source))
-    if len(found) != 1:
-        sys.exit(f"{mutation.file} contains {mutation.rule!r} {len(found)} times: update layer_mutations.py")
-    return found[0].span(1)
-
-
-def with_switches(mutations: list[Mutation]) -> dict[Path, str]:
-    sources = {}
-    for file in {one.file for one in mutations}:
-        source = (ROOT / file).read_text()
-        spans = {locate(one, source): one for one in mutations if one.file == file}
-        for (start, end), mutation in sorted(spans.items(), reverse=True):
-            rule = source[start:end]
-            is_on = f'cfg!(test) && std::env::var("{SWITCH}").is_ok_and(|name| name == "{mutation.name}")'
-            switch = f"(if {is_on} {{ {mutation.instead.replace('$', rule)} }} else {{ {rule} }})"
-            source = source[:start] + switch + source[end:]
-        sources[ROOT / file] = "#![allow(unused_parens)] " + source
-    return sources
-
-
 def build(mutations: list[Mutation], directory: str) -> dict[str, str]:
     """Returns the program of each unit test. These are copies in `directory`, which a later build cannot replace."""
     packages = sorted({f"--package={PACKAGES[Path(one.file).parts[0]]}" for one in mutations})
     command = [*shlex.split(os.environ.get("CARGO", "cargo")), "test", "--no-run", "--lib", *packages]
     command += ["--profile", os.environ.get("OGEL_PROFILE", "checked"), "--message-format=json-render-diagnostics"]
-    with rewritten(with_switches(mutations)):
+    with rewritten(with_switches(mutations, f'cfg!(test) && std::env::var("{SWITCH}")')):
         built = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if built.returncode != 0:
         sys.exit("the mutated sources do not compile")

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import re
 import signal
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from harness.cluster import ROOT
 
 
 @dataclass(frozen=True)
@@ -35,6 +39,31 @@ def choose(mutations: list[Mutation], description: str | None) -> list[Mutation]
     if unknown := set(rules) - {word for one in mutations for word in (one.hazard, one.test)}:
         parser.error(f"no mutation matches {' '.join(sorted(unknown))}")
     return [one for one in mutations if not rules or one.hazard in rules or one.test in rules]
+
+
+def locate(mutation: Mutation, source: str) -> tuple[int, int]:
+    """Returns the span of the rule's expression. Whitespace is ignored, so reformatting does not affect it."""
+    parts = re.split(r"\[\[|\]\]", mutation.rule) if "[[" in mutation.rule else ["", mutation.rule, ""]
+    before, rule, after = (r"\s*".join(map(re.escape, "".join(part.split()))) for part in parts)
+    found = list(re.finditer(rf"{before}\s*({rule})\s*{after}", source))
+    if len(found) != 1:
+        sys.exit(f"{mutation.file} contains {mutation.rule!r} {len(found)} times: update the mutation")
+    return found[0].span(1)
+
+
+def with_switches(mutations: list[Mutation], selected: str) -> dict[Path, str]:
+    """`selected` is Rust code that ends with a `Result` of the name of the active mutation."""
+    sources = {}
+    for file in {one.file for one in mutations}:
+        source = (ROOT / file).read_text()
+        spans = {locate(one, source): one for one in mutations if one.file == file}
+        for (start, end), mutation in sorted(spans.items(), reverse=True):
+            rule = source[start:end]
+            is_on = f'{selected}.is_ok_and(|name| name == "{mutation.name}")'
+            switch = f"(if {is_on} {{ {mutation.instead.replace('$', rule)} }} else {{ {rule} }})"
+            source = source[:start] + switch + source[end:]
+        sources[ROOT / file] = "#![allow(unused_parens)] " + source
+    return sources
 
 
 @contextmanager

@@ -12,6 +12,7 @@ use ogel_api::{
     copies::DISPOSABLE,
     history::{PrepareComparison, SchemaEntries, SchemaEntriesRequest},
 };
+use ogel_pgwire::Client;
 use ogel_service::http::{
     ApiError, Sent,
     described::{Routes, post},
@@ -45,6 +46,11 @@ async fn prepare(
         let error = format!("database {:?} does not exist or accepts no connections at that time", request.database);
         ApiError::not_found(error, "specify another database or point in time")
     })?;
+    prepare_database(&mut client, &id).await.map(|()| Json(request))
+}
+
+/// Refuses a compute that is not temporary.
+pub async fn prepare_database(client: &mut Client, id: &str) -> Result<(), ApiError> {
     let is_disposable = client.simple_query(&format!("SELECT 1 WHERE current_setting('{DISPOSABLE}')::bool")).await;
     if is_disposable.map_err(refused)?.rows.is_empty() {
         return Err(ApiError::conflict(format!("compute {id} is not temporary"), "use a point-in-time compute"));
@@ -55,8 +61,8 @@ async fn prepare(
         client.simple_query(&rollback).await.map_err(refused)?;
     }
     client.simple_query(DISABLE_EVENT_TRIGGERS).await.map_err(refused)?;
-    log_parameters::grant_to_owners(&mut client).await;
-    Ok(Json(request))
+    log_parameters::grant_to_owners(client).await;
+    Ok(())
 }
 
 async fn entries(

@@ -93,6 +93,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .merge(super::extensions::routes())
         .merge(super::imports::routes())
         .merge(super::comparison::routes())
+        .merge(crate::masking_source::routes())
         .merge(super::paused_jobs::routes())
         .merge(super::server_log::routes())
         .merge(super::slots::routes())

@@ -45,6 +45,7 @@ mod imports;
 pub mod installations;
 mod isolation;
 mod launch;
+mod masking_source;
 pub mod memory;
 mod memory_guard;
 mod metrics;

@@ -1,4 +1,5 @@
-//! `compute import`: the process that imports a dump file or a running server into a compute.
+//! `compute import`: the process that imports a dump file or a running server into a compute. It also fills
+//! masked projects (`mask`).
 //!
 //! The host starts one process for each goal (run, cut over, abort), and kills it when the goal changes. Every step
 //! must therefore be safe to interrupt.
@@ -15,8 +16,10 @@
 
 mod file;
 mod locale;
+mod mask;
 mod parallel;
 mod programs;
+mod relay;
 mod report;
 mod restore;
 mod server;
@@ -46,9 +49,10 @@ pub fn run() -> anyhow::Result<()> {
         process::exit(1);
     });
     let report = Report::start(job.order.goal);
-    let outcome = switched.and_then(|()| match &job.order.source {
-        Some(source) => server::run(&job, source, &report),
-        None => file::run(&job, &report),
+    let outcome = switched.and_then(|()| match (&job.order.masking, &job.order.source) {
+        (Some(order), _) => mask::run(&job, order, &report),
+        (None, Some(source)) => server::run(&job, source, &report),
+        (None, None) => file::run(&job, &report),
     });
     report.change(|status| match outcome {
         Ok(state) => status.progress.state = state,

@@ -18,6 +18,7 @@ pub mod deleted;
 pub mod find;
 pub mod followed;
 pub mod imports;
+pub mod masking;
 pub mod names;
 pub mod new;
 pub mod operation_log;
@@ -67,7 +68,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 23] = [
+const MIGRATIONS: [&str; 24] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -91,6 +92,7 @@ const MIGRATIONS: [&str; 23] = [
     include_str!("migrations/0022.sql"),
     include_str!("migrations/0023.sql"),
     include_str!("migrations/0024.sql"),
+    include_str!("migrations/0026.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

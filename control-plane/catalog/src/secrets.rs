@@ -7,7 +7,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context, ensure};
 use ogel_api::proxy::TicketSecret;
-use ogel_ids::TimelineId;
+use ogel_ids::{TenantId, TimelineId};
 use ogel_pgwire::scram::Verifier;
 use ogel_service::durable_file;
 use ring::{
@@ -87,6 +87,11 @@ impl Vault {
     pub fn ticket_secret(&self, compute: &str, timeline: TimelineId) -> TicketSecret {
         let text = format!("tickets of {compute} for {timeline}");
         TicketSecret(hex::encode(hmac::sign(&self.source, text.as_bytes())))
+    }
+
+    /// The key of the rules that mask a project's data (M2).
+    pub fn masking_key(&self, source: TenantId) -> String {
+        hex::encode(hmac::sign(&self.source, format!("masking of {source}").as_bytes()))
     }
 
     /// What tells this key from others, and may be shown to anybody.

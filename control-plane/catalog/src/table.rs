@@ -11,7 +11,10 @@ use ogel_api::{
     v2::{BareNames, EndpointDefaults, EndpointSettings, KeyScope, Right},
 };
 use ogel_ids::{TenantId, TimelineId};
-use ogel_import_api::Import;
+use ogel_import_api::{
+    Import,
+    masking::{MaskedTable, MaskingRefresh},
+};
 use rusqlite::{OptionalExtension, Params, Row, ToSql, Transaction, types::FromSql};
 
 use crate::{
@@ -79,7 +82,7 @@ columns!(Text as Text<Self>: TenantId, TimelineId);
 columns!(Json as Json<Self>: EndpointDefaults, EndpointSettings, Limits, BareNames, KeyScope, Right, Tier, DeletedKind);
 columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy);
 // These responses of the API are stored as they are, so a new field needs a default.
-columns!(Json as Json<Self>: Import, Upgrade, Bundle, Enabled);
+columns!(Json as Json<Self>: Import, Upgrade, Bundle, Enabled, MaskingRefresh, Vec<MaskedTable>);
 
 impl Column for PgMajor {
     type Stored = u32;

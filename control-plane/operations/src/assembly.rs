@@ -8,6 +8,7 @@ use control_plane_core::{Core, config::Config, part};
 use crate::{
     history::RowHistory,
     imports::{Drivers, Imports},
+    masked::{MaskedProjects, Refresher, Running, Sources},
     restore_tests::RestoreTests,
     series::{Series, gauges::Gauges},
     sql::{Sessions, SqlTargets},
@@ -22,6 +23,7 @@ pub struct Parts {
     pub restore_tests: Arc<RestoreTests>,
     pub upgrades: Arc<Upgrades>,
     pub imports: Arc<Imports>,
+    pub masked: Arc<MaskedProjects>,
     pub sql: Arc<Sessions>,
     pub history: Arc<RowHistory>,
 }
@@ -51,9 +53,14 @@ impl Parts {
             pending, runs, budgets, activity, direct_ports, known_roles, starter, waker, branches, under_way);
         let imports = part!(Imports: config, store, vault, hosts, known_roles, waker, projects, branches, publishing,
             roles, drivers);
+        let (Core { restorer, project_extensions, .. }, running) = (&**core, Arc::<Running>::default());
+        let sources = part!(Sources: store, vault, hosts, point_in_time);
+        let refresher = part!(Refresher: store, storage, hosts, pending, runs, budgets, starter, restorer,
+            project_extensions, sources);
+        let masked = part!(MaskedProjects: store, projects, sources, refresher, running);
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, point_in_time);
         let sql = Arc::new(Sessions::new(config, activity, &targets));
         let history = part!(RowHistory: store, storage, hosts, activity, point_in_time, targets);
-        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, sql, history))
+        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, sql, history))
     }
 }

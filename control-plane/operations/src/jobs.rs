@@ -13,8 +13,9 @@ use ogel_service::Shutdown;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    Parts, imports::resume::ResumeImports, restore_tests::schedule::RestoreTestSchedule,
-    series::collect::CollectSeries, upgrades::completion::CompleteUpgrades,
+    Parts, imports::resume::ResumeImports, masked::schedule::MaskingSchedule,
+    restore_tests::schedule::RestoreTestSchedule, series::collect::CollectSeries,
+    upgrades::completion::CompleteUpgrades,
 };
 
 /// Starts the jobs of this crate, and then calls [`jobs::spawn`].
@@ -31,6 +32,7 @@ pub fn spawn(
         runner.spawn(poller.polls(), RestoreTestSchedule::new(parts));
         runner.spawn(every(SECOND), CompleteUpgrades::new(parts));
         runner.spawn(every(SECOND), ResumeImports::new(parts));
+        runner.spawn(every(SECOND), MaskingSchedule(parts.masked.clone()));
     }
     runner.spawn(every(SECOND), CollectSeries::new(parts));
     jobs::spawn(parts, platform, settled, &runner, poller)

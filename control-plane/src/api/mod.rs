@@ -17,6 +17,7 @@ mod follower;
 mod gate;
 mod history;
 mod imports;
+mod masking;
 mod overview;
 mod pages;
 mod pageservers;
@@ -80,6 +81,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(superuser_session::routes())
         .merge(history::routes())
         .merge(imports::routes())
+        .merge(masking::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(replicas::routes())

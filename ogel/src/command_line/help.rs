@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "service", "destroy"]),
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
     ("Projects and access", &["project", "use", "database", "role", "key", "usage"]),
-    ("Branches and history", &["branch", "snapshot", "history", "diff", "undo"]),
+    ("Branches and history", &["branch", "snapshot", "history", "diff", "undo", "mask"]),
     ("PostgreSQL", &["compute", "why", "tier", "server-log", "replica", "slot", "extension", "upgrade"]),
     ("Backup and migration", &["backup", "restore", "takeover", "import", "export"]),
     ("Advanced", &["store", "encryption", "pageserver", "safekeeper", "keys", "token", "api", "env"]),

@@ -1,7 +1,7 @@
 //! `ogel import`. The cluster does the work; this command uploads the file and follows the progress.
 
-mod follow;
-mod report;
+pub(super) mod follow;
+pub(super) mod report;
 mod upload;
 
 use std::{path::Path, process::ExitCode};

@@ -30,6 +30,7 @@ mod import_csv;
 pub mod install;
 pub mod login;
 pub mod logs;
+pub mod mask;
 pub mod node;
 pub mod pageserver;
 mod paused_jobs;

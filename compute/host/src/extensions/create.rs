@@ -7,16 +7,11 @@ use axum::{
 use compute::postgres::session;
 use compute_http::sql::{identifier, literal, refused};
 use ogel_api::extensions::{CreateExtension, Needs};
+use ogel_import_api::job::EXTENSION_GRANTS;
 use ogel_pgwire::{Client, WireError};
 use ogel_service::http::{ApiError, Sent};
 
 use super::Server;
-
-/// Lets owners use the schemas and foreign-data wrappers of the extension `{name}`.
-const GRANTS: &str = "
-    SELECT format('GRANT ALL ON %s %s TO pg_checkpoint', replace(type, '-', ' '), identity)
-    FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid, pg_identify_object(classid, objid, 0)
-    WHERE extname = {name} AND deptype = 'e' AND type IN ('schema', 'foreign-data wrapper')";
 
 pub async fn create(
     State(host): Server,
@@ -64,6 +59,6 @@ async fn run_script(
     client
         .simple_query(&format!("BEGIN; SET LOCAL search_path = public; {create}; SET LOCAL search_path = pg_catalog"))
         .await?;
-    let grants = column(client, &GRANTS.replace("{name}", &literal(&needs.name))).await?;
+    let grants = column(client, &EXTENSION_GRANTS.replace("{name}", &literal(&needs.name))).await?;
     client.simple_query(&format!("{}; COMMIT", grants.join("; "))).await.map(drop)
 }

@@ -14,7 +14,7 @@ use std::{
 use axum::{
     Json,
     body::{Body, to_bytes},
-    extract::{Path, Query, State, rejection::QueryRejection},
+    extract::{DefaultBodyLimit, Path, Query, State, rejection::QueryRejection},
 };
 use compute::postgres::{SUPERVISOR, run_user::RunUser, session};
 use nix::{sys::statvfs::statvfs, unistd::geteuid};
@@ -37,6 +37,8 @@ use process::Process;
 type Server = State<Arc<Host>>;
 
 const MAX_IMPORTS: usize = 64;
+/// The order of a masking job lists the changed blocks.
+const MAX_ORDER_BYTES: usize = 256 << 20;
 /// Uploads leave this much disk space to the computes.
 const RESERVED_BYTES: u64 = 1 << 30;
 
@@ -78,9 +80,11 @@ pub fn routes() -> Routes<Arc<Host>> {
         .at(
             "/v1/imports/{import}",
             put("Ensures that an import runs as specified, and returns its status.", order)
+                .get("Returns the status of an import.", show)
                 .delete("Stops an import and deletes its files.", remove),
         )
         .at("/v1/imports/{import}/file", put("Stores a part of the file to import.", upload))
+        .wrap(|router| router.layer(DefaultBodyLimit::max(MAX_ORDER_BYTES)))
 }
 
 /// How large an import's files may become, given the size that they have.
@@ -174,6 +178,13 @@ async fn order(
     let process = Process::start(host.clone(), &job, socket, status.clone());
     processes.insert(id, process.map_err(|error| ApiError::internal(format!("{error:#}"), "see the host's log"))?);
     Ok(Json(status))
+}
+
+async fn show(State(host): Server, Path(id): Path<String>) -> Result<Json<JobStatus>, ApiError> {
+    let status = host.imports.processes.lock().await.get(&id).map(Process::status);
+    status
+        .map(Json)
+        .ok_or_else(|| ApiError::not_found(format!("import {id} does not run on this host"), "send its order"))
 }
 
 async fn remove(State(host): Server, Path(id): Path<String>) -> Result<Json<JobStatus>, ApiError> {

@@ -3,11 +3,13 @@
 use std::mem;
 
 use anyhow::{Context, ensure};
+use ogel_import_api::job::EXTENSION_GRANTS;
 
 use super::{Restore, execute::run_optional};
 use crate::{
     locale::Locale,
     sql::{
+        identifier, literal,
         roles::{Membership, RoleDefinition},
         split::{Item, Splitter},
         statement::Statement,
@@ -80,11 +82,27 @@ impl Restore<'_> {
         if statement.starts_with_any(&["ALTER ROLE", "ALTER USER"]) && is_own && !self.has_set_role {
             statement.replace_name(2, &self.target.job.order.owner);
         }
-        if self.role_statement(statement)? {
+        if self.role_statement(statement)? || self.create_enabled_extension(statement)? {
             return Ok(true);
         }
         self.map_roles(statement);
         statement.database().map_or(Ok(false), |index| self.database_statement(statement, index))
+    }
+
+    /// A masked project inherits the extensions that an operator has enabled in its source.
+    fn create_enabled_extension(&mut self, statement: &Statement) -> anyhow::Result<bool> {
+        let (name, schema) = (statement.value(5), statement.value(8));
+        let is_enabled = self.target.job.order.masking.iter().any(|order| order.privileged_extensions.contains(&name));
+        if !is_enabled || !statement.starts_with("CREATE EXTENSION IF NOT EXISTS") {
+            return Ok(false);
+        }
+        let mut supervisor = self.target.supervisor_in(&self.database)?;
+        supervisor.execute(format!(
+            "CREATE EXTENSION IF NOT EXISTS {} SCHEMA {} CASCADE",
+            identifier(&name),
+            identifier(&schema)
+        ))?;
+        supervisor.execute_generated(&EXTENSION_GRANTS.replace("{name}", &literal(&name))).map(|()| true)
     }
 
     fn map_roles(&self, statement: &mut Statement) {

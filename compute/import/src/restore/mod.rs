@@ -116,7 +116,7 @@ impl<'a> Restore<'a> {
     }
 
     fn is_file(&self) -> bool {
-        self.target.job.order.source.is_none()
+        self.target.job.order.source.is_none() && self.target.job.order.masking.is_none()
     }
 
     pub fn run(&mut self, input: impl BufRead) -> anyhow::Result<()> {

@@ -11,9 +11,10 @@ use parking_lot::Mutex;
 use super::{Migration, tables::Table};
 use crate::{
     parallel,
+    relay::{self, Relay},
     report::Report,
     sql::literal,
-    wire::{COPY_BYTES, Connection},
+    wire::Connection,
 };
 
 /// 32 MB.
@@ -99,24 +100,8 @@ pub fn tables(migration: &mut Migration<'_>, tables: &[Table], snapshot: Option<
 
 fn relay(from: &mut Connection, to: &mut Connection, task: &Task<'_>, report: &Report) -> anyhow::Result<()> {
     let Table { name, columns, is_binary, .. } = task.table;
-    let format = if *is_binary { "(FORMAT binary)" } else { "" };
-    let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
-    to.execute(format!("COPY {name} {list} FROM STDIN {format}"))?;
-    let (mut buffer, mut unreported) = (Vec::with_capacity(2 * COPY_BYTES), task.size_bytes);
-    let query = format!("COPY (SELECT {columns} FROM {} {}) TO STDOUT {format}", task.table.rows(), task.condition);
-    from.copy_out(&query, |row| {
-        buffer.extend_from_slice(row);
-        if buffer.len() >= COPY_BYTES {
-            to.send_copy_data(&buffer)?;
-            // Progress is measured in the size on disk, which differs from the size of the stream.
-            let reported = unreported.min(buffer.len() as u64);
-            report.advance(reported, 0);
-            unreported -= reported;
-            buffer.clear();
-        }
-        Ok(())
-    })?;
-    to.send_copy_data(&buffer)?;
-    report.advance(unreported, to.finish_copy()?.rows());
-    Ok(())
+    let query = &format!("SELECT {columns} FROM {} {}", task.table.rows(), task.condition);
+    let progress = Some((report, task.size_bytes));
+    let relay = Relay { query, table: name, columns, is_binary: *is_binary, freezes: false, progress };
+    relay.run(from, to, relay::unchanged).map(drop)
 }

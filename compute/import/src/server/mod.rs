@@ -25,7 +25,7 @@ mod postponed;
 mod preflight;
 mod publication;
 mod snapshots;
-mod source;
+pub mod source;
 mod state;
 mod subscription;
 mod tables;

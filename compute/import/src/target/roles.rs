@@ -66,7 +66,8 @@ impl Target<'_> {
         }
         let (role, importer) = (identifier(name), identifier(&self.name));
         let mut sql = format!("CREATE ROLE {role}; GRANT {role} TO {importer} WITH ADMIN OPTION");
-        if self.acting_owner != self.name {
+        // A masked project gets the memberships of its source, in which a role can be a member of the owner.
+        if self.acting_owner != self.name && self.job.order.masking.is_none() {
             // The owner replaces the source's superuser, and so must be able to manage all imported objects.
             sql += &format!("; GRANT {role} TO {} WITH ADMIN OPTION", identifier(&self.acting_owner));
         }
@@ -82,7 +83,7 @@ impl Target<'_> {
             self.report.leave_out("the role already exists in the target, and keeps its password and attributes", name);
             return Ok(());
         }
-        for attribute in &role.dropped {
+        for attribute in role.dropped.iter().filter(|_| self.job.order.masking.is_none()) {
             self.report.leave_out(&format!("the role attribute {attribute} requires a superuser"), name);
         }
         if role.has_md5_password {

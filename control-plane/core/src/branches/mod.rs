@@ -4,8 +4,9 @@ pub(crate) mod expiry;
 pub mod lineage;
 mod paused_jobs;
 pub mod point_in_time;
+pub mod replace;
 mod reset;
-pub(crate) mod restore;
+pub mod restore;
 pub(crate) mod snapshots;
 mod states;
 

@@ -173,14 +173,7 @@ impl Restorer {
     /// Refuses a restore that is unsafe or useless, and learns the passwords that have to outlive it.
     async fn prepare(&self, plan: &Plan, is_of_the_past: bool) -> Result<(), Problem> {
         let Plan { project, old, source, endpoints, .. } = plan;
-        self.pauses.check_branch(&old.id)?;
-        // Terms fence a compute when another one takes its timeline. After a restore nobody would take the old one.
-        let mut writable = endpoints.iter().filter(|one| !one.follows);
-        // A suspended compute has no clients, so the fence on the safekeepers suffices if an unknown host has it.
-        writable.try_for_each(|one| {
-            if one.is_awake { self.hosts.check_reachable(&one.id, true) } else { self.hosts.check_stopped(&one.id) }
-        })?;
-        self.known_roles.settle_passwords(&project.id, &old.id).await?;
+        self.prepare_to_leave(old, endpoints).await?;
         if source.id != old.id {
             self.known_roles.settle_passwords(&project.id, &source.id).await?;
         }
@@ -194,7 +187,19 @@ impl Restorer {
         Ok(())
     }
 
-    async fn end_all(&self, endpoints: &[Endpoint]) -> Result<(), Problem> {
+    /// Checks that the computes of a branch can be stopped, and learns their passwords.
+    pub(super) async fn prepare_to_leave(&self, old: &Branch, endpoints: &[Endpoint]) -> Result<(), Problem> {
+        self.pauses.check_branch(&old.id)?;
+        // Terms fence a compute when another one takes its timeline. After a restore nobody would take the old one.
+        let mut writable = endpoints.iter().filter(|one| !one.follows);
+        // A suspended compute has no clients, so the fence on the safekeepers suffices if an unknown host has it.
+        writable.try_for_each(|one| {
+            if one.is_awake { self.hosts.check_reachable(&one.id, true) } else { self.hosts.check_stopped(&one.id) }
+        })?;
+        self.known_roles.settle_passwords(&old.project, &old.id).await
+    }
+
+    pub(super) async fn end_all(&self, endpoints: &[Endpoint]) -> Result<(), Problem> {
         for endpoint in endpoints {
             let ended = self.runs.end(&endpoint.id).await;
             // A follower writes nothing, and the job `start_missing` moves one that was left on the old timeline.
@@ -207,7 +212,7 @@ impl Restorer {
     }
 
     /// Starts those computes of a restored branch again that ran before.
-    async fn start_restored(&self, endpoints: Vec<Endpoint>, made: &mut Made) -> Result<(), Problem> {
+    pub(super) async fn start_restored(&self, endpoints: Vec<Endpoint>, made: &mut Made) -> Result<(), Problem> {
         for endpoint in endpoints.into_iter().filter(|endpoint| endpoint.is_awake) {
             match self.starter.start(&made.branch.project, &endpoint.id, "its branch was restored").await {
                 Ok(started) => {

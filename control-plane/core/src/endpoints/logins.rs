@@ -155,7 +155,7 @@ const NAMING: &str = "use the connection string from `ogel project url PROJECT -
 /// How well a database's name leads to a project; the best counts. The first database (?2) was there before there were
 /// names to be told apart: whoever can be meant there is. Any owner can make a database by SQL, which must not shut out
 /// who had the name before. The built-in project is for those who name it: its passwords were chosen for a port that
-/// only its machine reaches.
+/// only its machine reaches. A masked project has the names of its source, whose clients must never reach it.
 const BY_DATABASE: &str = "
     SELECT endpoint.id, CASE
         WHEN branch.project IS NOT (SELECT id FROM project WHERE tenant = ?2) THEN iif(by_api, 1, 2)
@@ -165,6 +165,7 @@ const BY_DATABASE: &str = "
     FROM database JOIN branch ON branch.id = database.branch AND branch.is_default
     JOIN endpoint ON endpoint.branch = branch.id AND NOT endpoint.is_read_only
     WHERE database.name = ?1 AND NOT (SELECT is_builtin FROM project WHERE id = branch.project)
+        AND branch.project NOT IN (SELECT project FROM masking)
     ORDER BY rank, database.created_at, database.id LIMIT 2";
 
 /// Names of this rank lead nowhere when there are two.

@@ -26,6 +26,14 @@ pub struct ProjectExtensions {
 }
 
 impl ProjectExtensions {
+    /// Gives a project whose owner is no superuser the enabled extensions of another one.
+    pub fn inherit(project: &mut Project, source: &Project) {
+        for (name, mut setup) in source.extensions.0.clone() {
+            setup.settings.entry(CRON_GUARD.into()).and_modify(|value| *value = "on".into());
+            project.extensions.0.insert(name, setup);
+        }
+    }
+
     /// What enabling the extension would involve.
     pub async fn needs(&self, project: &str, name: &str, wanted: &EnableExtension) -> Result<Needs, Problem> {
         let (project, branch) = (project.to_owned(), wanted.branch.clone().unwrap_or("-".into()));

@@ -5,6 +5,7 @@ use control_plane_catalog::problem::Problem;
 use ogel_import_api::{
     UploadSize,
     job::{self, ImportOrder, JobStatus},
+    masking_job::{PrepareMasking, SourceDatabases},
 };
 
 use super::Hosts;
@@ -12,6 +13,16 @@ use super::Hosts;
 impl Hosts {
     pub async fn order_import(&self, host: &str, id: &str, order: &ImportOrder) -> Result<JobStatus, Problem> {
         self.answer(host, self.http.put(host, &job::path(id), order)).await
+    }
+
+    pub async fn import_status(&self, host: &str, id: &str) -> Result<JobStatus, Problem> {
+        self.answer(host, self.http.get(host, &job::path(id))).await
+    }
+
+    /// Creates the role that reads a temporary compute for masking.
+    pub async fn prepare_masking(&self, id: &str, verifier: String) -> Result<SourceDatabases, Problem> {
+        let (host, path) = self.place(id, "/prepare_masking")?;
+        self.answer(&host, self.http.post(&host, &path, &PrepareMasking { verifier })).await
     }
 
     pub async fn upload_part(&self, host: &str, id: &str, offset: u64, part: Bytes) -> Result<UploadSize, Problem> {

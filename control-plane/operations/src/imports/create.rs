@@ -101,6 +101,7 @@ impl Imports {
             file_bytes: 0,
             options: shown.options.clone(),
             cutover: ImportCutover::default(),
+            masking: None,
         };
         Ok(Plan {
             order,

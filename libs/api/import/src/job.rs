@@ -6,10 +6,19 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{ImportCutover, ImportOptions, ImportProgress};
+use crate::{
+    ImportCutover, ImportOptions, ImportProgress,
+    masking_job::{MaskingOrder, MaskingResult},
+};
 
 /// The name of the uploaded file in a job's directory.
 pub const UPLOAD_FILE: &str = "upload";
+
+/// Returns the statements that let owners use the schemas and foreign-data wrappers of the extension `{name}`.
+pub const EXTENSION_GRANTS: &str = "
+    SELECT format('GRANT ALL ON %s %s TO pg_checkpoint', replace(type, '-', ' '), identity)
+    FROM pg_depend JOIN pg_extension ON pg_extension.oid = refobjid, pg_identify_object(classid, objid, 0)
+    WHERE extname = {name} AND deptype = 'e' AND type IN ('schema', 'foreign-data wrapper')";
 
 /// What the import process must achieve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -48,6 +57,9 @@ pub struct ImportOrder {
     pub options: ImportOptions,
     /// Options of the cutover.
     pub cutover: ImportCutover,
+    /// Present if the job masks another project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub masking: Option<MaskingOrder>,
 }
 
 /// An order with the details that only the host knows.
@@ -95,6 +107,9 @@ pub struct JobStatus {
     pub is_source_unchanged: bool,
     /// The process has exited because the cutover was refused, and the source accepts writes again.
     pub is_cutover_refused: bool,
+    /// The result of a masking job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masking: Option<MaskingResult>,
 }
 
 /// The path of an import on a host.

@@ -1,11 +1,14 @@
 //! Database imports, as clients of the control plane see them.
 //!
 //! - [`job`]: the messages between the control plane, a host and the import process.
+//! - [`masking`], [`masking_job`]: the same for masked projects, which the import process fills.
 //! - [`source_url`]: the connection string of a source server.
 
 #![warn(missing_docs)]
 
 pub mod job;
+pub mod masking;
+pub mod masking_job;
 pub mod source_url;
 
 use jiff::Timestamp;

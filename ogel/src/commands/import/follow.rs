@@ -211,7 +211,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-fn show_step(shown: &mut (String, Instant), step: &str, done_bytes: u64, total_bytes: u64) {
+pub fn show_step(shown: &mut (String, Instant), step: &str, done_bytes: u64, total_bytes: u64) {
     if !step.is_empty() && (shown.0 != step || done_bytes > 0 && shown.1.elapsed() >= PROGRESS_INTERVAL) {
         say(&report::step(step, done_bytes, total_bytes));
         *shown = (step.to_owned(), Instant::now());

@@ -19,7 +19,7 @@ pub fn step(step: &str, done_bytes: u64, total_bytes: u64) -> String {
     }
 }
 
-fn section(title: &str, findings: &[ImportFinding]) -> String {
+pub fn section(title: &str, findings: &[ImportFinding]) -> String {
     let mut text = if findings.is_empty() { String::new() } else { format!("{title}:\n") };
     for ImportFinding { reason, count, objects } in findings {
         text += &format!("  {reason}\n");

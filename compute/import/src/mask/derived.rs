@@ -1,0 +1,83 @@
+//! Sets sequences, and computes materialized views from the masked rows (M4).
+
+use anyhow::Context;
+use masking::{plan::DatabasePlan, rules::Rule, schema::Kind};
+
+use super::sessions::{Pipe, Sessions};
+use crate::{
+    sql::{identifier, literal},
+    wire::{self, Connection},
+};
+
+const NOT_POPULATED: &str = "55000";
+/// Each sequence takes a lock until the end of the statement.
+const SEQUENCES_PER_STATEMENT: usize = 200;
+const SEQUENCES: &str = "
+    SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE relkind = 'S' AND relpersistence = 'p'";
+
+pub fn compute(sessions: &Sessions<'_>, pipe: &mut Pipe, plan: &DatabasePlan<'_>) -> anyhow::Result<()> {
+    if sessions.order.rules.is_some() {
+        sessions.report.step("setting sequences and refreshing materialized views", 0);
+        set_sequences(pipe, plan).context("could not set the sequences")?;
+        refresh_views(&mut pipe.to, plan)?;
+    }
+    Ok(())
+}
+
+fn set_sequences(Pipe { from, to, .. }: &mut Pipe, plan: &DatabasePlan<'_>) -> anyhow::Result<()> {
+    for names in from.column(SEQUENCES)?.chunks(SEQUENCES_PER_STATEMENT) {
+        let read = |name: &String| format!("SELECT {}, last_value, is_called FROM {name}", literal(name));
+        // The sequence of an extension that was left out is missing.
+        let set = |[name, value, is_called]: &[String; 3]| {
+            format!("SELECT setval(to_regclass({}), {}, {});", literal(name), literal(value), literal(is_called))
+        };
+        let values = from.query(&names.iter().map(read).collect::<Vec<_>>().join(" UNION ALL "))?;
+        to.execute(values.iter().map(set).collect::<String>())?;
+    }
+    // A masked number can be one that its sequence has yet to return.
+    for table in plan.tables.iter().filter(|table| table.has_rows) {
+        for (column, rule) in table.columns() {
+            if column.has_generator && column.kind == Kind::Integer && *rule != Rule::Keep {
+                let (table, column) = (&table.table.sql_name, &column.name);
+                to.execute(format!(
+                    "SELECT setval(seqrelid, least(v, seqmax)) FROM pg_sequence, (SELECT max({}) FROM {table}) m (v)
+                     WHERE seqrelid = pg_get_serial_sequence({}, {})::regclass AND seqincrement > 0
+                        AND v > coalesce(pg_sequence_last_value(seqrelid), seqmin)",
+                    identifier(column),
+                    literal(table),
+                    literal(column)
+                ))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// All views are emptied first, so a view that reads another one, even through a function, fails until that is current.
+fn refresh_views(session: &mut Connection, plan: &DatabasePlan<'_>) -> anyhow::Result<()> {
+    let mut due = Vec::from_iter(plan.tables.iter().filter(|table| table.table.kind == 'm'));
+    session.execute("SET row_security = on; RESET enable_hashagg; RESET TimeZone")?;
+    for view in &due {
+        session.execute(format!("REFRESH MATERIALIZED VIEW {} WITH NO DATA", view.table.sql_name))?;
+    }
+    due.retain(|view| view.has_rows);
+    due.sort_by_key(|view| view.table.oid);
+    while !due.is_empty() {
+        let mut later = Vec::new();
+        for view in &due {
+            match session.execute(format!("REFRESH MATERIALIZED VIEW {0}; ANALYZE {0}", view.table.sql_name)) {
+                Err(error) if wire::has_code(&error, &[NOT_POPULATED]) && later.len() + 1 < due.len() => {
+                    later.push(*view)
+                }
+                refreshed => {
+                    let failed =
+                        || format!("could not refresh {}, which rows = \"none\" would leave empty", view.label);
+                    refreshed.with_context(failed)?;
+                }
+            }
+        }
+        due = later;
+    }
+    Ok(())
+}

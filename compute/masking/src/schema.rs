@@ -1,0 +1,135 @@
+//! The tables and constraints of one database of the source.
+
+use serde::Deserialize;
+
+/// Returns one [`Database`] as JSON.
+pub const QUERY: &str = include_str!("schema.sql");
+
+/// The type below any domains, or that of an array's elements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    Text,
+    Bpchar,
+    Citext,
+    Bytea,
+    Integer,
+    Numeric,
+    Float,
+    /// Also a timestamp.
+    Date,
+    Json,
+    Uuid,
+    Inet,
+    Bool,
+    Enum,
+    Other,
+}
+
+impl Kind {
+    pub fn is_string(self) -> bool {
+        matches!(self, Self::Text | Self::Bpchar | Self::Citext | Self::Bytea)
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Column {
+    pub name: String,
+    pub number: i16,
+    pub kind: Kind,
+    pub is_array: bool,
+    /// Without a length, so that a cast does not truncate.
+    pub type_name: String,
+    /// Changes with the type, and with the fields of any composite type within it.
+    pub signature: String,
+    pub max_chars: Option<usize>,
+    pub is_not_null: bool,
+    pub is_generated: bool,
+    /// Its default comes from a sequence, or is a new UUID.
+    pub has_generator: bool,
+    /// The columns from which it is generated.
+    pub inputs: Vec<i16>,
+}
+
+/// A unique index, or an exclusion constraint.
+#[derive(Debug, Deserialize)]
+pub struct UniqueKey {
+    pub name: String,
+    /// Includes the columns within expressions.
+    pub columns: Vec<i16>,
+    pub condition_columns: Vec<i16>,
+    pub are_nulls_distinct: bool,
+    pub is_immediate: bool,
+    /// It compares all rows by the equality of plain columns.
+    pub is_plain: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct ForeignKey {
+    pub name: String,
+    pub columns: Vec<i16>,
+    pub table: u32,
+    pub referenced: Vec<i16>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Table {
+    pub oid: u32,
+    /// As in the rules file.
+    pub name: String,
+    pub sql_name: String,
+    /// `relkind`.
+    pub kind: char,
+    pub is_logged: bool,
+    pub is_populated: bool,
+    pub size_bytes: u64,
+    /// For a table of an extension, the `WHERE` clause that selects the user's rows.
+    pub extension_filter: Option<String>,
+    pub columns: Vec<Column>,
+    pub parents: Vec<u32>,
+    pub partition_key: Vec<i16>,
+    pub unique_keys: Vec<UniqueKey>,
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The constraints that are `NOT VALID`.
+    pub unvalidated: Vec<String>,
+    /// It has a trigger or rule that `session_replication_role` does not disable.
+    pub fires_on_replica: bool,
+}
+
+impl Table {
+    pub fn column(&self, number: i16) -> Option<&Column> {
+        self.columns.iter().find(|column| column.number == number)
+    }
+
+    pub fn column_named(&self, name: &str) -> Option<&Column> {
+        self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// Replaces each generated column with its inputs.
+    pub fn base_columns(&self, numbers: &[i16]) -> Vec<&Column> {
+        let columns = numbers.iter().filter_map(|number| self.column(*number));
+        columns.flat_map(|one| if one.is_generated { self.base_columns(&one.inputs) } else { vec![one] }).collect()
+    }
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Database {
+    pub name: String,
+    pub oid: u32,
+    pub tables: Vec<Table>,
+    pub has_large_objects: bool,
+    /// The names of its settings, and of those of roles.
+    pub settings: Vec<String>,
+}
+
+impl Database {
+    pub fn table(&self, oid: u32) -> Option<&Table> {
+        self.tables.iter().find(|table| table.oid == oid)
+    }
+
+    /// The table's ancestors from the top, followed by the table itself.
+    pub fn lineage<'a>(&'a self, table: &'a Table) -> Vec<&'a Table> {
+        let parents = table.parents.iter().filter_map(|oid| self.table(*oid));
+        parents.flat_map(|parent| self.lineage(parent)).chain([table]).collect()
+    }
+}

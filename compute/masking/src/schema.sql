@@ -1,0 +1,85 @@
+WITH RECURSIVE
+-- Each type with the types below its domains and arrays.
+layers (oid, base, modifier, is_array, is_not_null) AS (
+    SELECT DISTINCT atttypid, atttypid, -1, false, false FROM pg_attribute WHERE attrelid >= 16384
+    UNION ALL
+    SELECT l.oid, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, greatest(modifier, typtypmod),
+        is_array OR typtype <> 'd', is_not_null OR typnotnull AND NOT is_array
+    FROM layers l JOIN pg_type t ON t.oid = base WHERE typtype = 'd' OR typcategory = 'A' AND NOT is_array
+),
+parts (oid, part) AS (
+    SELECT oid, oid FROM layers WHERE oid >= 16384
+    UNION
+    SELECT p.oid, inner_type FROM parts p JOIN pg_type t ON t.oid = part, LATERAL (
+        VALUES (typelem), (typbasetype) UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid
+    ) i (inner_type) WHERE inner_type >= 16384
+),
+types AS MATERIALIZED (
+    SELECT l.*, typname, CASE
+            WHEN typtype = 'e' THEN 'enum'
+            WHEN typname = 'citext' THEN 'citext'
+            WHEN t.oid >= 16384 THEN 'other'
+            WHEN typname IN ('text', 'varchar') THEN 'text'
+            WHEN typname IN ('int2', 'int4', 'int8') THEN 'integer'
+            WHEN typname IN ('float4', 'float8') THEN 'float'
+            WHEN typname IN ('date', 'timestamp', 'timestamptz') THEN 'date'
+            WHEN typname IN ('json', 'jsonb') THEN 'json'
+            WHEN typname IN ('bpchar', 'bytea', 'numeric', 'uuid', 'inet', 'bool') THEN typname
+            ELSE 'other' END AS kind,
+        (SELECT string_agg(concat_ws(' ', part, attnum, attname, atttypid), ',' ORDER BY part, attnum)
+         FROM parts p JOIN pg_type y ON y.oid = part JOIN pg_attribute ON attrelid = y.typrelid
+         WHERE p.oid = l.oid AND attnum > 0) AS fields
+    FROM layers l JOIN pg_type t ON t.oid = base WHERE typtype <> 'd' AND (typcategory <> 'A' OR is_array)
+),
+columns AS (
+    SELECT attrelid, json_agg(json_build_object(
+        'name', attname, 'number', attnum, 'kind', kind, 'is_array', is_array,
+        'type_name', format_type(atttypid, -1), 'signature', concat_ws(' ', atttypid, atttypmod, md5(fields)),
+        'max_chars', CASE WHEN typname IN ('varchar', 'bpchar') THEN nullif(greatest(atttypmod, modifier), -1) - 4 END,
+        'is_not_null', attnotnull OR is_not_null, 'is_generated', attgenerated <> '',
+        'has_generator', attidentity <> '' OR coalesce(pg_get_expr(adbin, adrelid) ~ '^nextval\(|uuid\w*\(\)$', false),
+        'inputs', ARRAY(SELECT (regexp_matches(adbin, ':varattno (\d+)', 'g'))[1]::int)
+    ) ORDER BY attnum) AS columns
+    FROM pg_attribute JOIN types ON types.oid = atttypid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+    WHERE attrelid >= 16384 AND attnum > 0 AND NOT attisdropped GROUP BY attrelid
+),
+tables AS (
+    SELECT c.oid::int8, nspname || '.' || relname AS name, format('%I.%I', nspname, relname) AS sql_name,
+        relkind AS kind, relpersistence = 'p' AS is_logged, relispopulated AS is_populated,
+        pg_table_size(c.oid) AS size_bytes, config.filter AS extension_filter, coalesce(columns, '[]') AS columns,
+        ARRAY(SELECT inhparent::int8 FROM pg_inherits WHERE inhrelid = c.oid ORDER BY inhseqno) AS parents,
+        ARRAY(
+            SELECT unnest(partattrs::int2[] || ARRAY(SELECT (regexp_matches(partexprs, ':varattno (\d+)', 'g'))[1]::int2))
+            FROM pg_partitioned_table WHERE partrelid = c.oid
+        ) AS partition_key,
+        ARRAY(
+            SELECT json_build_object(
+                'name', indexrelid::regclass, 'are_nulls_distinct', NOT indnullsnotdistinct, 'is_immediate', indimmediate,
+                'is_plain', indexprs IS NULL AND indpred IS NULL AND NOT indisexclusion,
+                'columns', array_remove((indkey::int2[])[:indnkeyatts - 1], 0::int2)
+                    || ARRAY(SELECT (regexp_matches(indexprs, ':varattno (\d+)', 'g'))[1]::int2),
+                'condition_columns', ARRAY(SELECT (regexp_matches(indpred, ':varattno (\d+)', 'g'))[1]::int))
+            FROM pg_index WHERE indrelid = c.oid AND indisvalid AND (indisunique OR indisexclusion)
+        ) AS unique_keys,
+        ARRAY(
+            SELECT json_build_object('name', conname, 'columns', conkey, 'table', confrelid::int8, 'referenced', confkey)
+            FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f'
+        ) AS foreign_keys,
+        ARRAY(SELECT conname FROM pg_constraint WHERE conrelid = c.oid AND NOT convalidated) AS unvalidated,
+        EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled IN ('A', 'R'))
+            OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = c.oid AND ev_enabled IN ('A', 'R')) AS fires_on_replica
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace LEFT JOIN columns ON attrelid = c.oid
+    LEFT JOIN (SELECT unnest(extconfig) AS oid, unnest(extcondition) AS filter FROM pg_extension) config
+        ON config.oid = c.oid
+    WHERE relkind IN ('r', 'p', 'm') AND nspname !~ '^(pg_|information_schema$|ogel_history$)'
+        AND (config.oid IS NOT NULL OR NOT EXISTS (
+            SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))
+)
+SELECT json_build_object(
+    'name', datname, 'oid', d.oid::int8,
+    'tables', (SELECT coalesce(json_agg(tables ORDER BY name), '[]') FROM tables),
+    'has_large_objects', EXISTS (SELECT FROM pg_largeobject_metadata),
+    'settings', ARRAY(
+        SELECT DISTINCT lower(split_part(setting, '=', 1)) FROM pg_db_role_setting, unnest(setconfig) AS setting
+        WHERE setdatabase IN (0, d.oid) AND (setdatabase, setrole) <> (0, 0) AND setrole <> current_user::regrole))
+FROM pg_database d WHERE datname = current_database()

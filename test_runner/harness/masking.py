@@ -1,0 +1,131 @@
+"""Masked projects, and a search for values in everything that a project stores."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from harness.cluster import lsn, pg_bin, wait_until
+from harness.exported import OWNER
+from harness.project import Project
+
+MARKER = re.compile(rb"marker[a-z]+x9")
+WAL_PAGE_BYTES = 8192
+WAL_HEADER_BYTES = 24
+
+
+@contextmanager
+def rules_file(rules: str) -> Iterator[str]:
+    with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
+        file.write(rules)
+        file.flush()
+        yield file.name
+
+
+def objects(findings: list[dict[str, Any]]) -> set[str]:
+    """The names of the objects, without the explanations that follow some of them."""
+    return {name.split(" ")[0] for finding in findings for name in finding["objects"]}
+
+
+def problems(source: Project, rules: str) -> set[str]:
+    with rules_file(rules) as file:
+        done = source.run("--json", "mask", "check", file)
+    assert done.stdout, done.stderr
+    found = objects(json.loads(done.stdout)["problems"])
+    assert done.returncode == (3 if found else 0)
+    return found
+
+
+class Masked(Project):
+    """A masked project whose first copy is complete. Without rules, it has only the schema."""
+
+    def __init__(self, source: Project, name: str, rules: str | None, **options: Any) -> None:
+        self.cluster, self.api, self.name, self._urls = source.cluster, source.api, name, {}
+        wanted = {"name": name, "rules": rules, "schema_only": rules is None, **options}
+        self.id = self.api.ask("POST", f"/ogel/v1/projects/{source.id}/masking/copies", wanted)["project"]
+        self.path = f"/ogel/v1/projects/{self.id}/masking"
+        self._require(self.wait())
+
+    @staticmethod
+    def _require(refresh: dict[str, Any]) -> dict[str, Any]:
+        assert refresh["state"] == "completed" and not refresh["is_incomplete"], json.dumps(refresh["details"])
+        return refresh
+
+    def status(self) -> Any:
+        return self.api.ask("GET", self.path)["masking"]
+
+    def wait(self) -> Any:
+        self._urls = {}
+
+        def ended() -> Any:
+            refresh = self.status()["refresh"]
+            return refresh["state"] != "running" and refresh
+
+        return wait_until(ended, "the refresh ends", timeout_s=3600)
+
+    def start(self, **wanted: Any) -> None:
+        self.api.ask("POST", f"{self.path}/refresh", wanted)
+
+    def refresh(self, **wanted: Any) -> dict[str, Any]:
+        self.start(**wanted)
+        return self._require(self.wait())
+
+    def fail_refresh(self, **wanted: Any) -> Any:
+        """Returns the details of a refresh that must fail without a change."""
+        timeline = self.timeline()
+        self.start(**wanted)
+        refresh = self.wait()
+        assert (refresh["state"], self.timeline()) == ("failed", timeline)
+        return refresh["details"]
+
+
+def contents(project: Project, *options: str) -> list[str]:
+    """The sorted lines of a dump, and the rows of materialized views."""
+    command = [pg_bin("pg_dump"), "--restrict-key=x", "--inserts", *options, project.url()]
+    lines = subprocess.check_output(command, text=True).splitlines()
+    if not options:
+        for (view,) in project.sql("SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND relispopulated"):
+            lines += [f"{view} {text}" for (text,) in project.sql(f"SELECT v::text FROM {view} v")]
+    return sorted(lines)
+
+
+def markers(data: bytes) -> set[str]:
+    return {found.decode() for found in MARKER.findall(data)}
+
+
+def markers_in_files(*paths: Path) -> set[str]:
+    files = [file for path in paths for file in (path, *path.rglob("*")) if file.is_file()]
+    return {found for file in files for found in markers(file.read_bytes())}
+
+
+def markers_in_export(project: Project, *options: str) -> set[str]:
+    with tempfile.TemporaryDirectory(dir=project.cluster.dir) as directory:
+        Path(directory).chmod(0o755)
+        project.ogel("export", "main", f"{directory}/data", *OWNER, *options)
+        return markers_in_files(Path(directory))
+
+
+def markers_in_wal(project: Project) -> set[str]:
+    """Searches the records and page images of the current timeline, as `pg_receivewal` gets them from a safekeeper."""
+    assert project.sql("SHOW wal_compression") == [("off",)]
+    ends = [project.sql("SELECT pg_logical_emit_message(true, 'end', '')::text")[0][0] for _ in range(2)]
+    assert lsn(ends[0]) < lsn(ends[1])
+    cluster, (*_, tenant, _, timeline) = project.cluster, project.timeline_path().split("/")
+    variables = {
+        "PGOPTIONS": f"-c ogel.tenant={tenant} -c ogel.timeline={timeline}",
+        "PGPASSWORD": (cluster.dir / "auth/admin.token").read_text().strip(),
+    }
+    server = f"host=127.0.0.1 port={cluster.config()['safekeepers'][0]['pg_port']} user=postgres"
+    with tempfile.TemporaryDirectory() as directory:
+        options = ["--slot=search", "--no-loop", "--no-sync", f"--endpos={ends[0]}", "-D", directory, "-d", server]
+        subprocess.run([pg_bin("pg_receivewal"), *options], env=os.environ | variables, check=True, timeout=120)
+        wal = b"".join(file.read_bytes() for file in sorted(Path(directory).iterdir()))
+    starts = range(0, len(wal), WAL_PAGE_BYTES)
+    return markers(b"".join(wal[start + WAL_HEADER_BYTES : start + WAL_PAGE_BYTES] for start in starts))

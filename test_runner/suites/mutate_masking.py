@@ -1,0 +1,88 @@
+"""Disables each rule of masked projects in turn, and requires a test to fail (`make mutate-masking`).
+
+One build serves all mutations. The import process inherits no environment, so a file selects the mutation. The programs
+are built again at the end.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from harness.cluster import ROOT
+from suites.mutation import Mutation, choose, report, rewritten, with_switches
+
+CORE = "compute/masking/src"
+JOB = "compute/import/src/mask"
+PLANE = "control-plane/operations/src/masked"
+MARKERS, UPDATE, CHANGES = "no_marker_reaches", "an_update_equals", "changed_columns_and_rules"
+TEST_FAILED = 1
+
+MUTATIONS = [
+    Mutation("M1", "a new column passes", f"{CORE}/plan.rs", "!one.rules.contains_key(&column.number)", "false", CHANGES),
+    Mutation("M1", "a replaced column passes", f"{JOB}/mod.rs", "order.is_approved", "true", CHANGES),
+    Mutation("M1", "JSON is kept", f"{CORE}/transform/json.rs", "&Rule::Scramble", "&Rule::Keep", MARKERS),
+    Mutation("M2", "the key is fixed", f"{JOB}/sessions.rs", "self.order.key.as_bytes()", '"".as_bytes()', "its_own_key"),
+    Mutation("M3", "rules do not propagate", f"{CORE}/plan.rs", "if [[is_stored]] &&", "false", UPDATE),
+    Mutation("M3", "unique keys pass", f"{CORE}/constraints.rs", "columns.iter().any(merges)", "false", "check_refuses"),
+    Mutation(
+        "M4",
+        "statistics are dumped",
+        f"{JOB}/definitions.rs",
+        "[&SCHEMA_ONLY, arguments].concat()",
+        '[&["--no-data", "--statistics"], &SCHEMA_ONLY[1..], arguments].concat()',
+        MARKERS,
+    ),
+    Mutation("M5", "settings are copied", f"{JOB}/definitions.rs", "!plan.settings.contains(&name)", "false", MARKERS),
+    Mutation("M5", "large objects are copied", f"{JOB}/full.rs", "database.copies_large_objects", "true", MARKERS),
+    Mutation("M6", "any key reads errors", f"{PLANE}/mod.rs", "!reads_source", "false", MARKERS),
+    Mutation("M7", "any key changes rules", f"{PLANE}/mod.rs", "if [[wanted.rules.is_some()]] {", "false", MARKERS),
+    Mutation("M8", "stricter rules pass", f"{CORE}/record.rs", "before.rule != now.rule", "false", CHANGES),
+    Mutation("M9", "writes survive", f"{PLANE}/refresh.rs", "Some(baseline.target.1.to_string())", "None", UPDATE),
+    Mutation("M9", "migrations pass", f"{JOB}/mod.rs", "definitions != record.definitions", "false", "cannot_follow"),
+    Mutation(
+        "M10",
+        "the reader is a superuser",
+        "compute/host/src/masking_source.rs",
+        'statements.join("; ")',
+        '$.replace("BYPASSRLS", "SUPERUSER")',
+        "as_a_superuser",
+    ),
+]
+
+
+def build() -> None:
+    subprocess.run(["make", "--no-print-directory", "build-rust"], cwd=ROOT, check=True)
+
+
+def fails(selection: str) -> bool:
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=no", "test_runner/tests/test_masking.py", "-k", selection]
+    status = subprocess.run(command, cwd=ROOT).returncode
+    if status not in (0, TEST_FAILED):
+        sys.exit(f"pytest exited with status {status}")
+    return status == TEST_FAILED
+
+
+def main() -> int:
+    chosen = choose(MUTATIONS, __doc__)
+    with tempfile.NamedTemporaryFile(prefix="ogel-mutation-") as file:
+        (switch := Path(file.name)).chmod(0o644)
+
+        def is_caught(mutation: Mutation) -> bool:
+            switch.write_text(mutation.name)
+            return fails(mutation.test)
+
+        try:
+            with rewritten(with_switches(chosen, f'std::fs::read_to_string("{switch}")')):
+                build()
+            if fails(" or ".join({one.test for one in chosen})):
+                sys.exit("a test fails with all rules in place")
+            return report((one, is_caught(one)) for one in chosen)
+        finally:
+            build()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
