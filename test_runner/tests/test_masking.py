@@ -74,7 +74,7 @@ def suspend(project: Project) -> None:
 
 SECRETS = """
     CREATE TABLE people (
-        id int PRIMARY KEY, kept text DEFAULT 'markerschemax9', name text, long text STORAGE EXTERNAL, doc jsonb,
+        id int PRIMARY KEY, kept text, name text, long text STORAGE EXTERNAL, doc jsonb,
         tags text[], photo bytea, dropped text, age text, shout text GENERATED ALWAYS AS (name || '!') STORED);
     INSERT INTO people SELECT n, 'markerkeptx9', 'markercolumnx9', repeat('markertoastx9 ', 500),
         '{"plan": "gold", "markerjsonkeyx9": 1, "contact": {"phones": ["markerjsonx9"]}}', '{markerarrayx9}',
@@ -82,6 +82,7 @@ SECRETS = """
     INSERT INTO people (id, kept) SELECT n, 'markerstatisticsx9' FROM generate_series(10, 30) n;
     INSERT INTO people (id, kept) VALUES (40, 'markerdeletedx9'), (41, 'markerviewx9');
     CREATE MATERIALIZED VIEW snapshot AS SELECT kept, name FROM people;
+    COMMENT ON TABLE people IS 'markerschemax9';
     ANALYZE;
     DELETE FROM people WHERE id >= 10;
     ALTER TABLE people DROP dropped;
@@ -257,6 +258,8 @@ def test_m9_what_history_cannot_follow_is_copied_again(project: Project, mask: M
     assert not masked.refresh(rules=SHOP_RULES.replace('"name" }', '"null" }'))["is_full"]
     assert masked.sql("SELECT count(name) FROM customers") == [(0,)]
     assert masked.sql("SELECT count(*) FROM visits") == project.sql("SELECT count(*) FROM visits")
+    project.sql("ALTER TABLE orders DROP CONSTRAINT orders_buyer_fkey")
+    assert objects(masked.fail_refresh()["problems"]) == {f"{project.name}/public.orders.buyer"}
 
 
 @pytest.mark.slow

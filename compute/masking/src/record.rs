@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     plan::{Plan, TablePlan},
     rules::Rule,
+    schema::{Column, Database, Table},
 };
 
 /// An object whose rule lets original values reach the target.
@@ -33,6 +34,8 @@ pub struct TableRecord {
 pub struct Record {
     /// By name. An entry outlives its column, so that a later column of that name is recognized as another one.
     pub exposures: BTreeMap<String, Exposure>,
+    /// The columns that were copied with another rule than `keep`.
+    pub masked: BTreeSet<String>,
     /// A digest of the roles, the schemas and the key.
     pub definitions: String,
     /// By label.
@@ -57,8 +60,15 @@ pub struct Review {
     pub exposures: BTreeMap<String, Exposure>,
     /// Columns whose rule was written for another column or type (M1).
     pub replaced: BTreeSet<String>,
+    pub masked: BTreeSet<String>,
+    /// Kept columns that were masked before, for example through a foreign key that has been dropped (M1).
+    pub unmasked: BTreeSet<String>,
     /// Objects of which the target's history may reveal more than the rules now allow (M8).
     pub stricter: BTreeSet<String>,
+}
+
+fn column_name(database: &Database, table: &Table, column: &Column) -> String {
+    format!("{}/{}.{}", database.name, table.name, column.name)
 }
 
 /// Each object of the source by name, and whether its rule reveals values. What is omitted has the rule `null`.
@@ -84,7 +94,7 @@ fn objects(plan: &Plan<'_>) -> Vec<(String, Exposure, bool)> {
                 let origin = lineage.iter().find_map(|one| Some((one.oid, one.column_named(&column.name)?.number)));
                 let identity = origin.map(|(oid, number)| format!("{} {oid} {number}", database.oid));
                 let rule = rules.and_then(|rules| rules.rules.get(&column.number).copied());
-                add(format!("{}/{}.{}", database.name, table.name, column.name), identity, &column.signature, rule);
+                add(column_name(database, table, column), identity, &column.signature, rule);
             }
         }
     }
@@ -114,6 +124,18 @@ impl Record {
             }
             if *reveals {
                 review.exposures.insert(name.clone(), now.clone());
+            }
+        }
+        for database in &plan.databases {
+            for table in database.tables.iter().filter(|table| table.has_rows) {
+                for (column, rule) in table.columns() {
+                    let name = column_name(database.database, table.table, column);
+                    if *rule != Rule::Keep {
+                        review.masked.insert(name);
+                    } else if self.masked.contains(&name) {
+                        review.unmasked.insert(name);
+                    }
+                }
             }
         }
         // A dropped partition needs no entry, because its parent has one.

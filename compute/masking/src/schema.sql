@@ -54,7 +54,8 @@ tables AS (
         ) AS partition_key,
         ARRAY(
             SELECT json_build_object(
-                'name', indexrelid::regclass, 'are_nulls_distinct', NOT indnullsnotdistinct, 'is_immediate', indimmediate,
+                'name', (SELECT relname FROM pg_class WHERE oid = indexrelid),
+                'are_nulls_distinct', NOT indnullsnotdistinct, 'is_immediate', indimmediate,
                 'is_plain', indexprs IS NULL AND indpred IS NULL AND NOT indisexclusion,
                 'columns', array_remove((indkey::int2[])[:indnkeyatts - 1], 0::int2)
                     || ARRAY(SELECT (regexp_matches(indexprs, ':varattno (\d+)', 'g'))[1]::int2),

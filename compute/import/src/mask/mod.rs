@@ -36,6 +36,7 @@ use update::NeedsFull;
 
 const MAX_OBJECTS: usize = 200;
 const REPLACED: &str = "this column was replaced or retyped after its rule was written";
+const UNMASKED: &str = "this kept column was masked in the last refresh";
 
 pub fn run(job: &Job, order: &MaskingOrder, report: &Report) -> anyhow::Result<ImportState> {
     let sessions = Sessions { job, order, report };
@@ -52,13 +53,15 @@ pub fn run(job: &Job, order: &MaskingOrder, report: &Report) -> anyhow::Result<I
     let mut plan = Plan::new(&databases, rules.as_ref());
     let mut record: Record = serde_json::from_str(order.record.as_deref().unwrap_or("{}"))?;
     let review = record.review(&plan);
-    for column in review.replaced {
+    let replaced = review.replaced.iter().map(|column| (REPLACED, column));
+    for (change, column) in replaced.chain(review.unmasked.iter().map(|column| (UNMASKED, column))) {
         match order.is_approved {
-            true => plan.notes.add(format!("{REPLACED}, and the given rules now apply to it"), column),
-            false => plan.problems.add(format!("{REPLACED}; review it, and pass the rules again"), column),
+            true => plan.notes.add(format!("{change}, and the given rules now apply to it"), column),
+            false => plan.problems.add(format!("{change}; review it, and pass the rules again"), column),
         }
     }
-    (record.exposures, result.stricter) = (review.exposures, Vec::from_iter(review.stricter));
+    (record.exposures, record.masked, result.stricter) =
+        (review.exposures, review.masked, Vec::from_iter(review.stricter));
     if plan.problems.0.is_empty() {
         plan.problems = check::try_rules(&sessions, &plan, &record)?;
     }

@@ -204,8 +204,9 @@ impl MaskedProjects {
         });
         let Some((project, project_name, stored)) = found.await? else { return Ok(None) };
         let StoredMasking { source, source_branch: branch, rules, stricter, mut refresh, .. } = stored;
-        if let Some(progress) = self.running.lock().get(&project.id).filter(|_| refresh.state == RefreshState::Running)
-        {
+        // After the switch, a refresh still restarts the branch's computes.
+        if let Some(progress) = self.running.lock().get(&project.id) {
+            (refresh.state, refresh.ended_at) = (RefreshState::Running, None);
             progress.copy_to(&mut refresh);
         }
         let reads_source = self.check_source(&source).await.is_ok();
