@@ -10,6 +10,8 @@
 //! Storage and running computes do not depend on the control plane: commits continue while it is unavailable.
 
 mod api;
+mod audit;
+mod authentication;
 mod console;
 mod health;
 #[cfg(test)]
@@ -191,5 +193,6 @@ async fn work(
     for job in jobs {
         job.await?;
     }
+    parts.audit_log.flush().await.map_err(|problem| anyhow::anyhow!(problem.message))?;
     shutdown.result()
 }

@@ -58,7 +58,9 @@ impl<T: DeserializeOwned + ToSchema, S: Send + Sync> FromRequest<S> for JsonBody
         let parsed = serde_json::from_slice(body).map_err(invalid)?;
         if is_checked {
             check_query(&Known::default(), &uri)?;
-            Known::of::<T>().check(&serde_json::from_slice(body).map_err(invalid)?)?;
+            let (known, sent) = (Known::of::<T>(), serde_json::from_slice(body).map_err(invalid)?);
+            known.check(&sent)?;
+            crate::audit::note_body(&known.only_known(sent));
         }
         Ok(Self(parsed))
     }

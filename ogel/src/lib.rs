@@ -133,7 +133,9 @@ enum Command {
     /// List and drop the replication slots of a project
     Slot(commands::slot::Args),
     /// Create, list and revoke API keys
-    Key(commands::api::KeyArgs),
+    Key(commands::key::Args),
+    /// Show the audit log: changes, password reads and refused requests
+    Audit(commands::audit::Args),
     /// Print environment variables that point Neon API clients to this cluster: eval "$(ogel env)"
     Env,
     /// Send a request to the control plane API, and print the response
@@ -309,7 +311,8 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Database(args) => commands::catalog::database(&layout, &args, json).await,
             Command::Pageserver(args) => commands::pageserver::run(&layout, &args, json).await,
             Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
-            Command::Key(args) => commands::api::key(&layout, &args, json).await,
+            Command::Key(args) => commands::key::run(&layout, &args, json).await,
+            Command::Audit(args) => commands::audit::run(&layout, &args, json).await,
             Command::Env => commands::api::env(&layout, json).await,
             Command::Api(args) => commands::api::run(&layout, &args).await,
             Command::Check(args) => commands::check::run(&layout, &args, json).await,

@@ -159,6 +159,7 @@ impl Deletion {
             inside.iter().try_for_each(|deletion| deletion.purge(tx))?;
             tx.execute("DELETE FROM operation WHERE project = ?", [&self.id])?;
             tx.execute("DELETE FROM upgrade WHERE project = ?", [&self.id])?;
+            tx.execute("DELETE FROM revocation WHERE project = ?", [&self.id])?;
         }
         for table in ["deleted_branch", "deleted_snapshot"] {
             let hand_over = format!(

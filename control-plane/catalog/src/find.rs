@@ -6,7 +6,7 @@ use rusqlite::Transaction;
 use crate::{Branch, Database, Endpoint, Project, Record, Role, Store, problem::Problem};
 
 /// The name that stands for the default branch. No branch can be called so.
-const DEFAULT: &str = "-";
+pub const DEFAULT: &str = "-";
 
 pub fn project(tx: &Transaction<'_>, id: &str) -> Result<Project, Problem> {
     Project::one(tx, "SELECT * FROM project WHERE id = ?", [id])?.ok_or_else(|| Problem::not_found("project", id))

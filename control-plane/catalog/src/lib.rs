@@ -11,6 +11,7 @@
 //! The other modules contain the queries of one subject each. The rows of [`usage`], [`storage_usage`], [`imports`],
 //! [`restore_tests`] and [`names`] outlive their project, and [`retention`] prunes them.
 
+pub mod audit;
 pub mod bundles;
 pub mod caller;
 pub mod copy;
@@ -29,6 +30,7 @@ mod records;
 pub mod restore_tests;
 pub mod retention;
 mod revision;
+pub mod revocations;
 pub mod roles;
 pub mod secrets;
 pub mod slots;
@@ -67,7 +69,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 23] = [
+const MIGRATIONS: [&str; 24] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -91,6 +93,7 @@ const MIGRATIONS: [&str; 23] = [
     include_str!("migrations/0022.sql"),
     include_str!("migrations/0023.sql"),
     include_str!("migrations/0024.sql"),
+    include_str!("migrations/0025.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;
@@ -167,11 +170,13 @@ impl Store {
 
     /// As [`Store::with_late_copy`], for frequent updates of counters. The change is on the local disk at once, but is
     /// uploaded together with a later one, which saves requests to the object store.
-    pub async fn with_deferred_copy(
+    pub async fn with_deferred_copy<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Transaction<'_>) -> Result<(), Problem> + Send + 'static,
-    ) -> Result<(), Problem> {
-        self.carry_out(Box::new(work), Upload::Deferred).await
+        work: impl FnOnce(&Transaction<'_>) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let (work, value) = with_place(work);
+        self.carry_out(work, Upload::Deferred).await?;
+        Ok(value.lock().take().expect("the work has succeeded"))
     }
 
     /// Has the catalog's thread do the work. This is not generic: there are a hundred kinds of work, and each would get

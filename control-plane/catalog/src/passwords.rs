@@ -9,7 +9,7 @@ use ogel_api::{
 };
 use rusqlite::Transaction;
 
-use crate::{Record, Role, problem::Problem, roles::POSTGRES};
+use crate::{Record, Role, problem::Problem, revocations, roles::POSTGRES};
 
 /// Matches the branches that have a direct port. Their computes are suspended without reporting what SQL has changed.
 const DIRECT: &str = "SELECT 1 FROM branch JOIN project ON project.id = project
@@ -71,6 +71,11 @@ pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current:
 /// Whether the next compute of a branch has still to get the known passwords.
 pub fn is_due(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
     Ok(tx.prepare_cached("SELECT 1 FROM password_due WHERE branch = ?")?.exists([branch])?)
+}
+
+/// Whether the data of a branch may have passwords that are no longer valid, after a restore or a revocation.
+pub fn are_outdated(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
+    Ok(is_due(tx, branch)? || revocations::is_pending(tx, branch)?)
 }
 
 /// The verifier that each role must have after a restore, by role name.

@@ -68,6 +68,8 @@ table! {
         is_protected: bool,
         /// See `core/src/roles/own_passwords.rs`.
         has_own_passwords: bool = Once,
+        /// The ID of the API key that created the branch. A state that a reset preserves has that of its branch.
+        created_by_key: Option<i64> = Once,
         expires_at: Option<Timestamp>,
         last_reset_at: Option<Timestamp>,
         created_at: Timestamp = Once,
@@ -161,6 +163,9 @@ table! {
         right as "may": Right,
         /// The ids of the projects that it opens; none for all.
         projects: Option<Vec<String>>,
+        /// The key is limited to the branches that it created.
+        own_branches: bool,
+        expires_at: Option<Timestamp>,
         created_at: Timestamp,
         used_at: Option<Timestamp>,
     }
@@ -234,6 +239,7 @@ impl Branch {
             is_default: true,
             is_protected: false,
             has_own_passwords: false,
+            created_by_key: None,
             expires_at: None,
             last_reset_at: None,
             created_at: now,
@@ -254,21 +260,51 @@ impl Endpoint {
     }
 }
 
+impl Role {
+    pub fn is_superuser(&self) -> bool {
+        self.name == "postgres" || self.privileges.as_ref().is_some_and(|has| has.superuser)
+    }
+}
+
 impl ApiKey {
     /// A key without limits, which is not entered yet.
     pub fn new(name: &str, scope: KeyScope, now: Timestamp) -> Self {
-        Self { id: 0, name: name.to_owned(), scope, right: Right::All, projects: None, created_at: now, used_at: None }
+        Self {
+            id: 0,
+            name: name.to_owned(),
+            scope,
+            right: Right::All,
+            projects: None,
+            own_branches: false,
+            expires_at: None,
+            created_at: now,
+            used_at: None,
+        }
     }
 
     /// Enters the key by its hash, and gives it its number.
     pub fn enter(self, tx: &Transaction<'_>, hash: &str) -> Result<Self, Problem> {
-        let Self { name, scope, right, projects, created_at, .. } = &self;
-        let values = params![name, hash, Json(scope), Json(right), projects.as_ref().map(Json), Time(*created_at)];
+        let Self { name, scope, right, projects, created_at, own_branches, expires_at, .. } = &self;
+        let values = params![
+            name,
+            hash,
+            Json(scope),
+            Json(right),
+            projects.as_ref().map(Json),
+            Time(*created_at),
+            own_branches,
+            expires_at.map(Time)
+        ];
         tx.execute(
-            "INSERT INTO api_key (name, hash, scope, may, projects, created_at) VALUES (?, ?, ?, ?, ?, ?)",
+            "INSERT INTO api_key (name, hash, scope, may, projects, created_at, own_branches, expires_at)
+             VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
             values,
         )?;
         Ok(Self { id: tx.last_insert_rowid(), ..self })
+    }
+
+    pub fn has_expired(&self, now: Timestamp) -> bool {
+        self.expires_at.is_some_and(|at| at <= now)
     }
 
     /// Whether the key has no limit at all.
@@ -281,7 +317,7 @@ impl ApiKey {
         const MINUTE_US: i64 = 60_000_000;
         let key = Self::one(tx, "SELECT * FROM api_key WHERE hash = ?", [hash])?;
         let is_news = |used: Timestamp| now.as_microsecond() - used.as_microsecond() > MINUTE_US;
-        if let Some(key) = key.as_ref().filter(|key| key.used_at.is_none_or(is_news)) {
+        if let Some(key) = key.as_ref().filter(|key| !key.has_expired(now) && key.used_at.is_none_or(is_news)) {
             tx.execute("UPDATE api_key SET used_at = ? WHERE id = ?", params![Time(now), key.id])?;
         }
         Ok(key)

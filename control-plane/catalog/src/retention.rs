@@ -41,6 +41,8 @@ pub fn forget_old(tx: &Transaction<'_>, now: Timestamp) -> Result<(), Problem> {
         params![before(BY_ITSELF_KEPT), before(DONE_KEPT)],
     )?;
     tx.execute("DELETE FROM gone WHERE since < ?", [before(DONE_KEPT)])?;
+    let timelines = "SELECT timeline FROM branch UNION ALL SELECT timeline FROM deleted_branch";
+    tx.execute(&format!("DELETE FROM applied_revocation WHERE to_timeline NOT IN ({timelines})"), [])?;
     let silent = "SELECT number FROM proxy WHERE heard < ?";
     let since = now.as_second().div_euclid(3600) - PROXY_KEPT_H;
     tx.execute(&format!("DELETE FROM sent WHERE proxy IN ({silent})"), [since])?;

@@ -9,7 +9,7 @@ use ogel_api::{
 };
 use rusqlite::Transaction;
 
-use crate::{Database, Record, Role, caller::seen_projects, problem::Problem};
+use crate::{Database, Record, Role, caller::seen_projects, problem::Problem, revocations};
 
 /// The superuser of every PostgreSQL, and its database.
 pub const POSTGRES: &str = "postgres";
@@ -37,7 +37,12 @@ pub fn enter_only(
     let is_superuser = |privileges: &Option<Privileges>| privileges.as_ref().is_some_and(|has| has.superuser);
     let has_session = known.iter().any(|role| role.name.starts_with(SESSION_ROLE) && is_superuser(&role.privileges));
     let mut unseen: HashMap<&str, &Role> = known.iter().map(|role| (role.name.as_str(), role)).collect();
-    for role in catalog.roles.iter().filter(|role| only.is_none_or(|name| name == role.name)) {
+    // PostgreSQL still has the revoked credentials of these roles.
+    let pending = revocations::pending(tx, branch)?;
+    let is_current = |name: &str| pending.iter().all(|revocation| revocation.role != name);
+    unseen.retain(|name, _| is_current(name));
+    for role in catalog.roles.iter().filter(|role| is_current(&role.name) && only.is_none_or(|name| name == role.name))
+    {
         let before = unseen.remove(role.name.as_str());
         let privileges = role.privileges.clone();
         if has_session && is_superuser(&privileges) && role.name != POSTGRES && !role.name.starts_with(SESSION_ROLE) {

@@ -1,5 +1,7 @@
 //! [`table!`] makes the type of a row, its reading and its saving from one list of columns.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use ogel_api::{
     deleted::DeletedKind,
@@ -77,7 +79,7 @@ columns!(plain: String, bool, u32, i64, f64, Vec<u8>);
 columns!(Time as Time: Timestamp);
 columns!(Text as Text<Self>: TenantId, TimelineId);
 columns!(Json as Json<Self>: EndpointDefaults, EndpointSettings, Limits, BareNames, KeyScope, Right, Tier, DeletedKind);
-columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy);
+columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy, BTreeMap<String, String>);
 // These responses of the API are stored as they are, so a new field needs a default.
 columns!(Json as Json<Self>: Import, Upgrade, Bundle, Enabled);
 

@@ -9,7 +9,7 @@ use jiff::tz::TimeZone;
 use ogel_service::observed_time::ObservedClock;
 
 use crate::{
-    access::{bootstrap_keys::BootstrapKeys, superusers::Superusers},
+    access::{audit_log::AuditLog, bootstrap_keys::BootstrapKeys, superusers::Superusers},
     branches::{Branches, point_in_time::PointInTime, restore::Restorer, snapshots::Snapshots},
     computes::{
         followers::Followers,
@@ -67,6 +67,7 @@ pub struct Core {
     pub pauses: Arc<Pauses>,
     pub main_database: Arc<MainDatabase>,
     pub keys: Arc<BootstrapKeys>,
+    pub audit_log: Arc<AuditLog>,
     pub host_registry: Arc<HostRegistry>,
     pub pending: Arc<PendingTimelines>,
     pub runs: Arc<ComputeRuns>,
@@ -141,6 +142,7 @@ impl Core {
         let pauses = Arc::new(Pauses::new(&state_changes));
         let main_database = Arc::new(MainDatabase::new(&config));
         let keys = part!(BootstrapKeys: config, store);
+        let audit_log = Arc::new(AuditLog::new(&config, &store, &clock));
         let host_registry = part!(HostRegistry: store, hosts);
         let pending = Arc::new(PendingTimelines::new(&store));
         let runs = Arc::new(ComputeRuns::new(&store, &hosts, &metrics));
@@ -167,7 +169,7 @@ impl Core {
         let superusers = part!(Superusers: config, store);
         let roles = part!(Roles: superusers, store, vault, hosts, locks, known_roles, followers, starter);
         let endpoints = part!(Endpoints: config, store, hosts, locks, pending, direct_ports, starter, stopper);
-        let deletions = part!(Deletions: config, store, locks, pending, runs, budgets);
+        let deletions = part!(Deletions: config, store, locks, pending, runs, budgets, known_roles);
         let branches = part!(Branches: store, storage, locks, pending, removals, known_roles, starter, deletions);
         let restorer = part!(Restorer: store, storage, hosts, locks, pauses, pending, runs, known_roles, starter);
         let projects = part!(Projects: config, store, vault, storage, hosts, locks, pending, budgets, known_roles,
@@ -184,6 +186,6 @@ impl Core {
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,
             direct_ports, known_roles, start_failures, followers, starter, stopper, waker, states, logins, tiers, roles,
             endpoints, deletions, branches, restorer, projects, publishing, point_in_time, snapshots, replicas, pauses,
-            pageservers, extensions, project_extensions))
+            pageservers, extensions, project_extensions, audit_log))
     }
 }

@@ -116,6 +116,11 @@ pub struct Config {
     /// branch); 0 makes deletion permanent. A change does not affect earlier deletions
     #[arg(long, env = "OGEL_KEEP_DELETED_S", value_name = "SECONDS", default_value_t = 7 * 24 * 3600)]
     pub keep_deleted_s: u32,
+
+    /// Seconds for which the audit log keeps an entry
+    #[arg(long, env = "OGEL_AUDIT_RETENTION_S", value_name = "SECONDS", default_value_t = 90 * 24 * 3600)]
+    #[arg(value_parser = value_parser!(u32).range(1..))]
+    pub audit_retention_s: u32,
     /// Time zone for learning daily usage patterns, such as Europe/Berlin [default: the system time zone]
     #[arg(long, env = "OGEL_TIME_ZONE", value_name = "NAME")]
     pub time_zone: Option<String>,

@@ -14,7 +14,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Parts, imports::resume::ResumeImports, restore_tests::schedule::RestoreTestSchedule,
-    series::collect::CollectSeries, upgrades::completion::CompleteUpgrades,
+    series::collect::CollectSeries, sql::key_expiry::KeyExpiry, upgrades::completion::CompleteUpgrades,
 };
 
 /// Starts the jobs of this crate, and then calls [`jobs::spawn`].
@@ -33,5 +33,6 @@ pub fn spawn(
         runner.spawn(every(SECOND), ResumeImports::new(parts));
     }
     runner.spawn(every(SECOND), CollectSeries::new(parts));
+    runner.spawn(every(SECOND), KeyExpiry { store: parts.store.clone(), sessions: parts.sql.clone() });
     jobs::spawn(parts, platform, settled, &runner, poller)
 }

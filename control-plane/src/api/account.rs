@@ -1,31 +1,20 @@
-//! Who asks, and with which keys. There is one user, in one organisation.
+//! The account of the Neon API. There is one user, in one organization.
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
-use control_plane_catalog::{ApiKey, Record, find, problem::Problem, secrets};
-use control_plane_operations::Parts;
+use axum::{Json, extract::Path};
+use control_plane_catalog::problem::Problem;
 use jiff::Timestamp;
 use ogel_api::v2::{
-    CreateApiKey, KeyScope, Right,
-    answers::{
-        Auth, BillingAccount, KeyOwner, ListedKey, NewKey, Organization, Organizations, PaymentSource, Region, Regions,
-        RevokedKey, User,
-    },
+    Right,
+    answers::{Auth, BillingAccount, Organization, Organizations, PaymentSource, Region, Regions, User},
 };
-use ogel_service::{
-    auth::new_api_key,
-    http::described::{delete, get},
-};
+use ogel_service::http::described::get;
 
 use super::{
-    Routes, Server,
+    Routes,
     view::{ORGANISATION, REGION, USER},
 };
-use crate::request::JsonBody;
 
-const NAME: &str = "local";
+pub const NAME: &str = "local";
 const EMAIL: &str = "local@localhost.localdomain";
 const PLAN: &str = "self-hosted";
 
@@ -36,12 +25,6 @@ pub fn routes() -> Routes {
         .at("/users/me/organizations", get("Lists the user's organizations.", organizations).needs(Right::Read))
         .at("/organizations/{id}", get("Returns an organization.", show_organisation).needs(Right::Read))
         .at("/regions", get("Lists regions.", regions).needs(Right::Read))
-        .at(
-            "/api_keys",
-            get("Lists API keys.", list_keys)
-                .post("Creates an API key. The key is returned only in this response.", create_key),
-        )
-        .at("/api_keys/{id}", delete("Revokes an API key.", revoke_key))
 }
 
 async fn auth() -> Json<Auth> {
@@ -106,100 +89,4 @@ async fn regions() -> Json<Regions> {
     let (name, nowhere) = ("Local".into(), || "0".into());
     let region = Region { region_id: REGION.into(), name, default: true, geo_lat: nowhere(), geo_long: nowhere() };
     Json(Regions { regions: vec![region] })
-}
-
-fn shown(key: ApiKey) -> ListedKey {
-    ListedKey {
-        id: key.id,
-        name: key.name,
-        created_at: key.created_at,
-        created_by: KeyOwner { id: USER.into(), name: NAME.into(), image: String::new() },
-        last_used_at: key.used_at,
-        last_used_from_addr: String::new(),
-        right: key.right,
-        projects: key.projects,
-    }
-}
-
-/// Hashes of the keys that this installation works with, each with what brings another one.
-fn own_keys(parts: &Parts) -> Vec<(String, String)> {
-    let first = parts.keys.in_files().into_iter().map(|(file, key)| {
-        let advice = format!("to replace it, delete {file} in the control plane's directory and restart the cluster");
-        (secrets::hash(&key), advice)
-    });
-    let given = parts.config.given_keys().unwrap_or_default().into_iter();
-    first.chain(given.map(|(_, key)| (secrets::hash(&key), "remove it from OGEL_API_KEYS first".into()))).collect()
-}
-
-async fn list_keys(State(parts): Server) -> Result<Json<Vec<ListedKey>>, Problem> {
-    let own = own_keys(&parts);
-    let keys = parts.store.with(move |tx| {
-        let mut keys = ApiKey::all(tx, "SELECT * FROM api_key ORDER BY id", [])?;
-        // The keys that the installation's services show each other are not listed: nobody may give or take them.
-        for (hash, _) in &own {
-            let key = ApiKey::one(tx, "SELECT * FROM api_key WHERE hash = ?", [hash])?;
-            let id = key.filter(|key| key.scope != KeyScope::All).map(|key| key.id);
-            keys.retain(|key| Some(key.id) != id);
-        }
-        Ok(keys)
-    });
-    Ok(Json(keys.await?.into_iter().map(shown).collect()))
-}
-
-async fn create_key(State(parts): Server, JsonBody(wanted): JsonBody<CreateApiKey>) -> Result<Json<NewKey>, Problem> {
-    let CreateApiKey { key_name, scope, right, projects } = wanted;
-    if scope != KeyScope::All && (right != Right::All || projects.is_some()) {
-        return Err(Problem::bad_request(
-            "a key for hosts or proxies cannot have a permission level or projects; hint: omit `right` and `projects`",
-        ));
-    }
-    if projects.as_ref().is_some_and(Vec::is_empty) {
-        return Err(Problem::bad_request(
-            "`projects` cannot be empty; hint: specify a project, or omit `projects` to allow all projects",
-        ));
-    }
-    let key = new_api_key();
-    let hash = secrets::hash(&key);
-    let entered = parts.store.with(move |tx| {
-        projects.iter().flatten().try_for_each(|id| find::project(tx, id).map(drop))?;
-        ApiKey { right, projects, ..ApiKey::new(&key_name, scope, Timestamp::now()) }.enter(tx, &hash)
-    });
-    let ApiKey { id, name, created_at, right, projects, .. } = entered.await?;
-    Ok(Json(NewKey { id, key, name, created_at, created_by: USER.into(), right, projects }))
-}
-
-async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json<RevokedKey>, Problem> {
-    let own = own_keys(&parts);
-    let (temporary, sessions) = (parts.point_in_time.temporary.clone(), parts.sql.clone());
-    let runtime = tokio::runtime::Handle::current();
-    let revoked = parts.store.with(move |tx| {
-        let key = ApiKey::one(tx, "SELECT * FROM api_key WHERE id = ?", [&id])?;
-        let key = key.ok_or_else(|| Problem::not_found("API key", &id))?;
-        for (hash, advice) in &own {
-            if ApiKey::one(tx, "SELECT * FROM api_key WHERE hash = ?", [hash])?.is_some_and(|own| own.id == key.id) {
-                let whose = match key.scope {
-                    KeyScope::All => "the cluster administrator",
-                    KeyScope::Hosts => "the hosts, which need it to start computes",
-                    KeyScope::Proxies => "the proxy, which needs it to authenticate clients",
-                };
-                return Err(Problem::rule(format!("cannot revoke the key of {whose}; hint: {advice}")));
-            }
-        }
-        tx.execute("DELETE FROM api_key WHERE id = ?", [id])?;
-        // Not after the transaction: it also commits if the client disconnects or the object store is unavailable.
-        let _entered = runtime.enter();
-        temporary.revoke(key.id);
-        sessions.close_all_of(key.id);
-        Ok(key)
-    });
-    let key = revoked.await?;
-    Ok(Json(RevokedKey {
-        id: key.id,
-        name: key.name,
-        created_at: key.created_at,
-        created_by: USER.into(),
-        last_used_at: key.used_at,
-        last_used_from_addr: String::new(),
-        revoked: true,
-    }))
 }

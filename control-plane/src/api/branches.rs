@@ -8,7 +8,7 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{Branch, Record, Snapshot, find, problem::Problem};
+use control_plane_catalog::{Record, Snapshot, find, problem::Problem};
 use control_plane_core::{
     access,
     branches::{Removed, lineage},
@@ -34,7 +34,9 @@ use ogel_service::http::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Ids, QueryParams, Routes, Server, deleted, pages::page, projects::created, run_to_completion, view};
+use super::{
+    Ids, QueryParams, Routes, Server, deleted, own_branches, pages::page, projects::created, run_to_completion, view,
+};
 use crate::request::{JsonBody, NoBody};
 
 pub use self::platform::routes as platform_routes;
@@ -138,7 +140,7 @@ async fn list(
 ) -> Result<Json<Branches>, Problem> {
     let branches = parts.store.with(move |tx| {
         find::project(tx, &project)?;
-        let live = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&project])?;
+        let live = access::visible_branches(tx, &project)?;
         let hidden = if filter.include_deleted == Some(true) { deleted::branches(tx, &project)? } else { Vec::new() };
         Ok(live.iter().map(view::branch).chain(hidden).collect::<Vec<_>>())
     });
@@ -308,6 +310,7 @@ async fn compare_schema(
     let base = base.ok_or_else(|| {
         Problem::rule(format!("branch {id} has no parent to compare with; hint: specify base_branch_id"))
     })?;
+    own_branches::check(&parts.store, &project, Some(&base)).await?;
     let (then, now) = ((asked.base_lsn, asked.base_timestamp), (asked.lsn, asked.timestamp));
     let diff = run_to_completion(async move {
         let before = parts.point_in_time.schema(&project, &base, &asked.db_name, then).await?;

@@ -59,6 +59,10 @@ fn seen(tx: &Transaction<'_>, project: Option<&str>, kind: Option<DeletedKind>) 
     let query = "SELECT * FROM deletion WHERE ?1 IS NULL OR project = ?1 ORDER BY deleted_at DESC";
     let mut all = Deletion::all(tx, query, [project])?;
     all.retain(|one| access::sees(&one.project) && kind.is_none_or(|kind| kind == one.kind));
+    if access::has_only_own_branches() {
+        let is_own = |branches: Vec<Branch>| branches.iter().all(|branch| access::check_creator(branch).is_ok());
+        all.retain(|one| one.kind == DeletedKind::Branch && one.branches(tx).is_ok_and(is_own));
+    }
     Ok(all)
 }
 

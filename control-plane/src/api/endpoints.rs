@@ -74,8 +74,7 @@ async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<
     let id = project.clone();
     let found = parts.store.with(move |tx| {
         find::project(tx, &id)?;
-        let query = "SELECT * FROM endpoint WHERE branch IN (SELECT id FROM branch WHERE project = ?) ORDER BY rowid";
-        Endpoint::all(tx, query, [&id])
+        access::visible_endpoints(tx, &id)
     });
     Ok(shown(&parts, &project, &found.await?))
 }

@@ -14,15 +14,14 @@ use control_plane_catalog::{
     ApiKey,
     caller::{self, CALLER},
     problem::Problem,
-    secrets,
 };
 use control_plane_core::access;
 use control_plane_operations::Parts;
-use jiff::Timestamp;
+use futures::TryFutureExt;
 use ogel_api::v2::{KeyScope, Right};
 
-use super::Routes;
-use crate::{console::login, request::FromService};
+use super::{Routes, own_branches};
+use crate::{audit, authentication, console::login, request::FromService};
 
 /// What stands before the routes below one root.
 pub struct Gate {
@@ -49,10 +48,7 @@ impl Gate {
         let Some(shown) = headers.get(header::AUTHORIZATION) else { return login::check(&self.parts, headers).await };
         let key =
             shown.to_str().ok().and_then(|value| value.strip_prefix("Bearer ")).ok_or_else(Problem::unauthorized)?;
-        let hash = secrets::hash(key.trim());
-        // When a key was used may be lost: nobody waits until that is copied.
-        let key = self.parts.store.with_late_copy(move |tx| ApiKey::used(tx, &hash, Timestamp::now())).await?;
-        key.map(Some).ok_or_else(Problem::unauthorized)
+        authentication::by_secret(&self.parts.store, key).await?.map(Some).ok_or_else(Problem::unauthorized)
     }
 
     /// Refuses a request that the key of this task does not open.
@@ -73,11 +69,17 @@ impl Gate {
         }
         let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
         let path = request.extensions().get::<MatchedPath>().map(|path| path.as_str().to_owned());
-        let needs = path.and_then(|path| self.needs.get(&(method, path))).ok_or_else(Problem::missing_route)?;
-        access::check(needs.ok_or_else(closed)?, "perform this operation")?;
+        let found = path.and_then(|path| self.needs.get_key_value(&(method, path)));
+        let ((method, route), needs) = found.ok_or_else(Problem::missing_route)?;
+        if !key.own_branches {
+            access::check(needs.ok_or_else(closed)?, "perform this operation")?;
+        } else if !own_branches::allows(method, route) {
+            return Err(closed());
+        }
         let named = request.extract_parts::<RawPathParams>().await;
         let named = named.map_err(|rejection| Problem::bad_request(rejection.body_text()))?;
-        named.iter().filter(|(name, _)| *name == "project").try_for_each(|(_, id)| access::check_project(id))
+        named.iter().filter(|(name, _)| *name == "project").try_for_each(|(_, id)| access::check_project(id))?;
+        own_branches::check_path(&self.parts.store, &named).await
     }
 
     /// Runs a request. Its changes to a project's direct ports are in effect before the client gets the response.
@@ -112,7 +114,7 @@ pub async fn pass(State(gate): State<Arc<Gate>>, mut request: Request, next: Nex
         request.extensions_mut().insert(FromService);
     }
     let answered = async move {
-        match gate.check(&mut request).await {
+        match gate.check(&mut request).and_then(|()| audit::begin()).await {
             Ok(()) => gate.run(request, next).await,
             Err(problem) => problem.into_response(),
         }

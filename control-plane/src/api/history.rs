@@ -3,19 +3,20 @@
 use axum::{
     Json,
     extract::{Path, State},
+    http::StatusCode,
     response::{IntoResponse, Response},
 };
 use control_plane_catalog::problem::Problem;
 use control_plane_operations::history::Output;
 use ogel_api::{
-    history::{ApplyRequest, DiffRequest, HistoryLine, TransactionsQuery},
+    history::{ApplyOutcome, ApplyRequest, DiffRequest, HistoryLine, TransactionsQuery},
     storage::history::TransactionPage,
     v2::Right,
 };
 use ogel_service::http::described::{Answers, Operation, get, post};
 
-use super::{Ids, QueryParams, Routes, Server, sql::Lines};
-use crate::request::JsonBody;
+use super::{Ids, QueryParams, Routes, Server, own_branches, sql::Lines};
+use crate::{audit, request::JsonBody};
 
 pub fn routes() -> Routes {
     let branch = |rest: &str| format!("/projects/{{project}}/branches/{{branch}}/{rest}");
@@ -58,8 +59,17 @@ async fn diff(
     Path((project, branch)): Ids,
     JsonBody(body): JsonBody<DiffRequest>,
 ) -> Result<HistoryLines, Problem> {
+    own_branches::check(&parts.store, &project, body.from.as_deref().or(Some(&branch))).await?;
     let request = parts.history.request(&project, &branch, body.scope.clone()).await?;
     Ok(HistoryLines(Lines(Output::stream(|output| request.diff(body, output)))))
+}
+
+/// The status under which the audit log records a result.
+fn status_of(result: &HistoryLine) -> StatusCode {
+    match result {
+        HistoryLine::Apply(report) if report.outcome == ApplyOutcome::Conflicts => StatusCode::CONFLICT,
+        _ => StatusCode::OK,
+    }
 }
 
 async fn undo(
@@ -68,7 +78,7 @@ async fn undo(
     JsonBody(body): JsonBody<ApplyRequest>,
 ) -> Result<HistoryLines, Problem> {
     let request = parts.history.request(&project, &branch, body.scope.clone()).await?;
-    Ok(HistoryLines(Lines(Output::stream(|output| request.undo(body, output)))))
+    Ok(HistoryLines(Lines(Output::stream(|output| audit::streamed(request.undo(body, output), status_of)))))
 }
 
 async fn merge(
@@ -77,5 +87,5 @@ async fn merge(
     JsonBody(body): JsonBody<ApplyRequest>,
 ) -> Result<HistoryLines, Problem> {
     let request = parts.history.request(&project, &branch, body.scope.clone()).await?;
-    Ok(HistoryLines(Lines(Output::stream(|output| request.merge(body, output)))))
+    Ok(HistoryLines(Lines(Output::stream(|output| audit::streamed(request.merge(body, output), status_of)))))
 }

@@ -2,7 +2,8 @@
 //! shows an API key, or is a browser that has logged in with one.
 //!
 //! A route says with `needs` which right opens it to a key with limits. The gate sees to that, and to the `{project}`
-//! of its path; a route without one leaves out by itself what the key may not see.
+//! of its path; a route without one leaves out by itself what the key may not see. A key that is limited to its own
+//! branches can use only the routes that `own_branches` lists.
 //!
 //! Changes are carried out to their end even when the one who asked goes away, and answered when they are done.
 
@@ -17,10 +18,14 @@ mod follower;
 mod gate;
 mod history;
 mod imports;
+mod keys;
+mod logs;
 mod overview;
+mod own_branches;
 mod pages;
 mod pageservers;
 mod platform;
+mod project_roles;
 mod projects;
 mod prometheus;
 mod replicas;
@@ -66,6 +71,7 @@ type Ids = Path<(String, String)>;
 pub fn routes(parts: Arc<Parts>) -> described::Routes {
     let all = Routes::default()
         .merge(account::routes())
+        .merge(keys::routes())
         .merge(projects::routes())
         .merge(branches::routes())
         .merge(roles::routes())
@@ -78,10 +84,12 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(diagnostics::routes())
         .merge(extensions::routes())
         .merge(superuser_session::routes())
+        .merge(logs::routes())
         .merge(history::routes())
         .merge(imports::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
+        .merge(project_roles::routes())
         .merge(replicas::routes())
         .merge(series::routes())
         .merge(server_log::routes())
@@ -96,7 +104,9 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
             // Clients take these words for "this server lacks the feature", and go on.
             let router = router.fallback(|| async { Problem::missing_route() });
             let router = router.method_not_allowed_fallback(|| async { Problem::missing_route() });
-            router.layer(from_fn_with_state(gate, gate::pass))
+            router
+                .layer(from_fn_with_state(gate, gate::pass))
+                .layer(from_fn_with_state(parts.clone(), crate::audit::record))
         });
         routes.nest(at, part)
     });

@@ -7,21 +7,16 @@ use axum::{
     extract::{Path, State},
 };
 use control_plane_catalog::{
-    Branch, Endpoint, Operation, Project, Record,
-    caller::seen_projects,
-    find,
-    names::{self, Name},
-    problem::Problem,
-    start_failures, usage,
+    Branch, Endpoint, Project, Record, caller::seen_projects, find, problem::Problem, start_failures, usage,
 };
-use control_plane_core::usage::hours::hour_of;
+use control_plane_core::{access, usage::hours::hour_of};
 use control_plane_operations::Parts;
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
     overview::{
-        AskedPage, AskedState, AskedWal, BranchCard, BranchCards, EndpointCard, Log, LogEntry, Overview, ProjectCard,
-        ProjectState, WalHistory, WalPoint,
+        AskedPage, AskedState, AskedWal, BranchCard, BranchCards, EndpointCard, Overview, ProjectCard, ProjectState,
+        WalHistory, WalPoint,
     },
     platform::{Tier, Trouble},
     reasons::ComputeReason,
@@ -30,10 +25,8 @@ use ogel_api::{
 use ogel_ids::TimelineId;
 use ogel_service::http::described::get;
 
-use super::{QueryParams, Routes, Server};
+use super::{QueryParams, Routes, Server, pages::position};
 
-const PAGE: u32 = 100;
-const LONGEST_PAGE: u32 = 1000;
 const WEEK_H: i64 = 7 * 24;
 const PARALLEL_QUESTIONS: usize = 16;
 const DAY: SignedDuration = SignedDuration::from_hours(24);
@@ -50,15 +43,6 @@ pub fn routes() -> Routes {
             "/projects/{project}/branches/{branch}/wal",
             get("Returns the write activity of a branch over time.", wal).needs(Right::Read),
         )
-        .at("/log", get("Returns the audit log, newest entry first.", log).needs(Right::Read))
-}
-
-fn page(asked: &AskedPage) -> Result<(i64, u32), Problem> {
-    let after = asked.after.as_deref().map_or(Ok(0), str::parse);
-    let after = after.map_err(|_| {
-        Problem::bad_request("invalid value for `after`; hint: use the `next` value of a previous response")
-    })?;
-    Ok((after, asked.limit.unwrap_or(PAGE).clamp(1, LONGEST_PAGE)))
 }
 
 /// A project with what the catalog knows of it.
@@ -78,7 +62,7 @@ async fn overview(
     QueryParams(asked): QueryParams<AskedPage>,
     QueryParams(state): QueryParams<AskedState>,
 ) -> Result<Json<Overview>, Problem> {
-    let ((after, limit), now) = (page(&asked)?, Timestamp::now());
+    let ((after, limit), now) = (position(&asked)?, Timestamp::now());
     let first_hour = hour_of(now) - WEEK_H + 1;
     let found = parts.store.with(move |tx| {
         let query = "SELECT rowid, id FROM project WHERE rowid > ?1 AND (?2 IS NULL OR id = ?2 OR name = ?2)
@@ -90,7 +74,7 @@ async fn overview(
         let rows = statement.query_map(values, |row| Ok((row.get(0)?, row.get(1)?)))?;
         let rows = rows.collect::<rusqlite::Result<Vec<(i64, String)>>>()?;
         let all = rows.into_iter().map(|(row, id)| {
-            let all = Branch::all(tx, "SELECT * FROM branch WHERE project = ?", [&id])?;
+            let all = access::visible_branches(tx, &id)?;
             let default = all.iter().find(|branch| branch.is_default).or(all.first());
             let default = default.ok_or_else(|| Problem::internal(format!("project {id} has no branch")))?;
             let query = "SELECT * FROM endpoint WHERE branch = ? ORDER BY is_read_only, rowid LIMIT 1";
@@ -182,7 +166,7 @@ async fn card(parts: &Parts, found: Found, cost: String, first_hour: i64) -> Res
 async fn branches(State(parts): Server, Path(id): Path<String>) -> Result<Json<BranchCards>, Problem> {
     let found = parts.store.with(move |tx| {
         let tenant = find::project(tx, &id)?.tenant;
-        let all = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&id])?.into_iter();
+        let all = access::visible_branches(tx, &id)?.into_iter();
         let all = all.map(|branch| {
             let query = "SELECT * FROM endpoint WHERE branch = ? ORDER BY rowid";
             Ok((Endpoint::all(tx, query, [&branch.id])?, branch))
@@ -275,37 +259,4 @@ async fn wal(
     }
     let losses = parts.series.losses(&id, from, to).await?;
     Ok(Json(WalHistory { from, to, kept_from, points: shown, losses }))
-}
-
-async fn log(State(parts): Server, QueryParams(asked): QueryParams<AskedPage>) -> Result<Json<Log>, Problem> {
-    let (after, limit) = page(&asked)?;
-    let found = parts.store.with(move |tx| {
-        let query = "SELECT operation.* FROM operation LEFT JOIN project ON project.id = operation.project
-                     WHERE (?1 = 0 OR ended_at < ?1) AND (?2 IS NULL OR operation.project = ?2 OR project.name = ?2)
-                     AND (?4 IS NULL OR operation.project IN (SELECT value FROM json_each(?4))) ORDER BY ended_at DESC LIMIT ?3";
-        let entries = Operation::all(tx, query, (after, &asked.project, limit + 1, seen_projects()))?;
-        let ids = entries.iter().flat_map(|entry| [&entry.project].into_iter().chain(&entry.branch));
-        let names = names::of_all(tx, ids)?;
-        Ok((entries, names))
-    });
-    let (mut found, names) = found.await?;
-    let has_more = found.len() > limit as usize;
-    found.truncate(limit as usize);
-    let next = found.last().filter(|_| has_more).map(|last| last.ended_at.as_microsecond().to_string());
-    let name = |id: &String| names.get(id);
-    let entries = found.into_iter().map(|entry| LogEntry {
-        project_name: name(&entry.project).and_then(Name::now),
-        former_project_name: name(&entry.project).and_then(Name::former),
-        branch_name: entry.branch.as_ref().and_then(name).and_then(Name::now),
-        former_branch_name: entry.branch.as_ref().and_then(name).and_then(Name::former),
-        id: entry.id,
-        at: entry.ended_at,
-        action: entry.action,
-        by: entry.by,
-        project: entry.project,
-        branch: entry.branch,
-        endpoint: entry.endpoint,
-        ms: u64::try_from(entry.ended_at.duration_since(entry.began_at).as_millis()).unwrap_or(0),
-    });
-    Ok(Json(Log { entries: entries.collect(), next }))
 }

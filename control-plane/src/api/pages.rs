@@ -1,6 +1,19 @@
-//! Pagination of lists that are read completely from the catalog.
+//! Pagination of lists.
 
 use control_plane_catalog::problem::Problem;
+use ogel_api::overview::AskedPage;
+
+const PAGE: u32 = 100;
+const LONGEST_PAGE: u32 = 1000;
+
+/// The numeric cursor of a request, or 0, and its limit.
+pub fn position(asked: &AskedPage) -> Result<(i64, u32), Problem> {
+    let after = asked.after.as_deref().map_or(Ok(0), str::parse);
+    let after = after.map_err(|_| {
+        Problem::bad_request("invalid value for `after`; hint: use the `next` value of a previous response")
+    })?;
+    Ok((after, asked.limit.unwrap_or(PAGE).clamp(1, LONGEST_PAGE)))
+}
 
 /// Returns at most `limit` items after the one whose ID is `cursor`, and the cursor of the next page if there is one.
 pub fn page<T>(

@@ -4,7 +4,7 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{Endpoint, Record, find, problem::Problem, start_failures, timelines};
+use control_plane_catalog::{Endpoint, find, problem::Problem, start_failures, timelines};
 use control_plane_core::{access, computes::suspend::activity::sleeps_after};
 use control_plane_operations::Parts;
 use ogel_api::{
@@ -153,9 +153,9 @@ async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Wh
     let found = parts.store.with(move |tx| {
         find::project(tx, &id)?;
         // Who looks for the compute of a branch takes the first one.
-        let query = "SELECT * FROM endpoint WHERE branch IN (SELECT id FROM branch WHERE project = ?) ORDER BY is_read_only, rowid";
-        let all = Endpoint::all(tx, query, [&id])?.into_iter();
-        let all = all.map(|endpoint| {
+        let mut all = access::visible_endpoints(tx, &id)?;
+        all.sort_by_key(|endpoint| endpoint.is_read_only);
+        let all = all.into_iter().map(|endpoint| {
             let branch = find::branch(tx, &id, &endpoint.branch)?.name;
             Ok((branch, find::is_off(tx, &endpoint.id)?, start_failures::of(tx, &endpoint.id)?, endpoint))
         });

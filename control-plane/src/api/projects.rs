@@ -35,7 +35,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::{QueryParams, Routes, Server, deleted, pages::page, run_to_completion, view};
-use crate::request::JsonBody;
+use crate::{audit, request::JsonBody};
 
 /// A page of a list, unless somebody wants another.
 const PAGE: u32 = 10;
@@ -136,6 +136,8 @@ async fn create(State(parts): Server, JsonBody(wanted): JsonBody<CreateProject>)
 
 /// The answer to whoever has made a project or a branch.
 pub async fn created(parts: &Parts, project: Option<&Project>, made: Made) -> Result<Created, Problem> {
+    audit::note_object("project", &made.branch.project);
+    audit::note_object("branch", &made.branch.id);
     let id = made.branch.id.clone();
     let found = parts.store.with(move |tx| {
         let roles = Role::all(tx, "SELECT * FROM role WHERE branch = ? ORDER BY created_at", [&id])?;
@@ -316,11 +318,14 @@ async fn connection_uri(
         {
             return Err(Problem::rule(format!("endpoint {id} does not belong to branch {branch}; hint: omit one")));
         }
+        access::check_own(tx, &find::branch(tx, &project, &endpoint.branch)?)?;
         find::database(tx, &endpoint.branch, &database_name)?;
         let role = find::role(tx, &endpoint.branch, &role_name)?;
         Ok((project, endpoint, role))
     });
     let (project, endpoint, role) = found.await?;
+    audit::note_object("branch", &role.branch);
+    audit::note_object("role", &role.name);
     own_passwords::check_access(&parts.roles.superusers, &role.branch).await?;
     let connection = view::connection_as(&parts, (&project, &endpoint), (&role, &wanted.database_name), wanted.pooled)?;
     let parameters = &connection.connection_parameters;

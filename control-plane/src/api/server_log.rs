@@ -6,6 +6,7 @@ use axum::{
     extract::{Path, State},
 };
 use control_plane_catalog::{find, problem::Problem};
+use control_plane_core::{access, roles::own_passwords};
 use ogel_api::{
     server_log::{ServerLog, ServerLogQuery},
     v2::Right,
@@ -26,6 +27,9 @@ async fn read(
     Path((project, id)): Ids,
     QueryParams(query): QueryParams<ServerLogQuery>,
 ) -> Result<Json<ServerLog>, Problem> {
-    let (endpoint, _) = parts.store.with(move |tx| find::endpoint(tx, &project, &id)).await?;
+    let (endpoint, branch) = parts.store.with(move |tx| find::endpoint(tx, &project, &id)).await?;
+    if access::has_only_own_branches() {
+        own_passwords::check_access(&parts.roles.superusers, &branch.id).await?;
+    }
     parts.hosts.server_log(&endpoint.id, query).await.map(Json)
 }

@@ -9,8 +9,8 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use control_plane_catalog::problem::Problem;
-use control_plane_core::access;
+use control_plane_catalog::{caller, find, problem::Problem};
+use control_plane_core::{access, roles::own_passwords};
 use control_plane_operations::{
     Parts,
     sql::{Run, Session, TargetRequest},
@@ -28,7 +28,7 @@ use tokio::sync::mpsc;
 use utoipa::ToSchema;
 
 use super::{Routes, Server, run_to_completion};
-use crate::request::JsonBody;
+use crate::{audit, request::JsonBody};
 
 /// Rows of each result, unless somebody wants more.
 const MOST_ROWS: u64 = 1000;
@@ -40,7 +40,7 @@ pub fn routes() -> Routes {
     let open = "Opens an SQL session and wakes the compute. After one idle minute outside a transaction, the session \
          disconnects from the database; the next statement reconnects. A transaction that is idle for 15 minutes is \
          rolled back, and its session is closed. A key without the permission level `write` gets a temporary copy of \
-         the branch.";
+         the branch, unless it is limited to its own branches.";
     let run = "Runs SQL. Each line of the response is a JSON object; the last contains `ready`, or `lost` if the \
          session has ended. If the client disconnects, the statement is cancelled.";
     Routes::default()
@@ -90,11 +90,20 @@ async fn open_session(
     Path(project): Path<String>,
     JsonBody(wanted): JsonBody<NewSqlSession>,
 ) -> Result<New<SqlSession>, Problem> {
-    let NewSqlSession { branch, database, role, password, at } = wanted;
-    // What such a key writes must reach nobody (H42).
-    let at = at.or_else(|| (!access::has(Right::Write)).then(Timestamp::now));
+    let NewSqlSession { mut branch, database, role, password, mut at } = wanted;
+    if access::has_only_own_branches() {
+        let of = project.clone();
+        let found =
+            parts.store.with(move |tx| find::meant(tx, &of, branch.as_deref().unwrap_or(find::DEFAULT))).await?;
+        own_passwords::check_access(&parts.roles.superusers, &found.id).await?;
+        branch = Some(found.id);
+    } else if !access::has(Right::Write) {
+        // What such a key writes must reach nobody (H42).
+        at = at.or_else(|| Some(Timestamp::now()));
+    }
     let wanted = TargetRequest { branch, database, role, password, at };
     let session = run_to_completion(async move { parts.sql.open(&project, wanted).await }).await?;
+    note_target(&session);
     let target = &session.target;
     Ok(New(SqlSession {
         session: session.id.clone(),
@@ -106,12 +115,23 @@ async fn open_session(
     }))
 }
 
+fn note_target(Session { target, .. }: &Session) {
+    for (kind, name) in [("project", &target.project), ("branch", &target.branch), ("role", &target.role)] {
+        audit::note_object(kind, name);
+    }
+}
+
 /// A session, if whoever asks could have opened it.
 pub(super) async fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
     let session = parts.sql.find(id)?;
+    note_target(&session);
     access::check_project(&session.target.project)?;
     parts.roles.superusers.check_marked(&session.target.project, "run SQL").await?;
-    if session.target.needs_write {
+    if access::has_only_own_branches() {
+        if !caller::key_id().is_some_and(|key| session.was_used_by(key)) {
+            return Err(Problem::forbidden("this key can use only the SQL sessions that it opened"));
+        }
+    } else if session.target.needs_write {
         access::check(Right::Write, "use this session")?;
     }
     Ok(session)

@@ -13,10 +13,13 @@ use axum::{
     http::{HeaderMap, HeaderName, StatusCode, header, request},
     response::{AppendHeaders, IntoResponse, Response},
 };
-use control_plane_catalog::{ApiKey, Record, problem::Problem, secrets};
+use control_plane_catalog::{ApiKey, problem::Problem};
 use control_plane_operations::Parts;
 use jiff::{SignedDuration, Timestamp};
-use ogel_api::proxy::THROUGH;
+use ogel_api::{
+    proxy::THROUGH,
+    v2::{KeyScope, Right},
+};
 use ogel_diagnostics::release::Release;
 use ogel_service::{
     http::described::{Answers, Operation, Takes},
@@ -25,7 +28,7 @@ use ogel_service::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::request::JsonBody;
+use crate::{audit, authentication, request::JsonBody};
 
 const COOKIE: &str = "__Host-ogel";
 /// Other pages cannot send it: their browser asks us first, and gets no leave.
@@ -44,12 +47,26 @@ pub struct ConsoleSession {
     version: String,
     /// Commit of the control plane; null if the build did not record it.
     commit: Option<String>,
+    /// The key of the login; null without one.
+    key: Option<ConsoleKey>,
+}
+
+/// What the key of a login may do.
+#[derive(Serialize, ToSchema)]
+struct ConsoleKey {
+    name: String,
+    right: Right,
+    /// The IDs of its projects; null for all.
+    projects: Option<Vec<String>>,
+    /// The key is limited to the branches that it created.
+    own_branches: bool,
+    expires_at: Option<Timestamp>,
 }
 
 /// Credentials for the console.
 #[derive(Deserialize, ToSchema)]
 pub struct ConsoleLogin {
-    /// An API key with full access.
+    /// An API key, other than that of a host or proxy.
     key: String,
 }
 
@@ -109,18 +126,18 @@ fn key_of(parts: &Parts, headers: &HeaderMap, now: Timestamp) -> Option<i64> {
     (until.parse::<i64>().ok()? > now.as_second()).then(|| key.parse().ok()).flatten()
 }
 
-/// Lets a request without a key pass when it comes from a browser that may ask for anything. Returns the key that it
+/// Lets a request without a key pass when it comes from a browser that is logged in. Returns the key that it
 /// has logged in with.
 pub async fn check(parts: &Parts, headers: &HeaderMap) -> Result<Option<ApiKey>, Problem> {
     if !is_ours(headers) {
         return Err(Problem::unauthorized());
     }
     if !needs_login(parts, headers) {
+        audit::note_caller(None);
         return Ok(None);
     }
     let id = key_of(parts, headers, Timestamp::now()).ok_or_else(Problem::unauthorized)?;
-    let key = parts.store.with_late_copy(move |tx| ApiKey::one(tx, "SELECT * FROM api_key WHERE id = ?", [id]));
-    key.await?.filter(ApiKey::opens_everything).map(Some).ok_or_else(Problem::unauthorized)
+    authentication::by_id(&parts.store, id).await.map(Some)
 }
 
 /// A session, and what the browser shall keep of it.
@@ -151,17 +168,24 @@ impl<S: Send + Sync> FromRequestParts<S> for Browser {
 
 impl Takes for Browser {}
 
-fn session(needs_login: bool, is_logged_in: bool) -> ConsoleSession {
+fn session(needs_login: bool, is_logged_in: bool, key: Option<ApiKey>) -> ConsoleSession {
+    let key = key.map(|ApiKey { name, right, projects, own_branches, expires_at, .. }| ConsoleKey {
+        name,
+        right,
+        projects,
+        own_branches,
+        expires_at,
+    });
     let Release { version, commit } = Release::current();
-    ConsoleSession { needs_login, is_logged_in, version, commit }
+    ConsoleSession { needs_login, is_logged_in, version, commit, key }
 }
 
 pub async fn show(State(parts): State<Arc<Parts>>, Browser(headers): Browser) -> Result<Json<ConsoleSession>, Problem> {
-    let is_logged_in = match check(&parts, &headers).await {
+    let (is_logged_in, key) = match check(&parts, &headers).await {
         Err(problem) if problem.status != StatusCode::UNAUTHORIZED => return Err(problem),
-        checked => checked.is_ok(),
+        checked => (checked.is_ok(), checked.ok().flatten()),
     };
-    Ok(Json(session(needs_login(&parts, &headers), is_logged_in)))
+    Ok(Json(session(needs_login(&parts, &headers), is_logged_in, key)))
 }
 
 pub async fn log_in(
@@ -177,15 +201,14 @@ pub async fn log_in(
              port, or connect through localhost, for example with `ssh -L`",
         ));
     }
-    // Nobody guesses a key, so wrong ones are not counted: that would only keep out who has the right one.
-    let (hash, now) = (secrets::hash(wanted.key.trim()), Timestamp::now());
-    let key = parts.store.with_late_copy(move |tx| ApiKey::used(tx, &hash, now)).await?;
-    match key {
-        Some(key) if key.opens_everything() => {
-            Ok(Kept(cookie(&make_token(&parts, key.id, now), LASTS), session(needs_login(&parts, &headers), true)))
-        }
+    // A key cannot be guessed, so wrong ones cause no lockout, which would only affect legitimate users.
+    match authentication::by_secret(&parts.store, &wanted.key).await? {
+        Some(key) if key.scope == KeyScope::All => Ok(Kept(
+            cookie(&make_token(&parts, key.id, Timestamp::now()), LASTS),
+            session(needs_login(&parts, &headers), true, Some(key)),
+        )),
         Some(key) => Err(Problem::forbidden(format!(
-            "key {:?} has no permission to use the console; hint: use a key with full access",
+            "key {:?} is for hosts or proxies, and cannot use the console; hint: use a key for API clients",
             key.name
         ))),
         None => {
@@ -197,8 +220,9 @@ pub async fn log_in(
 
 pub async fn log_out(State(parts): State<Arc<Parts>>, Browser(headers): Browser) -> Result<Kept, Problem> {
     check_page(&headers)?;
+    let _names_the_key_in_the_audit_log = check(&parts, &headers).await;
     let needs_login = needs_login(&parts, &headers);
-    Ok(Kept(cookie("", SignedDuration::ZERO), session(needs_login, !needs_login)))
+    Ok(Kept(cookie("", SignedDuration::ZERO), session(needs_login, !needs_login, None)))
 }
 
 fn check_page(headers: &HeaderMap) -> Result<(), Problem> {

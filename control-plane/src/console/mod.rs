@@ -12,6 +12,7 @@ use axum::{
     Router,
     extract::Path,
     http::{HeaderMap, Uri},
+    middleware::from_fn_with_state,
     response::Response,
     routing::get,
 };
@@ -19,6 +20,7 @@ use control_plane_operations::Parts;
 use ogel_service::http::described::{self, Routes};
 
 use self::files::Files;
+use crate::audit;
 
 /// Paths that begin so have answers of their own to what is not there.
 const NO_PAGES: [&str; 3] = ["api", "ogel", "v1"];
@@ -33,7 +35,11 @@ pub fn routes(parts: Arc<Parts>) -> Routes {
         .post("Logs a browser in with an API key, for 12 hours.", login::log_in)
         .delete("Logs a browser out.", login::log_out);
     let files = Arc::new(Files::new(parts.config.console_dir.clone()));
-    Routes::default().at("/ogel/v1/session", session).with_state(parts).wrap(|router| router.merge(pages(files)))
+    Routes::default()
+        .at("/ogel/v1/session", session)
+        .wrap(|router| router.route_layer(from_fn_with_state(parts.clone(), audit::record)))
+        .with_state(parts)
+        .wrap(|router| router.merge(pages(files)))
 }
 
 /// The browser finds out by itself what a path of its own shows: each of them is the same page.

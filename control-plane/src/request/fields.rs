@@ -18,7 +18,7 @@ const UNSUPPORTED: [(&str, &str); 15] = [
     ("block_public_connections", ADDRESSES),
     ("block_vpc_connections", ADDRESSES),
     ("disabled", "stop the compute with `ogel compute stop`, after which it refuses connections"),
-    ("expires_at", "omit the field; only a branch can expire, through branch.expires_at"),
+    ("expires_at", "omit the field; only a key or a branch (branch.expires_at) can expire"),
     ("format", "omit the field, or specify sql"),
     ("hipaa", "omit the field"),
     ("init_source", ALL_ROWS),
@@ -33,7 +33,7 @@ const UNSUPPORTED: [(&str, &str); 15] = [
 
 /// Names that restrict access or select data on some route. On any other route, or in any other place, they would have
 /// no effect.
-const MISPLACED: [&str; 21] = [
+const MISPLACED: [&str; 22] = [
     "access",
     "addresses",
     "allowed_ips",
@@ -43,6 +43,7 @@ const MISPLACED: [&str; 21] = [
     "finalize_restore",
     "lsn",
     "no_login",
+    "own_branches",
     "own_passwords",
     "parent_id",
     "parent_lsn",
@@ -77,6 +78,21 @@ impl Known {
     /// Refuses a body or a query string with a field that would be ignored, but must not be.
     pub fn check(&self, sent: &Value) -> Result<(), Problem> {
         self.check_object(&self.fields(&self.root), sent, "")
+    }
+
+    /// Removes the fields that the route ignores, so that they cannot displace others from an audit entry.
+    pub fn only_known(&self, mut sent: Value) -> Value {
+        self.remove_unknown(&self.root, &mut sent);
+        sent
+    }
+
+    fn remove_unknown(&self, schema: &Value, sent: &mut Value) {
+        let fields = self.fields(schema);
+        if let Some(sent) = sent.as_object_mut().filter(|_| !fields.is_empty()) {
+            sent.retain(|name, value| {
+                fields.get(name.as_str()).map(|schema| self.remove_unknown(schema, value)).is_some()
+            });
+        }
     }
 
     /// The fields of an object, or of the objects in an array, with their schemas.

@@ -152,6 +152,11 @@ pub enum Change {
 }
 
 impl Change {
+    /// The change that disables a role, terminates its sessions, and drops it if nothing depends on it.
+    pub fn disable_role(name: String) -> Self {
+        Self::CloseSuperuserSession { name }
+    }
+
     /// The change that creates a role with this access.
     pub fn create_role(name: String, verifier: Option<String>, access: RoleAccess) -> Self {
         match access {

@@ -1,5 +1,6 @@
 //! What our services say to each other and to programs over HTTP, as types: a field that is renamed no longer compiles at the other end.
 //!
+//! - [`audit`]: the audit log.
 //! - [`branches`]: branches as `ogel` works with them.
 //! - [`busy`]: what keeps a compute from falling asleep.
 //! - [`copies`]: how copies of a branch are isolated from other systems.
@@ -32,6 +33,7 @@
 
 #![warn(missing_docs)]
 
+pub mod audit;
 pub mod branches;
 pub mod busy;
 pub mod catalog;

@@ -257,4 +257,7 @@ pub struct LogEntry {
     pub endpoint: Option<String>,
     /// How long it took.
     pub ms: u64,
+    /// Set if this is an entry of the audit log. Its `project` is then empty if the request concerned none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<crate::audit::AuditEntry>,
 }

@@ -13,6 +13,8 @@ use utoipa::ToSchema;
 /// Header of each request that a proxy hands on for somebody else, whatever that one has sent itself: who asks may be anywhere, so the control plane wants a
 /// key of them also where it asks this machine for none. Its value is `proxy`.
 pub const THROUGH: &str = "ogel-through";
+/// The header in which a proxy reports the IP address of the client whose request it forwards.
+pub const CLIENT_ADDRESS: &str = "ogel-client-address";
 
 /// A login attempt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]

@@ -1,4 +1,4 @@
-//! The privileges of roles.
+//! The privileges of roles, and changes to a role on all branches.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -55,4 +55,52 @@ pub struct SuperuserSession {
     pub role: String,
     /// With the password; returned only when the role is created.
     pub connection_string: Option<String>,
+}
+
+/// The branches of a project that have a role.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RoleBranches {
+    /// Their names.
+    pub branches: Vec<String>,
+}
+
+/// A request to replace a role's password on all branches.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ReplacePasswords {
+    /// The branch whose new password is returned. Defaults to the project's default branch.
+    pub branch: Option<String>,
+}
+
+/// The result of removing a role, or of replacing its password, on all branches.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RevokedRole {
+    /// The name of the role.
+    pub name: String,
+    /// The new password on the requested branch, and on the branches that had the same password.
+    pub password: Option<String>,
+    /// The branches that had the role, or could not be checked. The proxy refuses the old password on all of them.
+    pub branches: Vec<RevokedOnBranch>,
+}
+
+/// The result on one branch.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct RevokedOnBranch {
+    /// The name of the branch.
+    pub branch: String,
+    /// What has happened in PostgreSQL.
+    pub state: RevocationState,
+    /// Why a running compute could not be changed.
+    pub error: Option<String>,
+}
+
+/// What has happened to a role in a branch's PostgreSQL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RevocationState {
+    /// The role was dropped, or has its new password.
+    Applied,
+    /// The role cannot log in, but could not be dropped.
+    Disabled,
+    /// The change is applied when the compute next starts or responds.
+    Pending,
 }

@@ -555,6 +555,12 @@ pub struct CreateApiKey {
     /// Ids of the accessible projects; by default all, including future ones. An OgelBase extension.
     #[serde(default)]
     pub projects: Option<Vec<String>>,
+    /// When the key stops working; by default never. An OgelBase extension.
+    #[serde(default)]
+    pub expires_at: Option<Timestamp>,
+    /// Limits the key to the branches that it creates. Requires the level `branches`. An OgelBase extension.
+    #[serde(default)]
+    pub own_branches: bool,
 }
 
 /// The permission level of an API key in its projects. Each level includes the preceding ones.
@@ -595,6 +601,9 @@ pub enum KeyScope {
     /// Proxy operations: routing logins and resuming computes.
     Proxies,
 }
+
+/// The code of the refusal of a branch that the key did not create.
+pub const NOT_OWN_BRANCH: &str = "NOT_OWN_BRANCH";
 
 /// An error response. Clients print `message`, and some match on its text.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

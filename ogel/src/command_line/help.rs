@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 7] = [
     ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "service", "destroy"]),
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
-    ("Projects and access", &["project", "use", "database", "role", "key", "usage"]),
+    ("Projects and access", &["project", "use", "database", "role", "key", "audit", "usage"]),
     ("Branches and history", &["branch", "snapshot", "history", "diff", "undo"]),
     ("PostgreSQL", &["compute", "why", "tier", "server-log", "replica", "slot", "extension", "upgrade"]),
     ("Backup and migration", &["backup", "restore", "takeover", "import", "export"]),

@@ -13,7 +13,7 @@ use super::{
     place::{branch, segment},
     print,
     privileges::{self, AccessArgs},
-    say, superuser,
+    role_branches, say, superuser,
     text::shown,
 };
 use crate::{
@@ -61,12 +61,18 @@ enum RoleVerb {
         /// Generate a new password
         #[arg(long)]
         new: bool,
+        /// Replace the password on all branches. Those that had a different password get a different new one
+        #[arg(long, requires = "new")]
+        all_branches: bool,
     },
-    /// Drop a role on one branch, and transfer its objects to the database's owner. Other branches keep the role
+    /// Drop a role on one branch or on all, and transfer its objects to the database's owner
     #[command(visible_alias = "rm")]
     Delete {
         /// Name of the role
         name: String,
+        /// Remove the role from all branches, terminate its sessions, and keep it out after a reset or undelete
+        #[arg(long)]
+        all_branches: bool,
     },
 }
 
@@ -107,12 +113,12 @@ enum DatabaseVerb {
     },
 }
 
-/// The project that is meant, and the API's path of a branch.
-async fn path(layout: &Layout, place: &Place) -> anyhow::Result<(Project, String)> {
+/// The project that is meant, and the API's path and the name of a branch.
+async fn path(layout: &Layout, place: &Place) -> anyhow::Result<(Project, String, String)> {
     let project = target::project(layout, place.named.project.as_deref()).await?;
-    let branch = shown(&branch(&project.api, &project.id, place.branch.as_deref()).await?, "id");
-    let path = format!("/projects/{}/branches/{branch}", project.id);
-    Ok((project, path))
+    let branch = branch(&project.api, &project.id, place.branch.as_deref()).await?;
+    let path = format!("/projects/{}/branches/{}", project.id, shown(&branch, "id"));
+    Ok((project, path, shown(&branch, "name")))
 }
 
 /// An answer about something that is named. Who has mistyped the name is told the right one; `all` is where they are listed.
@@ -140,7 +146,7 @@ fn names(list: &Value) -> String {
 
 /// Carries out `ogel role`.
 pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Result<ExitCode> {
-    let (project, path) = path(layout, &args.place).await?;
+    let (project, path, branch) = path(layout, &args.place).await?;
     let (api, roles) = (&project.api, format!("{path}/roles"));
     match &args.verb {
         RoleVerb::Create { name, access } => {
@@ -165,7 +171,13 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
             print(json, &made["role"], |role| shown(role, "password"));
         }
         RoleVerb::List => print(json, &api.get(&roles).await?, |all| privileges::table(&all["roles"])),
-        RoleVerb::Password { name, new } => {
+        RoleVerb::Password { name, all_branches: true, .. } => {
+            return role_branches::replace_password(&project, name, args.place.branch.as_deref(), json).await;
+        }
+        RoleVerb::Delete { name, all_branches: true } => {
+            return role_branches::delete(&project, name, args.place.branch.as_deref(), json).await;
+        }
+        RoleVerb::Password { name, new, .. } => {
             let role = format!("{roles}/{}", segment(name));
             let answer = match new {
                 true => api.ask(Method::POST, &format!("{role}/reset_password"), None).await,
@@ -174,11 +186,15 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
             let mut answer = or_meant(answer, (&project, &roles), ("role", name)).await?;
             let answer = if *new { answer["role"].take() } else { answer };
             print(json, &answer, |answer| shown(answer, "password"));
+            if *new {
+                role_branches::warn_of_others(&project, name, &branch).await;
+            }
         }
-        RoleVerb::Delete { name } => {
+        RoleVerb::Delete { name, .. } => {
             let gone = api.ask(Method::DELETE, &format!("{roles}/{}", segment(name)), None).await;
             let gone = or_meant(gone, (&project, &roles), ("role", name)).await?;
             print(json, &gone["role"], |_| format!("deleted role {name}"));
+            role_branches::warn_of_others(&project, name, &branch).await;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -186,7 +202,7 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
 
 /// Carries out `ogel database`.
 pub async fn database(layout: &Layout, args: &DatabaseArgs, json: bool) -> anyhow::Result<ExitCode> {
-    let (project, path) = path(layout, &args.place).await?;
+    let (project, path, _) = path(layout, &args.place).await?;
     let (api, databases) = (&project.api, format!("{path}/databases"));
     match &args.verb {
         DatabaseVerb::Create { name, owner, locale } => {

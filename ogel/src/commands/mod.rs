@@ -1,6 +1,7 @@
 //! One file per command, or per family of commands.
 
 pub mod api;
+pub mod audit;
 pub mod backup;
 pub mod branch;
 mod branch_policy;
@@ -28,6 +29,7 @@ mod ignored_settings;
 pub mod import;
 mod import_csv;
 pub mod install;
+pub mod key;
 pub mod login;
 pub mod logs;
 pub mod node;
@@ -41,6 +43,7 @@ pub mod psql;
 pub mod replica;
 pub mod restore;
 mod revocation;
+mod role_branches;
 pub mod safekeeper;
 pub mod server_log;
 pub mod service;

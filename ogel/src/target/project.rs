@@ -132,7 +132,10 @@ impl Project {
         let branch = named.map(|name| format!(" {name}")).unwrap_or_default();
         let query = format!(", or run read-only queries with `ogel psql{branch} --at now{}`", self.option());
         let hint = format!("use a key with the level `write`{}", if self.is_local { "" } else { &query });
-        reached.map_err(|error| Refused::with_hint(error, StatusCode::FORBIDDEN, &hint))
+        reached.map_err(|error| match error.downcast_ref() {
+            Some(Refused { code, .. }) if code == ogel_api::v2::NOT_OWN_BRANCH => error,
+            _ => Refused::with_hint(error, StatusCode::FORBIDDEN, &hint),
+        })
     }
 
     /// A branch as it was, as long as the second value is held.

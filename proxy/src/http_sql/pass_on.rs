@@ -7,6 +7,7 @@ use axum::{
     http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use ogel_api::proxy::CLIENT_ADDRESS;
 use reqwest::Url;
 
 use super::caller::Caller;
@@ -24,7 +25,7 @@ const OF_THE_CONNECTION: [HeaderName; 6] = [
 ];
 
 /// Screens of the console that are no project's. The browser finds out by itself which one a path shows.
-const SCREENS: [&str; 4] = ["", "usage", "log", "operator"];
+const SCREENS: [&str; 5] = ["", "usage", "log", "audit", "operator"];
 
 /// Whether a path belongs to the interface or to the console.
 fn is_for_all(path: &str) -> bool {
@@ -48,6 +49,7 @@ pub async fn pass_on(
         return (StatusCode::FORBIDDEN, refusal.message).into_response();
     }
     OF_THE_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
+    headers.insert(CLIENT_ADDRESS, caller.peer.ip().to_string().parse().expect("an IP address is ASCII"));
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     // The path is judged as it will be asked for: without `..`, for example.
     if !Url::parse(&format!("http://control-plane{path}")).is_ok_and(|url| is_for_all(url.path())) {

@@ -1,15 +1,19 @@
 //! What the caller's key may do. The API's gate refuses what a route's description forbids; the checks here depend on
 //! the thing that is meant.
 
+pub mod audit_log;
 pub(crate) mod bootstrap_keys;
 pub(crate) mod superusers;
 
+use std::collections::HashSet;
+
+use axum::http::StatusCode;
 use control_plane_catalog::{
-    Branch, Record,
+    Branch, Endpoint, Record,
     caller::{caller_name, key},
     problem::Problem,
 };
-use ogel_api::v2::Right;
+use ogel_api::v2::{NOT_OWN_BRANCH, Right};
 use rusqlite::Transaction;
 
 use crate::branches::lineage::Kept;
@@ -62,6 +66,7 @@ pub fn check_project(project: &str) -> Result<(), Problem> {
 /// Refuses a key that is only good for branches a change of the default branch, of a protected one, or of a state that
 /// such a one had.
 pub fn check_branch(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem> {
+    check_creator(branch)?;
     let owner = Kept::of(tx, &branch.id)?.and_then(|kept| kept.from);
     let owner = Branch::one(tx, "SELECT * FROM branch WHERE id = ?", [owner])?;
     match [branch].into_iter().chain(&owner).find(|one| one.is_default || one.is_protected) {
@@ -71,4 +76,55 @@ pub fn check_branch(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem
         }
         None => Ok(()),
     }
+}
+
+/// Whether the caller's key is limited to the branches that it created.
+pub fn has_only_own_branches() -> bool {
+    key().is_some_and(|key| key.own_branches)
+}
+
+/// Refuses such a key a branch that it did not create. The branch may be a deleted one.
+pub fn check_creator(branch: &Branch) -> Result<(), Problem> {
+    match key().filter(|key| key.own_branches && branch.created_by_key != Some(key.id)) {
+        None => Ok(()),
+        Some(key) => Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            NOT_OWN_BRANCH,
+            format!(
+                "key {:?} can use only the branches that it created; hint: create one with `ogel branch create NAME`",
+                key.name
+            ),
+        )),
+    }
+}
+
+/// As [`check_creator`], but the key also loses a branch that has become protected or the default.
+pub fn check_own(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem> {
+    if has_only_own_branches() { check_branch(tx, branch) } else { Ok(()) }
+}
+
+/// Refuses a branch that the caller may not copy. Every key may copy the default branch.
+pub fn check_source(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem> {
+    if branch.is_default { Ok(()) } else { check_own(tx, branch) }
+}
+
+/// Whether lists show a branch to the caller.
+pub fn sees_branch(branch: &Branch) -> bool {
+    branch.is_default || check_creator(branch).is_ok()
+}
+
+/// The branches of a project that lists show to the caller, in order of creation.
+pub fn visible_branches(tx: &Transaction<'_>, project: &str) -> Result<Vec<Branch>, Problem> {
+    let all = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [project])?;
+    Ok(all.into_iter().filter(sees_branch).collect())
+}
+
+/// The endpoints of those branches, in order of creation.
+pub fn visible_endpoints(tx: &Transaction<'_>, project: &str) -> Result<Vec<Endpoint>, Problem> {
+    let branches: HashSet<_> = visible_branches(tx, project)?.into_iter().map(|branch| branch.id).collect();
+    let query = "SELECT * FROM endpoint WHERE branch IN (SELECT id FROM branch WHERE project = ?) ORDER BY rowid";
+    Ok(Endpoint::all(tx, query, [project])?
+        .into_iter()
+        .filter(|endpoint| branches.contains(&endpoint.branch))
+        .collect())
 }

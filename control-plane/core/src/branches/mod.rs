@@ -12,13 +12,13 @@ mod states;
 use std::sync::Arc;
 
 use control_plane_catalog::{
-    Branch, Endpoint, Operation, Record, Store, Unfinished,
+    Branch, Endpoint, Operation, Record, Store, Unfinished, caller,
     deleted::Deletion,
     find,
     new::{check_kind, new_endpoint, new_id, with_defaults},
     operation_log, passwords,
     problem::Problem,
-    roles,
+    revocations, roles,
 };
 use fleet::catalog::{branches, deletions::Manner, ids::Kind};
 use jiff::Timestamp;
@@ -166,6 +166,7 @@ impl Branches {
                 Some(id) => find::branch(tx, &asked, &id)?,
                 None => find::default_branch(tx, &asked)?,
             };
+            access::check_source(tx, &parent)?;
             check_name(tx, &asked, &new_name)?;
             Ok((project, lineage::state_at(tx, &parent, then.as_deref())?.timeline, parent))
         });
@@ -176,6 +177,7 @@ impl Branches {
             true => self.known_roles.settle_passwords(project_id, &parent.id).await?,
             false => self.known_roles.refresh_unless_hung(project_id, &parent.id).await?,
         }
+        let applied = self.store.with(move |tx| revocations::last_applied(tx, state)).await?;
         let pending = self.pending.begin(project.tenant, None).await?;
         let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state, at)).await?;
         let branch = Branch {
@@ -189,7 +191,8 @@ impl Branches {
             parent_time: parent_time.or(Some(began_at)),
             is_default: false,
             is_protected: wanted.protected,
-            has_own_passwords: wanted.own_passwords || parent.has_own_passwords,
+            has_own_passwords: wanted.own_passwords || parent.has_own_passwords || access::has_only_own_branches(),
+            created_by_key: caller::key_id(),
             expires_at: wanted.expires_at,
             last_reset_at: None,
             created_at: began_at,
@@ -199,6 +202,10 @@ impl Branches {
         let ids: Vec<String> = endpoints.iter().map(|one| one.id.clone()).collect();
         let operation = self.enter(&branch, &parent, endpoints, is_of_the_past).await?;
         drop(pending);
+        if let Some(last_id) = applied.filter(|_| !is_of_the_past) {
+            let (id, timeline) = (branch.id.clone(), branch.timeline);
+            self.store.with_late_copy(move |tx| revocations::mark_applied(tx, &id, timeline, last_id)).await?;
+        }
         if is_of_the_past || branch.has_own_passwords {
             self.known_roles.settle_passwords(project_id, &branch.id).await?;
         }

@@ -75,8 +75,10 @@ impl PointInTime {
 
     async fn start(&self, branch: &Branch, at: Option<String>, is_direct: bool) -> Result<TemporaryCompute, Problem> {
         let (asked, then) = (branch.clone(), at.clone());
-        let found =
-            self.store.with(move |tx| Ok((find::project(tx, &asked.project)?, state_at(tx, &asked, then.as_deref())?)));
+        let found = self.store.with(move |tx| {
+            access::check_source(tx, &asked)?;
+            Ok((find::project(tx, &asked.project)?, state_at(tx, &asked, then.as_deref())?))
+        });
         let (project, state) = found.await?;
         // Passwords are set there, which one that follows cannot do.
         let replica_kind = Some(ReplicaKind::Moment);

@@ -11,7 +11,7 @@ use ogel_api::{
 use rusqlite::Transaction;
 
 use super::{check_name, lineage, restore::Restorer};
-use crate::direct_ports::ports;
+use crate::{access, direct_ports::ports};
 
 fn free_name(tx: &Transaction<'_>, branch: &Branch) -> Result<String, Problem> {
     let mut names = (1..=u32::MAX).map(|number| numbered(&branch.name, "before", number));
@@ -31,6 +31,7 @@ fn source(tx: &Transaction<'_>, target: &Branch, wanted: &ResetBranch) -> Result
         (None, Some(_)) => target.clone(),
         (None, None) => parent(tx, target)?,
     };
+    access::check_source(tx, &source)?;
     let state = lineage::state_at(tx, &source, wanted.at.as_deref())?;
     Ok((source, state))
 }

@@ -71,6 +71,7 @@ impl Plan {
             check_name(tx, &project.id, name)?;
         }
         let source = find::branch(tx, &project.id, &wanted.source_branch_id)?;
+        access::check_source(tx, &source)?;
         let state = lineage::state_at(tx, &source, at)?.timeline;
         // A branch's own child cannot be its parent.
         let stays = project.has_fixed_parents || source.id == old.id || lineage::lies_below(tx, &source, &old.id)?;

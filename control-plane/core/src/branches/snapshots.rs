@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use control_plane_catalog::{
-    Branch, Operation, Record, Snapshot, Store, Unfinished, find, new::new_id, operation_log, passwords,
+    Branch, Operation, Record, Snapshot, Store, Unfinished, caller, find, new::new_id, operation_log, passwords,
     problem::Problem, roles, secrets::Vault,
 };
 use fleet::catalog::{deletions::Manner, ids::Kind, names::check_public_branch};
@@ -104,6 +104,7 @@ impl Snapshots {
             is_default: false,
             is_protected: false,
             has_own_passwords: source.as_ref().is_some_and(|source| source.has_own_passwords),
+            created_by_key: caller::key_id(),
             expires_at: None,
             last_reset_at: None,
             created_at: began_at,

@@ -13,6 +13,7 @@ use super::{
     Branches,
     lineage::{Kept, parent},
 };
+use crate::access;
 
 const PARALLEL_QUESTIONS: usize = 16;
 /// The pageserver tells times when it has heard from a majority of the safekeepers. People wait for the rest.
@@ -52,7 +53,11 @@ fn find(tx: &Transaction<'_>, all: &[Branch], branch: &Branch) -> Result<Found, 
         branched_at: None,
         ancestor: None,
         made_at: began,
-        resets_to: if kept.is_some() { None } else { parent(tx, branch)?.map(|parent| parent.name) },
+        resets_to: if kept.is_some() {
+            None
+        } else {
+            parent(tx, branch)?.filter(access::sees_branch).map(|parent| parent.name)
+        },
         kept_from: was.map(|was| was.name.clone()),
         kept_at: kept.map(|kept| kept.until),
         last_record_lsn: None,
@@ -72,7 +77,7 @@ impl Branches {
         let id = id.to_owned();
         let found = self.store.with(move |tx| {
             let tenant = find::project(tx, &id)?.tenant;
-            let all = Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [&id])?;
+            let all = access::visible_branches(tx, &id)?;
             let only = only.map(|name| find::meant(tx, &id, &name)).transpose()?.map(|branch| branch.id);
             let wanted = all.iter().filter(|branch| only.as_ref().is_none_or(|id| *id == branch.id));
             let found = wanted.map(|branch| find(tx, &all, branch)).collect::<Result<Vec<_>, _>>()?;

@@ -6,7 +6,8 @@
 use std::{sync::Arc, time::Duration};
 
 use control_plane_catalog::{
-    Branch, Endpoint, Project, Record, Store, find, new::new_endpoint, passwords, problem::Problem, roles::POSTGRES,
+    Branch, Endpoint, Project, Record, Store, find, new::new_endpoint, passwords, problem::Problem, revocations,
+    roles::POSTGRES,
 };
 use futures::future::join_all;
 use ogel_api::{
@@ -108,14 +109,21 @@ impl Followers {
         replica: &str,
     ) -> Result<(), Problem> {
         let id = branch.id.clone();
-        let found = self.store.with(move |tx| Ok((passwords::due(tx, &id)?, find::writer_of(tx, &id)?)));
-        let (Some(known), writer) = found.await? else { return Ok(()) };
+        let found = self.store.with(move |tx| {
+            Ok((passwords::due(tx, &id)?, revocations::is_pending(tx, &id)?, find::writer_of(tx, &id)?))
+        });
+        let (known, has_revocations, writer) = found.await?;
+        if known.is_none() && !has_revocations {
+            return Ok(());
+        }
         // A second writer would fence one that runs, and a door starts when it likes. Both get the passwords by
         // themselves.
         if project.direct_ports.is_some() || writer.as_ref().is_some_and(|writer| writer.is_awake) {
             return Ok(());
         }
-        if passwords::changes(&known, &self.hosts.catalog(replica).await?).is_empty() {
+        if !has_revocations
+            && passwords::changes(&known.unwrap_or_default(), &self.hosts.catalog(replica).await?).is_empty()
+        {
             return Ok(());
         }
         let settings = writer.map(|writer| writer.settings).unwrap_or_default();

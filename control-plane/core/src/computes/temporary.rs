@@ -118,9 +118,13 @@ impl TemporaryComputes {
 
     /// Ends the computes of a revoked key, including those that are still starting.
     pub fn revoke(&self, key: i64) {
-        let mut registry = self.0.lock();
-        registry.revoked_keys.insert(key);
-        registry.by_compute.retain(|_, entry| entry.key != Some(key));
+        self.0.lock().revoked_keys.insert(key);
+        self.end_all_of(key);
+    }
+
+    /// Ends the current computes of a key. An expired key works again if the clock is corrected.
+    pub fn end_all_of(&self, key: i64) {
+        self.0.lock().by_compute.retain(|_, entry| entry.key != Some(key));
     }
 
     fn remove(&self, compute: &str) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use control_plane_catalog::{
     Branch, Project, Record, Store, caller::caller_name, deleted::Deletion, find, operation_log, problem::Problem,
+    revocations,
 };
 use fleet::catalog::{
     deletions::{self, Manner},
@@ -22,6 +23,7 @@ use crate::{
     config::Config,
     direct_ports::ports,
     projects::{limits::check_branches, locks::ProjectLocks},
+    roles::known_roles::KnownRoles,
     storage::pending::PendingTimelines,
     usage::budgets::Budgets,
 };
@@ -33,6 +35,7 @@ pub struct Deletions {
     pub pending: Arc<PendingTimelines>,
     pub runs: Arc<ComputeRuns>,
     pub budgets: Arc<Budgets>,
+    pub known_roles: Arc<KnownRoles>,
 }
 
 fn find(tx: &Transaction<'_>, project: &str, id: &str) -> Result<Deletion, Problem> {
@@ -56,6 +59,7 @@ fn name_to_return_under(tx: &Transaction<'_>, deletion: &Deletion) -> Result<Str
             ("SELECT name FROM project WHERE NOT is_builtin AND id <> ?", id)
         }
         DeletedKind::Branch => {
+            deletion.branches(tx)?.iter().try_for_each(access::check_creator)?;
             let kept_from = "SELECT * FROM branch WHERE id = (SELECT kept_from FROM deleted_branch WHERE deletion = ?)";
             Branch::one(tx, kept_from, [id])?.map_or(Ok(()), |owner| access::check_branch(tx, &owner))?;
             check_branches(tx, &find::project(tx, of)?)?;
@@ -134,9 +138,13 @@ impl Deletions {
             ports::release_taken_port(tx, &back.id)?;
             back.bring_back(tx, &new_name)?;
             ports::assign(tx, &back.project)?;
-            operation_log::note_deletion(tx, &format!("undelete_{}", back.kind), &back, began_at)
+            operation_log::note_deletion(tx, &format!("undelete_{}", back.kind), &back, began_at)?;
+            revocations::is_pending(tx, &back.id)
         });
-        entered.await?;
+        // A direct port admits clients without asking the control plane.
+        if entered.await? {
+            self.known_roles.settle_passwords(project, id).await?;
+        }
         if deletion.kind == DeletedKind::Project {
             self.budgets.review().await?;
         }

@@ -36,7 +36,9 @@ impl PublishPorts {
 
     /// A door that was off, or did not start, when its branch was reset gets its passwords as soon as it is seen awake.
     async fn give_doors_passwords(&self) -> Result<(), Problem> {
-        let query = "SELECT branch.* FROM password_due JOIN branch ON branch.id = password_due.branch
+        let query =
+            "SELECT branch.* FROM (SELECT branch FROM password_due UNION SELECT branch FROM pending_revocation) AS due
+                     JOIN branch ON branch.id = due.branch
                      JOIN endpoint ON endpoint.branch = branch.id WHERE direct_port IS NOT NULL AND is_awake";
         for due in self.store.with(move |tx| Branch::all(tx, query, [])).await? {
             self.known_roles.refresh_unless_hung(&due.project, &due.id).await?;

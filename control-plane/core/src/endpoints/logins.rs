@@ -75,7 +75,7 @@ impl Logins {
         let found = self.store.with(move |tx| {
             let role = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [&branch.id, &asked.role])?;
             let others = "SELECT * FROM role WHERE branch = ? AND verifier IS NOT NULL ORDER BY name LIMIT 1";
-            let is_due = is_door && passwords::is_due(tx, &branch.id)?;
+            let is_due = is_door && passwords::are_outdated(tx, &branch.id)?;
             Ok((role, Role::one(tx, others, [&branch.id])?, find::project(tx, &branch.project)?, is_due))
         });
         let (role, other, project, is_due) = found.await?;
@@ -134,7 +134,7 @@ impl Logins {
             return Ok(None);
         }
         let id = branch.id.clone();
-        let found = self.store.with(move |tx| Ok((find::writer_of(tx, &id)?, passwords::is_due(tx, &id)?)));
+        let found = self.store.with(move |tx| Ok((find::writer_of(tx, &id)?, passwords::are_outdated(tx, &id)?)));
         // While passwords are due, the data has some that must not open anything.
         let (Some(writer), false) = found.await? else { return Ok(None) };
         if writer.is_awake || !self.hosts.is_door(&writer.id) {

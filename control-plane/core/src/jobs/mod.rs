@@ -91,6 +91,7 @@ pub fn spawn(
     }
     runner.spawn(every(60 * SECOND), BudgetReviews::new(core));
     runner.spawn(every(SECOND), DeletedSizes::new(core));
+    runner.spawn(every(SECOND), core.audit_log.clone());
     runner.spawn(every(SECOND), SafekeeperRepair::new(core));
     runner.spawn(every(SECOND), SafekeeperReadiness::new(core));
     runner.spawn(every(SECOND), HostExpiry::new(core));

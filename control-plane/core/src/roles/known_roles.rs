@@ -2,6 +2,7 @@
 //! and a restored branch gets the passwords that the catalog knows.
 
 mod failures;
+mod revoker;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -9,7 +10,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use control_plane_catalog::{Branch, Endpoint, Record, Role, Store, find, passwords, problem::Problem, roles};
+use control_plane_catalog::{
+    Branch, Endpoint, Record, Role, Store, find, passwords, problem::Problem, revocations, roles,
+};
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use ogel_api::{
@@ -20,7 +23,7 @@ use ogel_api::{
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use self::failures::Failures;
+use self::{failures::Failures, revoker::Revoker};
 use super::own_passwords;
 use crate::{computes::pauses::Pauses, direct_ports::DirectPorts, hosts::Hosts};
 
@@ -44,12 +47,14 @@ pub struct KnownRoles {
     /// When PostgreSQL was last asked, by branch, and by role if it was asked for only one.
     fresh: Mutex<HashMap<(String, Option<String>), Instant>>,
     failures: Failures,
+    revoker: Revoker,
 }
 
 impl KnownRoles {
     pub fn new(store: &Store, hosts: &Arc<Hosts>, ports: &Arc<DirectPorts>, pauses: &Arc<Pauses>) -> Self {
         let (hosts, direct_ports, pauses) = (hosts.clone(), ports.clone(), pauses.clone());
         Self {
+            revoker: Revoker::new(store, &hosts),
             store: store.clone(),
             hosts,
             direct_ports,
@@ -72,12 +77,20 @@ impl KnownRoles {
             let branch = find::branch(tx, &project, &id)?;
             let query = "SELECT * FROM endpoint WHERE branch = ? AND is_awake AND NOT is_read_only";
             let is_due = passwords::is_due(tx, &branch.id)?;
-            Ok((Endpoint::one(tx, query, [&branch.id])?, is_due, passwords::knows_all(tx, &branch.id)?, branch))
+            let revoked = (revocations::is_pending(tx, &branch.id)?, revocations::last_applied(tx, branch.timeline)?);
+            Ok((
+                Endpoint::one(tx, query, [&branch.id])?,
+                is_due,
+                revoked,
+                passwords::knows_all(tx, &branch.id)?,
+                branch,
+            ))
         });
-        let (awake, is_due, knows_all, branch) = found.await?;
+        let (awake, is_due, (has_revocations, applied), knows_all, branch) = found.await?;
         // A compute that has not been given the known passwords yet is not asked: its answer would have the catalog
         // forget them. Whoever starts a compute gives them; a door starts by itself, so it gets them here.
         let catalog = match awake {
+            Some(endpoint) if !is_due && has_revocations => self.revoker.apply(&branch.id, &endpoint.id).await,
             Some(endpoint) if !is_due => self.hosts.catalog_with(&endpoint.id, role).await.map(Some),
             Some(door) if self.hosts.is_door(&door.id) => self.give_passwords(&branch.id, &door.id).await,
             _ => Ok(None),
@@ -91,7 +104,9 @@ impl KnownRoles {
         if let Ok(Some(catalog)) = catalog {
             let (asked, role) = (branch.clone(), role.map(str::to_owned));
             let entered = self.store.with_copy_if(knows_all, move |tx| {
-                match find::branch(tx, &asked.project, &asked.id)?.timeline == asked.timeline {
+                // Likewise, it may predate a revocation that another request has applied.
+                let is_current = has_revocations || revocations::last_applied(tx, asked.timeline)? == applied;
+                match is_current && find::branch(tx, &asked.project, &asked.id)?.timeline == asked.timeline {
                     true => roles::enter_only(tx, &asked.id, &catalog, role.as_deref(), Timestamp::now()),
                     false => Ok(()),
                 }
@@ -147,6 +162,11 @@ impl KnownRoles {
             return Ok(());
         };
         refreshed.map(drop)
+    }
+
+    /// Has [`Self::failures`] report and retry a branch.
+    pub fn record_failure(&self, branch: &str, reason: &str) {
+        self.failures.record(branch, reason);
     }
 
     /// Why the last refresh of a branch failed, if it did.
@@ -210,10 +230,10 @@ impl KnownRoles {
     pub async fn settle_passwords(&self, project: &str, branch: &str) -> Result<(), Problem> {
         if find::has_direct_ports(&self.store, project).await? {
             self.direct_ports.publish().await?;
-            let id = branch.to_owned();
+            let (id, of) = (branch.to_owned(), project.to_owned());
             let door = self.store.with(move |tx| {
                 let query = "SELECT * FROM endpoint WHERE branch = ? AND NOT (is_read_only OR is_awake OR is_off)";
-                let has_passwords = !passwords::surviving(tx, &id)?.is_empty();
+                let has_passwords = !passwords::surviving(tx, &id)?.is_empty() || revocations::exists(tx, &of, None)?;
                 Ok(Endpoint::one(tx, query, [&id])?.filter(|_| has_passwords))
             });
             let door = door.await?;
@@ -251,8 +271,13 @@ impl KnownRoles {
     }
 
     /// Gives a compute that has just started the passwords that are known, if its branch was restored since the last
-    /// one. Returns what it has then.
+    /// one, and applies pending revocations. Returns what it has then.
     pub async fn give_passwords(&self, branch: &str, endpoint: &str) -> Result<Option<Catalog>, Problem> {
+        let restored = self.restore_passwords(branch, endpoint).await?;
+        Ok(self.revoker.apply(branch, endpoint).await?.or(restored))
+    }
+
+    async fn restore_passwords(&self, branch: &str, endpoint: &str) -> Result<Option<Catalog>, Problem> {
         let (id, is_door) = (branch.to_owned(), self.hosts.is_door(endpoint));
         let Some(mut known) = self.store.with(move |tx| passwords::due(tx, &id)).await? else {
             return Ok(None);

@@ -1,5 +1,6 @@
 //! Changes of roles and databases. PostgreSQL makes them, and the catalog enters what it has afterwards.
 
+mod all_branches;
 pub mod known_roles;
 pub mod own_passwords;
 

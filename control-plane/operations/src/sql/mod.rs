@@ -7,6 +7,7 @@
 
 mod answer;
 mod csv;
+pub(crate) mod key_expiry;
 mod session;
 mod target;
 mod upload;
@@ -73,8 +74,9 @@ impl Sessions {
         }
     }
 
-    /// Closes the sessions that a revoked key has opened or used, and cancels their statements.
+    /// Closes the sessions that a revoked or expired key has opened or used, and stops its temporary computes.
     pub fn close_all_of(&self, key: i64) {
+        self.targets.point_in_time.temporary.end_all_of(key);
         self.open.lock().extract_if(|_, session| session.was_used_by(key)).for_each(|(_, session)| session.close());
     }
 

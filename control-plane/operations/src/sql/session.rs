@@ -137,7 +137,7 @@ impl Session {
         self.version.lock().clone()
     }
 
-    pub(super) fn was_used_by(&self, key: i64) -> bool {
+    pub fn was_used_by(&self, key: i64) -> bool {
         self.keys.lock().contains(&key)
     }
 

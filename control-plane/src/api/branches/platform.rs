@@ -28,6 +28,7 @@ use tokio::time::timeout;
 
 use crate::{
     api::{Ids, QueryParams, Routes, Server, deleted::manner, run_to_completion, view},
+    audit,
     request::JsonBody,
 };
 
@@ -129,6 +130,7 @@ async fn reach_branch(
         Ok((database, role, Endpoint::one(tx, query, [&compute])?.is_some()))
     });
     let (database, role, is_off) = found.await?;
+    audit::note_object("role", &role.name);
     let connection = view::connection_as(&parts, (&branch.project, &endpoint), (&role, &database.name), pooled)?;
     Ok(Json(Reached {
         branch: branch.name,

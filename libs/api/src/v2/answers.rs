@@ -121,10 +121,16 @@ answers! {
     ListedKey {
         id: i64, name: String, created_at: Timestamp, created_by: KeyOwner, last_used_at: Option<Timestamp>, last_used_from_addr: String,
         right: Right, projects: Option<Vec<String>>,
+        expires_at: Option<Timestamp>,
+        #[serde(default)]
+        own_branches: bool,
     }
     /// A key that was made: it is shown this once.
     NewKey {
         id: i64, key: String, name: String, created_at: Timestamp, created_by: String, right: Right, projects: Option<Vec<String>>,
+        expires_at: Option<Timestamp>,
+        #[serde(default)]
+        own_branches: bool,
     }
     /// A key that opens nothing any more.
     RevokedKey {

@@ -12,7 +12,7 @@ use std::{
 
 use axum::{
     Router,
-    extract::Request,
+    extract::{ConnectInfo, Request},
     middleware::{Next, from_fn},
     response::Response,
 };
@@ -102,6 +102,7 @@ async fn refuse_plaintext(request: axum::extract::Request, next: Next) -> Result
 }
 
 async fn answer(stream: TcpStream, router: Router, shutdown: Shutdown) {
+    let peer = stream.peer_addr().ok();
     let accepted = tokio::select! {
         biased;
         accepted = ogel_tls::accept(stream) => accepted,
@@ -117,7 +118,10 @@ async fn answer(stream: TcpStream, router: Router, shutdown: Shutdown) {
         ogel_tls::Stream::Tls(tls) => Either::Right(tls),
     };
     let (routes, under_way) = (TowerToHyperService::new(router), UnderWay::default());
-    let service = hyper::service::service_fn(|request: Request<Incoming>| {
+    let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
+        if let Some(peer) = peer {
+            request.extensions_mut().insert(ConnectInfo(peer));
+        }
         let (answer, request) = (routes.call(request), under_way.one());
         async move {
             let answer = answer.await;

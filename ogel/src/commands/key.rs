@@ -1,0 +1,183 @@
+//! `ogel key`: API keys.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::Subcommand;
+use jiff::Timestamp;
+use ogel_api::v2::{CreateApiKey, KeyScope, Right};
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::{branch_policy::Expiration, print, text::shown};
+use crate::{errors::Code, layout::Layout, names::instead, platform::Api};
+
+/// Options of `ogel key`.
+#[derive(clap::Args)]
+pub struct Args {
+    #[command(subcommand)]
+    verb: KeyVerb,
+}
+
+#[derive(Subcommand)]
+enum KeyVerb {
+    /// Create an API key and print it; the key cannot be displayed again
+    Create {
+        /// Name of the key
+        name: String,
+        /// Restrict the key to the requests that compute hosts or proxies send [default: a key for API clients]
+        #[arg(long = "for", value_name = "WHOM")]
+        scope: Option<Holder>,
+        /// Permission level; each level includes the preceding ones
+        #[arg(
+            long = "permission",
+            alias = "right",
+            value_name = "LEVEL",
+            default_value = "all",
+            default_value_if("own_branches", "true", "branches"),
+            conflicts_with = "scope"
+        )]
+        right: KeyRight,
+        /// Projects that the key can access, by name or ID [default: all current and future projects]
+        #[arg(long = "project", short, value_name = "PROJECT,…", value_delimiter = ',', conflicts_with = "scope")]
+        projects: Vec<String>,
+        /// Limit the key to the branches that it creates from the default branch; implies --permission branches
+        #[arg(long, conflicts_with = "scope")]
+        own_branches: bool,
+        /// Make the key expire after a duration (8h, 30d) or at a time (2027-12-31T00:00Z) [default: never]
+        #[arg(long, value_name = "DURATION|TIME", value_parser = Expiration::parse, conflicts_with = "scope")]
+        expires: Option<Expiration>,
+    },
+    /// List API keys with their IDs and permissions
+    #[command(visible_alias = "ls")]
+    List,
+    /// Revoke an API key
+    Revoke {
+        /// Name or ID of the key
+        key: String,
+    },
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Holder {
+    Hosts,
+    Proxies,
+}
+
+impl Holder {
+    fn scope(self) -> KeyScope {
+        match self {
+            Self::Hosts => KeyScope::Hosts,
+            Self::Proxies => KeyScope::Proxies,
+        }
+    }
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum KeyRight {
+    /// Read everything except passwords, and run SQL on a temporary copy of a branch
+    Read,
+    /// Create branches and snapshots; reset and delete branches that are neither protected nor the default
+    Branches,
+    /// Read passwords, and change data, roles, computes and settings
+    Write,
+    /// Delete projects, delete permanently and set limits; a key for all projects can also manage keys and hosts, and
+    /// read the audit log
+    All,
+}
+
+impl KeyRight {
+    fn right(self) -> Right {
+        match self {
+            Self::Read => Right::Read,
+            Self::Branches => Right::Branches,
+            Self::Write => Right::Write,
+            Self::All => Right::All,
+        }
+    }
+}
+
+async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Value> {
+    for named in wanted.projects.iter_mut().flatten() {
+        *named = shown(&api.project(named).await?, "id");
+    }
+    let made = api.ask(Method::POST, "/api_keys", Some(&json!(wanted))).await?;
+    // An older control plane ignores the fields that it does not know.
+    if made["right"].is_null() && (wanted.right != Right::All || wanted.projects.is_some())
+        || made["own_branches"].is_null() && (wanted.own_branches || wanted.expires_at.is_some())
+    {
+        api.ask(Method::DELETE, &format!("/api_keys/{}", shown(&made, "id")), None).await?;
+        bail!(
+            "could not create the key: the control plane is too old to support limited keys; hint: update the \
+             control plane and repeat the command"
+        );
+    }
+    Ok(made)
+}
+
+/// What a key is limited to, for its line in the list.
+fn limits(key: &Value) -> String {
+    let right = if key["own_branches"] == true { "own branches" } else { key["right"].as_str().unwrap_or("all") };
+    match key["projects"].as_array() {
+        Some(ids) => format!("  ({right} in {})", ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")),
+        None if right != "all" => format!("  ({right})"),
+        None => String::new(),
+    }
+}
+
+fn expiration(key: &Value) -> String {
+    let Ok(at) = shown(key, "expires_at").parse::<Timestamp>() else { return String::new() };
+    format!("  {} at {at:.0}", if at > Timestamp::now() { "expires" } else { "expired" })
+}
+
+/// The number of a key that is named, or called by its number.
+fn key_id(keys: &Value, named: &str) -> anyhow::Result<String> {
+    let all = || keys.as_array().into_iter().flatten();
+    let mut found = all().filter(|key| key["name"] == named).map(|key| shown(key, "id"));
+    match (found.next(), found.next()) {
+        (Some(id), None) => Ok(id),
+        (Some(_), Some(_)) => {
+            bail!("several keys are named {named:?}; hint: specify the ID that `ogel key list` shows")
+        }
+        // The control plane knows whether there is one.
+        (None, _) if named.parse::<u64>().is_ok() => Ok(named.to_owned()),
+        (None, _) => {
+            let names = all().filter_map(|key| key["name"].as_str());
+            bail!(Code::NotFound.error(format!("there is no key {named:?}{}", instead(named, names, "ogel key list"))))
+        }
+    }
+}
+
+/// Carries out `ogel key`.
+pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    let api = Api::open(layout).await?;
+    match &args.verb {
+        KeyVerb::Create { name, scope, right, projects, own_branches, expires } => {
+            let wanted = CreateApiKey {
+                key_name: name.clone(),
+                scope: scope.map_or(KeyScope::All, Holder::scope),
+                right: right.right(),
+                projects: Some(projects.clone()).filter(|named| !named.is_empty()),
+                expires_at: expires.and_then(|expiration| expiration.0),
+                own_branches: *own_branches,
+            };
+            let made = create_key(&api, wanted).await?;
+            print(json, &made, |key| shown(key, "key"));
+        }
+        KeyVerb::List => {
+            let keys = api.get("/api_keys").await?;
+            print(json, &keys, |keys| {
+                let row = |key: &Value| {
+                    format!("{:>4}  {}{}{}", shown(key, "id"), shown(key, "name"), limits(key), expiration(key))
+                };
+                keys.as_array().into_iter().flatten().map(row).collect::<Vec<_>>().join("\n")
+            });
+        }
+        KeyVerb::Revoke { key } => {
+            let id = key_id(&api.get("/api_keys").await?, key)?;
+            let revoked = api.ask(Method::DELETE, &format!("/api_keys/{id}"), None).await?;
+            print(json, &revoked, |key| format!("revoked key {id} ({})", shown(key, "name")));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
