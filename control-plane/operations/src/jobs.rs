@@ -14,7 +14,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Parts, imports::resume::ResumeImports, masked::schedule::MaskingSchedule,
-    restore_tests::schedule::RestoreTestSchedule, series::collect::CollectSeries,
+    restore_tests::schedule::RestoreTestSchedule, series::collect::CollectSeries, sql::key_expiry::KeyExpiry,
     upgrades::completion::CompleteUpgrades,
 };
 
@@ -35,5 +35,6 @@ pub fn spawn(
         runner.spawn(every(SECOND), MaskingSchedule(parts.masked.clone()));
     }
     runner.spawn(every(SECOND), CollectSeries::new(parts));
+    runner.spawn(every(SECOND), KeyExpiry { store: parts.store.clone(), sessions: parts.sql.clone() });
     jobs::spawn(parts, platform, settled, &runner, poller)
 }
