@@ -10,3 +10,11 @@ setup() {
 }
 add() { echo "$1" | maintenance edit "Page $1"; }
 list() { maintenance dumpBackup --current --quiet; }
+masks="user.user_name=scramble user.user_email=email user.user_password=scramble actor.actor_name=scramble
+	logging.log_title=scramble recentchanges.rc_title=scramble comment.comment_text=text text.old_text=text
+	text.textvector=null objectcache job l10n_cache searchindex"
+personal() {
+	maintenance createAndPromote Markernamex9 another-long-password
+	maintenance resetUserEmail --no-reset-password Markernamex9 markeraddressx9@example.org
+	echo markermessagex9 | maintenance edit --user Markernamex9 --summary markermessagex9 Diary
+}

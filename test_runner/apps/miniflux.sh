@@ -9,3 +9,9 @@ categories() {
 }
 add() { categories -d "{\"title\": \"$1\"}"; }
 list() { categories; }
+masks="users.username=email users.password=scramble categories.title=scramble"
+personal() {
+	add "markernamex9 markermessagex9"
+	curl -fsS -u admin:test-password -d '{"username": "markeraddressx9@example.org", "password": "test-password"}' \
+		"http://$LISTEN_ADDR/v1/users"
+}

@@ -8,3 +8,12 @@ admin() {
 }
 add() { admin milestone add "$1"; }
 list() { admin milestone list; }
+masks="session.sid=scramble session_attribute.sid=scramble session_attribute.value=scramble ticket.reporter=email
+	ticket.summary=text ticket.description=text"
+personal() {
+	admin session add markerloginx9 markernamex9 markeraddressx9@example.org
+	python3 -c 'from trac.env import Environment; from trac.ticket import Ticket
+ticket = Ticket(Environment("/srv/trac"))
+ticket.populate({"reporter": "markeraddressx9@example.org", "summary": "markernamex9", "description": "markermessagex9"})
+ticket.insert()'
+}
