@@ -25,7 +25,9 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
 #include "access/xlog.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_control.h"
 #include "common/hmac.h"
 #include "common/scram-common.h"
@@ -47,6 +49,8 @@
 #include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
+#include "utils/syscache.h"
+#include "utils/timestamp.h"
 
 #define SIGNATURE_LENGTH	(2 * PG_SHA256_DIGEST_LENGTH)
 /* Role, a dot, and one digit */
@@ -173,6 +177,28 @@ session_ask_for_secret(Port *port, const char *ticket)
 }
 
 /*
+ * A removed role that could not be dropped is NOLOGIN and VALID UNTIL 'epoch'
+ * (compute/http/src/acting_roles.rs).  Its idle clients have no process to
+ * terminate, so their tickets must stop working.
+ */
+static bool
+is_disabled(Oid role)
+{
+	HeapTuple	tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
+	Datum		until;
+	bool		is_null;
+	bool		disabled;
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	until = SysCacheGetAttr(AUTHOID, tuple, Anum_pg_authid_rolvaliduntil, &is_null);
+	disabled = !((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin &&
+		!is_null && DatumGetTimestampTz(until) == SetEpochTimestamp();
+	ReleaseSysCache(tuple);
+	return disabled;
+}
+
+/*
  * The session becomes that of the ticket's role, whatever that is called by
  * now.  Nobody becomes superuser by a ticket that was given to less.
  */
@@ -186,6 +212,8 @@ admit(Port *port)
 		refuse(port, "The session ticket does not identify a role.");
 	if (superuser_arg(role) && !was_superuser)
 		refuse(port, "The role was not a superuser when the session ticket was issued.");
+	if (is_disabled(role))
+		refuse(port, "The role of the session ticket was removed.");
 	admitted_role = role;
 	/* What SYSTEM_USER says, as after the login before */
 	MyClientConnectionInfo.authn_id = MemoryContextStrdup(TopMemoryContext, port->user_name);
