@@ -4,7 +4,7 @@ import { useId, useState } from "preact/hooks";
 import { useGet } from "./data";
 import { Dialog } from "./parts/dialog";
 import { go } from "./router";
-import { type Route, routes } from "./routes";
+import { isPermitted, type Route, routes } from "./routes";
 import type { Project } from "./types";
 
 const OF_PROJECT = "/projects/:project";
@@ -49,6 +49,7 @@ function Choice({ project, linkTo, route }: GoToProps) {
   const screen = route?.path.startsWith(OF_PROJECT) ? route.path.slice(OF_PROJECT.length) : "";
   const projects = found.filter((one) => one.id !== project).map((one): Target => ({ name: one.name, about: "project", href: `/projects/${encodeURIComponent(one.id)}${screen}` }));
   const screens = routes
+    .filter(isPermitted)
     .filter((one) => wanted !== "" && one.name.toLowerCase().includes(wanted) && (project || !one.path.startsWith(OF_PROJECT)))
     .map((one): Target => ({ name: one.name, about: one.path.startsWith(OF_PROJECT) ? "here" : "all projects", href: linkTo(one) }));
   const targets = [...screens.reverse(), ...projects];

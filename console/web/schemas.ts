@@ -34,6 +34,33 @@ export interface components {
             warnings: string[];
             xid?: number;
         };
+        AuditEntry: {
+            action: string;
+            address?: string;
+            at: string;
+            count: number;
+            details: {
+                [key: string]: string;
+            };
+            id: number;
+            key?: string;
+            key_id?: number;
+            last_at: string;
+            ms: number;
+            object: {
+                [key: string]: string;
+            };
+            outcome: components["schemas"]["AuditOutcome"];
+            project?: string;
+            status?: number;
+            via?: string;
+        };
+        AuditLog: {
+            entries: components["schemas"]["AuditEntry"][];
+            next?: string;
+            retention_s: number;
+        };
+        AuditOutcome: "succeeded" | "refused" | "failed" | "unknown";
         BareNames: "default" | "single";
         BegunStep: {
             ms?: number;
@@ -113,9 +140,17 @@ export interface components {
             connection_parameters: components["schemas"]["ConnectionParameters"];
             connection_uri: string;
         };
+        ConsoleKey: {
+            expires_at?: string;
+            name: string;
+            own_branches: boolean;
+            projects?: string[];
+            right: components["schemas"]["Right"];
+        };
         ConsoleSession: {
             commit?: string;
             is_logged_in: boolean;
+            key?: components["schemas"]["ConsoleKey"];
             needs_login: boolean;
             version: string;
         };
@@ -299,10 +334,12 @@ export interface components {
         "GET /api/v2/api_keys": {
             created_at: string;
             created_by: components["schemas"]["KeyOwner"];
+            expires_at?: string;
             id: number;
             last_used_at?: string;
             last_used_from_addr: string;
             name: string;
+            own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
         }[];
@@ -479,6 +516,7 @@ export interface components {
             ms: number;
             project: string;
             project_name?: string;
+            request?: components["schemas"]["AuditEntry"];
         };
         Lsn: string;
         Mark: {
@@ -494,9 +532,11 @@ export interface components {
         NewKey: {
             created_at: string;
             created_by: string;
+            expires_at?: string;
             id: number;
             key: string;
             name: string;
+            own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
         };

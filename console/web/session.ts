@@ -20,6 +20,8 @@ export async function loadSession(): Promise<void> {
 
 export async function logIn(key: string): Promise<Problem | undefined> {
   const { problem } = await post(PATH, { key });
+  // The previous login may have expired, and had other permissions.
+  forgetAll();
   if (!problem) await loadSession();
   return problem ?? sessionProblem.value;
 }

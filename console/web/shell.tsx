@@ -3,13 +3,15 @@ import { signal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
 import { url } from "./api";
 import { useGet } from "./data";
+import { KeySummary } from "./key-summary";
 import { Empty } from "./parts/empty";
 import { GoTo, openGoTo } from "./go-to";
 import type { Params } from "./params";
 import { Icon } from "./parts/icon";
 import { toast } from "./parts/toast";
+import { Permitted } from "./permitted";
 import { match, place } from "./router";
-import { type Route, routes } from "./routes";
+import { isPermitted, type Route, routes } from "./routes";
 import { Lazy } from "./screen";
 import { Selector, useSelection } from "./selector";
 import { logOut, session } from "./session";
@@ -69,7 +71,13 @@ export function Shell() {
       <GoTo project={project} linkTo={selection.linkTo} route={found?.route} />
       <main class="shell-main" id="main" ref={main} tabIndex={-1}>
         {project && <Selector projectName={name} selection={found?.route.scope && selection} />}
-        {found ? <Lazy key={found.route.path + project} {...found.route} params={found.params} /> : <Missing />}
+        {found ? (
+          <Permitted route={found.route} project={found.params.project}>
+            <Lazy key={found.route.path + project} {...found.route} params={found.params} />
+          </Permitted>
+        ) : (
+          <Missing />
+        )}
       </main>
     </div>
   );
@@ -84,8 +92,8 @@ function Menu({ route, project, linkTo }: { route?: Route; project?: string; lin
     </li>
   );
   const isPlain = ({ path }: Route) => !path.replace(OF_PROJECT, "").includes(":");
-  const ofProject = routes.filter((one) => one.path.startsWith(OF_PROJECT) && isPlain(one));
-  const ofAll = routes.filter((one) => !one.path.startsWith(OF_PROJECT) && isPlain(one));
+  const ofProject = routes.filter((one) => one.path.startsWith(OF_PROJECT) && isPlain(one) && isPermitted(one));
+  const ofAll = routes.filter((one) => !one.path.startsWith(OF_PROJECT) && isPlain(one) && isPermitted(one));
   return (
     <nav aria-label="Screens">
       {project ? (
@@ -123,6 +131,7 @@ function Foot() {
   };
   return (
     <footer class="shell-foot">
+      <KeySummary />
       <div class="shell-themes" role="group" aria-label="Theme">
         {THEMES.map(({ value, name, icon }) => (
           <button key={value} aria-pressed={theme.value === value} aria-label={name} title={name} onClick={() => (theme.value = value)}>

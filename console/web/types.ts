@@ -29,6 +29,8 @@ export type Snapshot = Schemas["Snapshot"];
 
 export type AllDeleted = Schemas["AllDeleted"];
 export type ApplyReport = Schemas["ApplyReport"];
+export type AuditEntry = Schemas["AuditEntry"];
+export type AuditLog = Schemas["AuditLog"];
 export type BranchEndpoint = Schemas["EndpointCard"];
 export type Budget = Schemas["Budget"];
 export type CommittedTransaction = Schemas["CommittedTransaction"];

@@ -1,10 +1,16 @@
 import { url } from "../api";
 import { useGet } from "../data";
+import { mayRead } from "../permissions";
 import type { StoredBranch } from "../types";
 
-/** The request for a project's branches, and its result with the default branch first. */
+/** The request for a project's branches, and those that the key may read, with the default branch first. */
 export function useBranches(project: string | undefined, everyS = 15) {
   const path = project ? url`/ogel/v1/projects/${project}/branches` : undefined;
   const got = useGet<{ branches: StoredBranch[] }>(path, everyS);
-  return { got, branches: (got.value?.branches ?? []).toSorted((a, b) => Number(b.is_default) - Number(a.is_default)) };
+  return {
+    got,
+    branches: (got.value?.branches ?? [])
+      .filter(mayRead)
+      .toSorted((a, b) => Number(b.is_default) - Number(a.is_default)),
+  };
 }

@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { consequence, post, remove, url } from "../api";
 import { refresh, useGet } from "../data";
+import { may, onlyIf } from "../permissions";
 import type { AllDeleted, Deleted, Undeleted } from "../types";
 import { Bytes } from "./amounts";
 import { Confirm } from "./dialog";
@@ -50,13 +51,15 @@ async function undelete({ project, id, name }: Deleted): Promise<void> {
   else toast(value.was ? `${name} was undeleted as ${value.name}, because its name is in use` : `${name} was undeleted`);
 }
 
+const TO_UNDELETE = { project: "all", snapshot: "write", branch: "branches" } as const;
+
 function columns(purge: (one: Deleted) => void): Column<Deleted>[] {
   const actions = (one: Deleted) => (
     <RowActions>
-      <button class="button quiet" aria-label={`Undelete ${one.kind} ${one.name}`} onClick={() => void undelete(one)}>
+      <button class="button quiet" aria-label={`Undelete ${one.kind} ${one.name}`} onClick={() => void undelete(one)} {...onlyIf(may(TO_UNDELETE[one.kind]))}>
         Undelete
       </button>
-      <button class="button quiet" aria-label={`Delete permanently: ${one.kind} ${one.name}`} onClick={() => purge(one)}>
+      <button class="button quiet" aria-label={`Delete permanently: ${one.kind} ${one.name}`} onClick={() => purge(one)} {...onlyIf(may("all"))}>
         Delete permanently
       </button>
     </RowActions>

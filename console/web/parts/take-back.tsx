@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { url } from "../api";
+import { may, onlyIf } from "../permissions";
 import type { SessionWanted } from "../sql";
 import { ApplyDialog } from "./apply-dialog";
 import type { Mark } from "./mark";
@@ -31,7 +32,7 @@ export function TakeBack({ project, place, mark, done, disabled }: TakeBackProps
   const restore = url`/projects/${project}/restore?branch=${place.branch}&at=${new Date(mark.at).toISOString()}`;
   return (
     <>
-      <button type="button" class="button" disabled={disabled} title="Undoes this transaction" onClick={() => setIsAsked(true)}>
+      <button type="button" class="button" disabled={disabled} title="Undoes this transaction" onClick={() => setIsAsked(true)} {...onlyIf(may("write"))}>
         Revert
       </button>
       {isAsked && (
@@ -66,7 +67,7 @@ export function TakenBack({ project, taken: { place, xid, isReverted }, change }
       <p role="status">
         {isReverted ? "Reverted" : "Applied again"} by transaction {xid}.
       </p>
-      <button type="button" class="button" onClick={() => setIsAsked(true)}>
+      <button type="button" class="button" onClick={() => setIsAsked(true)} {...onlyIf(may("write"))}>
         {isReverted ? "Undo the revert" : "Revert"}
       </button>
       {isAsked && (

@@ -9,6 +9,7 @@ import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
 import { Icon } from "../parts/icon";
 import { Search } from "../parts/search";
+import { may, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { StoredBranch, Why } from "../types";
 import { CreateBranch } from "./branches/create";
@@ -35,7 +36,7 @@ export default function Branches({ project }: Params) {
           {branches.length > 0 && <Summary branches={branches} />}
         </div>
         {branches.length > 0 && (
-          <button class="button primary" onClick={() => setIsCreating(true)}>
+          <button class="button primary" onClick={() => setIsCreating(true)} {...onlyIf(may("branches"))}>
             <Icon name="plus" /> Create branch
           </button>
         )}

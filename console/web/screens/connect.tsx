@@ -10,6 +10,7 @@ import { useIsLocal } from "../parts/local";
 import { OnBranch } from "../parts/on-branch";
 import { Segments } from "../parts/segments";
 import { toast } from "../parts/toast";
+import { may, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { Database, Role, StoredBranch } from "../types";
 import { Snippets } from "./connect/snippets";
@@ -102,7 +103,7 @@ function AsRole({ project, branch, database, role }: AsRoleProps) {
     refresh(url`/api/v2/projects/${project}/connection_uri`);
   };
   const renew = (
-    <button class="button" onClick={() => setIsResetting(true)}>
+    <button class="button" onClick={() => setIsResetting(true)} {...onlyIf(may("write"))}>
       Set new password
     </button>
   );

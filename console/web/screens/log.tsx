@@ -27,7 +27,7 @@ export default function Log({ project: id }: Params) {
       <header class="head">
         <div>
           <h1>Operations</h1>
-          <p class="muted">This is not an audit log: it omits API keys, protection, quotas, password reads and undos.</p>
+          <p class="muted">Completed operations, including automatic ones. The audit log lists the requests of each key.</p>
         </div>
         {!id && <Filter project={filter} />}
       </header>

@@ -12,6 +12,7 @@ import { AwakeWeek } from "../parts/sparkline";
 import { Badge, StateBadge, settingsOf } from "../parts/state";
 import { type Column, Table } from "../parts/table";
 import { Ago } from "../parts/time";
+import { mayCreateProjects, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { OverviewPage, OverviewProject } from "../types";
 import { CreateProject } from "./projects/create";
@@ -85,7 +86,7 @@ export default function Projects() {
   const got = useAnswer<OverviewPage>("/ogel/v1/overview", loadAll, count > PAGE ? 120 : 15);
   if (got.value && got.value.projects.length !== count) setCount(got.value.projects.length);
   const create = (
-    <button class="button primary" onClick={() => setIsCreating(true)}>
+    <button class="button primary" onClick={() => setIsCreating(true)} {...onlyIf(mayCreateProjects())}>
       <Icon name="plus" /> Create project
     </button>
   );

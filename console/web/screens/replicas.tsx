@@ -11,6 +11,7 @@ import { RowActions } from "../parts/row-actions";
 import { StateBadge } from "../parts/state";
 import { type Column, Table } from "../parts/table";
 import { duration } from "../parts/time";
+import { may, onlyIf } from "../permissions";
 import type { Replica } from "../types";
 import { Connect, Create, Delete } from "./replicas/dialogs";
 
@@ -26,7 +27,7 @@ export default function Replicas({ project }: Params) {
     <div class="stack">
       <div class="head">
         <h1>Replicas</h1>
-        <button class="button primary" onClick={() => setOpen({ deed: "create" })}>
+        <button class="button primary" onClick={() => setOpen({ deed: "create" })} {...onlyIf(may("write"))}>
           <Icon name="plus" /> Create replica
         </button>
       </div>
@@ -74,10 +75,10 @@ function columns(open: (wanted: Open) => void): Column<Replica>[] {
       isNumber: true,
       cell: ({ id }) => (
         <RowActions>
-          <button class="button quiet" aria-label={`Connect to replica ${id}`} onClick={() => open({ deed: "connect", id })}>
+          <button class="button quiet" aria-label={`Connect to replica ${id}`} onClick={() => open({ deed: "connect", id })} {...onlyIf(may("write"))}>
             Connect
           </button>
-          <button class="button quiet" aria-label={`Delete replica ${id}`} onClick={() => open({ deed: "delete", id })}>
+          <button class="button quiet" aria-label={`Delete replica ${id}`} onClick={() => open({ deed: "delete", id })} {...onlyIf(may("write"))}>
             Delete
           </button>
         </RowActions>

@@ -4,6 +4,7 @@ import type { Params } from "../params";
 import { Loaded } from "../parts/failure";
 import { isLocal } from "../parts/local";
 import { OnBranch } from "../parts/on-branch";
+import { may, onlyIf } from "../permissions";
 import type { Endpoint, Limits, Project, StoredBranch } from "../types";
 import { Budget } from "./settings/budget";
 import { Delete } from "./settings/delete";
@@ -24,15 +25,15 @@ export default function Settings({ project: id }: Params) {
   return (
     <Loaded got={project} what="The project" isScreen>
       {({ project }) => (
-        <div class="settings">
+        <fieldset class="settings" {...onlyIf(may("write"))}>
           <h1>Settings</h1>
           {isLocal(project) ? <FixedName /> : <Name project={project} />}
           <Loaded got={limits} what="The limits">
             {(limits) => (
-              <>
+              <fieldset class="settings-limits" {...onlyIf(may("all"))}>
                 <Budget project={id} limits={limits} isLocal={isLocal(project)} />
                 <Access project={id} limits={limits} isLocal={isLocal(project)} />
-              </>
+              </fieldset>
             )}
           </Loaded>
           <Publishing project={project} />
@@ -52,7 +53,7 @@ export default function Settings({ project: id }: Params) {
             )}
           </OnBranch>
           {isLocal(project) ? <FixedDelete /> : <Delete project={project} />}
-        </div>
+        </fieldset>
       )}
     </Loaded>
   );

@@ -19,14 +19,16 @@ export default function Sql({ project }: Params) {
   const tabs = tabsOf(project).value;
   const wanted = place.value.query.get("tab");
   const shown = tabs.find((tab) => tab.id === wanted) ?? tabs.at(-1);
-  const branch = place.value.query.get("branch");
   const { got, branches } = useBranches(project, 0);
+  const defaultBranch = branches.find((one) => one.is_default)?.id;
+  // A tab without a branch uses the default one, which some keys cannot.
+  const branch = place.value.query.get("branch") ?? (defaultBranch || shown?.branch ? undefined : branches[0]?.id);
   const hasResponse = Boolean(got.value ?? got.problem);
   useEffect(() => {
     if (!branch && !shown) addTab(project);
     if (!branch || !hasResponse) return;
     // Following a link must not point an existing tab's statements at another branch.
-    const tab = tabs.findLast((one) => (one.branch ?? branches[0]?.id) === branch) ?? addTab(project, "", { branch });
+    const tab = tabs.findLast((one) => (one.branch ?? defaultBranch) === branch) ?? addTab(project, "", { branch });
     go(addressWith({ branch: undefined, tab: tab.id }), { replace: true });
   }, [shown, branch, hasResponse]);
   if (!shown || branch) return null;

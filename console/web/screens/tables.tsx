@@ -13,6 +13,7 @@ import { PasswordPrompt } from "../parts/password";
 import { Search } from "../parts/search";
 import { Badge } from "../parts/state";
 import { type Column, Table } from "../parts/table";
+import { may, mayWriteData, onlyIf } from "../permissions";
 import { go, place, setQuery } from "../router";
 import { addTab } from "./sql/tabs";
 import { Import } from "./tables/import/dialog";
@@ -93,10 +94,10 @@ function List({ project, database, isWaking }: ListProps) {
   const [isImporting, setIsImporting] = useState(false);
   const create = (
     <span class="row">
-      <button class="button" onClick={write}>
+      <button class="button" onClick={write} {...onlyIf(mayWriteData())}>
         <Icon name="plus" /> Create table
       </button>
-      <button class="button" onClick={() => setIsImporting(true)}>
+      <button class="button" onClick={() => setIsImporting(true)} {...onlyIf(may("write"))}>
         Import
       </button>
     </span>

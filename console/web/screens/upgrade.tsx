@@ -7,6 +7,7 @@ import { Failure, Loaded } from "../parts/failure";
 import { Select } from "../parts/field";
 import { OnBranch } from "../parts/on-branch";
 import { clockTime } from "../parts/time";
+import { may, mayChange, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { StoredBranch, Upgrade, UpgradeList } from "../types";
 import { ConfirmUpgrade } from "./upgrade/confirm";
@@ -119,11 +120,17 @@ function Offer({ project, branch, to, own }: OfferProps) {
           class={isUpgradeNext ? "button" : "button primary"}
           disabled={isSending}
           onClick={rehearse}
+          {...onlyIf(may("branches"))}
         >
           Run trial upgrade
         </button>
         {!branch.is_protected && (
-          <button type="button" class={isUpgradeNext ? "button primary" : "button"} onClick={() => setIsAsking(true)}>
+          <button
+            type="button"
+            class={isUpgradeNext ? "button primary" : "button"}
+            onClick={() => setIsAsking(true)}
+            {...onlyIf(mayChange(branch))}
+          >
             Upgrade to {to}
           </button>
         )}

@@ -8,6 +8,7 @@ import { Select } from "../../parts/field";
 import { RowDiff } from "../../parts/row-diff";
 import { SchemaDiff } from "../../parts/schema-diff";
 import { toast } from "../../parts/toast";
+import { may, mayRead, onlyIf } from "../../permissions";
 import type { Database } from "../../types";
 import type { AboutBranch } from "./dialogs";
 
@@ -41,12 +42,16 @@ export function Compare({ project, branch, parent, close }: AboutBranch) {
             return (
               <>
                 {databases.length > 1 && <Select label="Database" value={database} options={databases.map((one) => one.name)} onChange={setChosen} />}
-                <h3>Schema</h3>
-                <SchemaDiff before={schema(parent?.id ?? "", database)} after={schema(branch.id, database)} same="Both schemas are the same." />
+                {parent && mayRead(parent) && (
+                  <>
+                    <h3>Schema</h3>
+                    <SchemaDiff before={schema(parent.id, database)} after={schema(branch.id, database)} same="Both schemas are the same." />
+                  </>
+                )}
                 <h3>Rows changed since the branch was created or last merged</h3>
                 <RowDiff key={database} place={{ project, branch: branch.id, database }} />
                 <footer>
-                  <button type="button" class="button primary" onClick={() => setMerged(database)}>
+                  <button type="button" class="button primary" onClick={() => setMerged(database)} {...onlyIf(may("write"))}>
                     Merge…
                   </button>
                 </footer>

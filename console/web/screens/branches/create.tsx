@@ -6,6 +6,7 @@ import { Field, Select } from "../../parts/field";
 import { FormDialog } from "../../parts/form-dialog";
 import { TimeField } from "../../parts/time-field";
 import { toast } from "../../parts/toast";
+import { hasOnlyOwnBranches, may } from "../../permissions";
 import { setQuery } from "../../router";
 import type { Created, StoredBranch } from "../../types";
 import { End } from "./end";
@@ -40,7 +41,7 @@ export function CreateBranch({ project, branch, branches, close }: CreateBranchP
   const time = chosen ?? earlier();
   const [lsn, setLsn] = useState("");
   const [end, setEnd] = useState<number>();
-  const [passwords, setPasswords] = useState("inherit");
+  const [passwords, setPasswords] = useState(may("write") ? "inherit" : "own");
   const create = async () => {
     const wanted = {
       name: name.trim() || undefined,
@@ -71,7 +72,7 @@ export function CreateBranch({ project, branch, branches, close }: CreateBranchP
           <input class="mono" value={lsn} onInput={(event) => setLsn(event.currentTarget.value)} placeholder="0/15E6F30" pattern="\s*[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}\s*" title="Two numbers of hexadecimal digits with a / between" required />
         </Field>
       )}
-      <Select label="Passwords" value={passwords} options={PASSWORDS} onChange={setPasswords} />
+      {!hasOnlyOwnBranches() && <Select label="Passwords" value={passwords} options={PASSWORDS} onChange={setPasswords} />}
       <End end={end} change={setEnd} />
       <p class="muted small">The branch is a copy-on-write clone with its own compute, which is suspended when idle.</p>
     </FormDialog>

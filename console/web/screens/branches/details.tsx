@@ -10,6 +10,7 @@ import { marked } from "../../parts/marked";
 import { Badge, DoesNotStart, StateSentence, settingsOf } from "../../parts/state";
 import { Clock } from "../../parts/time";
 import { toast } from "../../parts/toast";
+import { hasOnlyOwnBranches, may, mayChange, mayRead, onlyIf } from "../../permissions";
 import type { StoredBranch } from "../../types";
 import { Compare } from "./compare";
 import { CreateBranch } from "./create";
@@ -52,11 +53,21 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
     const endpoint = { branch_id: branch.id, type: "read_write" };
     return change(post(url`/api/v2/projects/${project}/endpoints`, { endpoint }, { limitMs: 120_000 }), `${branch.name} can be connected to now`);
   };
+  const permits = (dialog: keyof typeof DIALOGS) => {
+    if (dialog === "create") return may("branches");
+    return dialog === "compare" ? mayRead(branch) : mayChange(branch) && mayChange(owner ?? branch);
+  };
   const opens = (dialog: keyof typeof DIALOGS, name: ComponentChildren, kind = "") => (
-    <button class={`button ${kind}`} onClick={() => setAsked(dialog)}>
+    <button class={`button ${kind}`} onClick={() => setAsked(dialog)} {...onlyIf(permits(dialog))}>
       {name}
     </button>
   );
+  const link = (screen: string, name: string, isPermitted: boolean) =>
+    isPermitted && (
+      <a class="button" href={url`/projects/${project}/${screen}?branch=${branch.id}`}>
+        {name}
+      </a>
+    );
   const Dialog = asked && DIALOGS[asked];
   return (
     <aside class="card branches-details" aria-label="Details" onKeyDown={(event) => event.key === "Escape" && !asked && close()}>
@@ -72,28 +83,22 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
       <div class="branches-deeds">
         {owner && !owner.is_protected && opens("takeState", <span class="cut">Reset <bdi>{owner.name}</bdi> to this state</span>, "branches-whole")}
         {branch.endpoints.length > 0 ? (
-          <a class="button" href={url`/projects/${project}/connect?branch=${branch.id}`}>
-            Connect
-          </a>
+          link("connect", "Connect", may("write") || (hasOwnPasswords && mayChange(branch)))
         ) : (
-          <button class="button" onClick={addCompute}>
+          <button class="button" onClick={addCompute} {...onlyIf(may("write"))}>
             Add compute
           </button>
         )}
-        <a class="button" href={url`/projects/${project}/restore?branch=${branch.id}`}>
-          Restore
-        </a>
-        <a class="button" href={url`/projects/${project}/upgrade?branch=${branch.id}`}>
-          Upgrade
-        </a>
+        {link("restore", "Restore", mayRead(branch))}
+        {link("upgrade", "Upgrade", !hasOnlyOwnBranches())}
         {opens("create", "Branch from here")}
         {isChangeable && opens("rename", "Rename")}
-        <button class="button" onClick={protect}>
+        <button class="button" onClick={protect} {...onlyIf(may("write"))}>
           {branch.is_protected ? "Unprotect" : "Protect"}
         </button>
         {!branch.is_default && opens("expire", branch.expires_at ? "Change expiration" : "Set expiration")}
         {!branch.is_default && isLocal === false && (
-          <button class="button" onClick={makeDefault}>
+          <button class="button" onClick={makeDefault} {...onlyIf(may("write"))}>
             Make default
           </button>
         )}

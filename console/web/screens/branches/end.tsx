@@ -13,7 +13,7 @@ interface EndProps {
   change: (end: number | undefined) => void;
 }
 
-/** When a branch is deleted by itself. */
+/** When a branch or a key expires. */
 export function End({ end, change }: EndProps) {
   const days = DAYS.find((days) => end !== undefined && Math.abs(end - endIn(days)) < 60_000);
   const shown = end === undefined ? "never" : days === undefined ? "time" : String(days);

@@ -8,7 +8,7 @@ const PAGE = 200;
 const EVERY_S = 15;
 
 async function ask(project: string, after?: string): Promise<Answer<LogPage>> {
-  const query = new URLSearchParams({ limit: String(PAGE) });
+  const query = new URLSearchParams({ limit: String(PAGE), operations_only: "true" });
   if (project) query.set("project", project);
   if (after) query.set("after", after);
   return get<LogPage>(`/ogel/v1/log?${query}`);

@@ -10,9 +10,10 @@ import { Icon } from "../../parts/icon";
 import { RowActions } from "../../parts/row-actions";
 import { Secret } from "../../parts/secret";
 import { type Column, Table } from "../../parts/table";
-import { Ago } from "../../parts/time";
+import { Ago, Clock } from "../../parts/time";
 import { toast } from "../../parts/toast";
-import type { ListedKey, NewKey, OverviewPage, Right } from "../../types";
+import type { ListedKey, NewKey, OverviewPage } from "../../types";
+import { End } from "../branches/end";
 
 const PATH = "/api/v2/api_keys";
 const SCOPES = [
@@ -25,6 +26,7 @@ const RIGHTS = [
   { value: "all", name: "all: also delete projects, and delete permanently" },
   { value: "write", name: "write: passwords, data, roles and computes" },
   { value: "branches", name: "branches: create, reset and delete unprotected ones" },
+  { value: "own", name: "own branches: only those that the key creates" },
   { value: "read", name: "read: no passwords, SQL on a copy" },
 ] as const;
 
@@ -37,7 +39,8 @@ export function Keys() {
   const [revoked, revoke] = useState<ListedKey>();
   const columns: Column<ListedKey>[] = [
     { name: "Name", width: "minmax(0, 1fr)", cell: (key) => <bdi>{key.name}</bdi> },
-    { name: "Permission", width: "84px", cell: (key) => key.right ?? "all" },
+    { name: "Permission", width: "110px", cell: (key) => (key.own_branches ? "own branches" : (key.right ?? "all")) },
+    { name: "Expires", width: "140px", isWide: true, cell: Expires },
     { name: "Projects", width: "minmax(0, 1fr)", isWide: true, cell: (key) => key.projects?.join(", ") ?? "all" },
     { name: "Created", width: "100px", isNumber: true, isWide: true, cell: (key) => <Ago at={key.created_at} /> },
     { name: "Last used", width: "100px", isNumber: true, cell: (key) => (key.last_used_at ? <Ago at={key.last_used_at} /> : "never") },
@@ -94,6 +97,11 @@ export function Keys() {
   );
 }
 
+function Expires({ expires_at }: ListedKey) {
+  if (!expires_at) return "never";
+  return Date.parse(expires_at) > Date.now() ? <Clock at={expires_at} /> : "expired";
+}
+
 /** The ids of the projects that a text names; none for an empty one. */
 async function idsOf(text: string): Promise<Answer<string[] | undefined>> {
   if (text.trim() === "") return { value: undefined };
@@ -111,12 +119,15 @@ async function idsOf(text: string): Promise<Answer<string[] | undefined>> {
 function Create({ show, close }: { show: (made: NewKey) => void; close: () => void }) {
   const [name, setName] = useState("");
   const [scope, setScope] = useState<Scope>("all");
-  const [right, setRight] = useState<Right>("all");
+  const [right, setRight] = useState<(typeof RIGHTS)[number]["value"]>("all");
+  const [end, setEnd] = useState<number>();
   const [named, setNamed] = useState("");
   const run = async () => {
     const projects = await idsOf(scope === "all" ? named : "");
     if (projects.problem) return projects.problem;
-    const limits = scope === "all" ? { right, projects: projects.value } : {};
+    const level = right === "own" ? { right: "branches", own_branches: true } : { right };
+    const expires_at = end === undefined ? undefined : new Date(end).toISOString();
+    const limits = scope === "all" ? { ...level, expires_at, projects: projects.value } : {};
     const { value, problem } = await post<NewKey>(PATH, { key_name: name.trim(), scope, ...limits });
     if (problem) return problem;
     refresh(PATH);
@@ -125,16 +136,17 @@ function Create({ show, close }: { show: (made: NewKey) => void; close: () => vo
   };
   return (
     <FormDialog title="Create key" action="Create key" failure="The key was not created" run={run} close={close}>
-      <Field label="Name" hint="Identifies the key on the Operations screen.">
+      <Field label="Name" hint="Identifies the key in the audit log.">
         <input value={name} onInput={(event) => setName(event.currentTarget.value)} autocomplete="off" spellcheck={false} required autofocus />
       </Field>
       <Select label="Purpose" value={scope} options={SCOPES} onChange={setScope} />
       {scope === "all" && (
         <>
           <Select label="Permission" value={right} options={RIGHTS} onChange={setRight} />
-          <Field label="Projects" hint="Separated by commas; empty for all. A restricted key cannot log in to the console.">
+          <Field label="Projects" hint="Separated by commas; empty for all.">
             <input value={named} onInput={(event) => setNamed(event.currentTarget.value)} autocomplete="off" spellcheck={false} />
           </Field>
+          <End end={end} change={setEnd} />
         </>
       )}
     </FormDialog>

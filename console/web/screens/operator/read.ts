@@ -33,7 +33,9 @@ export async function startsOfDay(): Promise<Answer<Starts>> {
   const ms: number[] = [];
   let after = "";
   for (let page = 1; ; page += 1) {
-    const { value, problem } = await get<{ entries: LogEntry[]; next?: string }>(`/ogel/v1/log?limit=1000${after}`);
+    const { value, problem } = await get<{ entries: LogEntry[]; next?: string }>(
+      `/ogel/v1/log?limit=1000&operations_only=true${after}`,
+    );
     if (problem) return { problem };
     const recent = value.entries.filter((entry) => new Date(entry.at).getTime() >= from);
     ms.push(...recent.filter((entry) => entry.action === "start_compute").map((entry) => entry.ms));

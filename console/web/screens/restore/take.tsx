@@ -8,6 +8,7 @@ import { addressesAndPasswords, useIsLocal } from "../../parts/local";
 import { restoreBranch } from "../../parts/restore-branch";
 import { Restored } from "../../parts/restored";
 import { clockTime, exactTime } from "../../parts/time";
+import { may, mayChange, onlyIf } from "../../permissions";
 import type { Created, StoredBranch } from "../../types";
 
 const LIMIT = { limitMs: 120_000 };
@@ -45,7 +46,7 @@ export function Take({ project, branch, at, restored }: TakeProps & { restored: 
         <p>
           A new branch with that state, to copy rows from or to try something. <bdi>{branch.name}</bdi> does not change.
         </p>
-        <button class="button" onClick={() => setAsked("branch")}>
+        <button class="button" onClick={() => setAsked("branch")} {...onlyIf(may("branches"))}>
           Create branch
         </button>
       </div>
@@ -60,7 +61,7 @@ export function Take({ project, branch, at, restored }: TakeProps & { restored: 
         ) : (
           <>
             <p>Restores in place and keeps the connection string. The current state is preserved as a branch, so you can undo this.</p>
-            <button class="button danger" onClick={() => setAsked("restore")}>
+            <button class="button danger" onClick={() => setAsked("restore")} {...onlyIf(mayChange(branch))}>
               Restore <bdi>{branch.name}</bdi>
             </button>
           </>

@@ -11,6 +11,7 @@ import { countsText, shortName } from "../../parts/row-history";
 import { Segments } from "../../parts/segments";
 import { type Column, Table } from "../../parts/table";
 import { exactTime } from "../../parts/time";
+import { may, onlyIf } from "../../permissions";
 import type { CommittedTransaction, TransactionPage } from "../../types";
 
 const PAGE_SIZE = 10;
@@ -47,6 +48,7 @@ export function Transactions({ project, branch }: { project: string; branch: str
   const action = (xid: number, name: string) => (
     <button
       type="button"
+      {...onlyIf(name !== "Undo" || may("write"))}
       class="button small"
       aria-label={`${name} transaction ${xid}`}
       onClick={() => setOpened({ xid, isUndo: name === "Undo" })}

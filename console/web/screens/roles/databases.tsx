@@ -11,6 +11,7 @@ import { type Column, Table } from "../../parts/table";
 import { Ago } from "../../parts/time";
 import { toast } from "../../parts/toast";
 import { typeable } from "../../parts/typeable";
+import { may, onlyIf } from "../../permissions";
 import type { Database, Role } from "../../types";
 import { CHANGE, Section, changed } from "./section";
 
@@ -28,7 +29,7 @@ export function Databases({ at, databases, roles, isLocal }: Props) {
   const [open, setOpen] = useState<Open>();
   const close = () => setOpen(undefined);
   const create = (
-    <button class="button" onClick={() => setOpen({ deed: "create" })}>
+    <button class="button" onClick={() => setOpen({ deed: "create" })} {...onlyIf(may("write"))}>
       <Icon name="plus" /> Create database
     </button>
   );
@@ -54,10 +55,10 @@ export function Databases({ at, databases, roles, isLocal }: Props) {
       cell: (database) =>
         !(isLocal && database.name === POSTGRES) && (
           <RowActions>
-            <button class="button quiet" aria-label={`Change database ${database.name}`} onClick={() => setOpen({ deed: "change", database })}>
+            <button class="button quiet" aria-label={`Change database ${database.name}`} onClick={() => setOpen({ deed: "change", database })} {...onlyIf(may("write"))}>
               Change
             </button>
-            <button class="button quiet" aria-label={`Delete database ${database.name}`} onClick={() => setOpen({ deed: "delete", database })}>
+            <button class="button quiet" aria-label={`Delete database ${database.name}`} onClick={() => setOpen({ deed: "delete", database })} {...onlyIf(may("write"))}>
               Delete
             </button>
           </RowActions>

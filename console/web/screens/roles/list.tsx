@@ -12,6 +12,7 @@ import { Secret } from "../../parts/secret";
 import { type Column, Table } from "../../parts/table";
 import { Ago } from "../../parts/time";
 import { toast } from "../../parts/toast";
+import { may, onlyIf } from "../../permissions";
 import type { Database, Role } from "../../types";
 import { ChooseAccess, Privileges } from "./privileges";
 import { CHANGE, Section, changed } from "./section";
@@ -32,7 +33,7 @@ export function Roles({ at, project, databases, roles, isLocal }: Props) {
   const close = () => setOpen(undefined);
   const owned = (role: Role) => databases.filter((database) => database.owner_name === role.name).map((database) => database.name);
   const create = (
-    <button class="button" onClick={() => setOpen({ deed: "create" })}>
+    <button class="button" onClick={() => setOpen({ deed: "create" })} {...onlyIf(may("write"))}>
       <Icon name="plus" /> Create role
     </button>
   );
@@ -53,11 +54,11 @@ export function Roles({ at, project, databases, roles, isLocal }: Props) {
       isNumber: true,
       cell: (role) => (
         <RowActions>
-          <button class="button quiet" aria-label={`Set new password of ${role.name}`} onClick={() => setOpen({ deed: "password", role })}>
+          <button class="button quiet" aria-label={`Set new password of ${role.name}`} onClick={() => setOpen({ deed: "password", role })} {...onlyIf(may("write"))}>
             New password
           </button>
           {!(isLocal && role.name === POSTGRES) && (
-            <button class="button quiet" aria-label={`Delete role ${role.name}`} onClick={() => setOpen({ deed: "delete", role })}>
+            <button class="button quiet" aria-label={`Delete role ${role.name}`} onClick={() => setOpen({ deed: "delete", role })} {...onlyIf(may("write"))}>
               Delete
             </button>
           )}
@@ -126,6 +127,7 @@ function NewPassword({ at, role, isLocal, show, close }: WithPassword & { role: 
       <p>
         Programs that connect as <strong><bdi>{role.name}</bdi></strong>{isLocal && " through the proxy"} must use the new password. Open connections are not closed.
       </p>
+      <OtherBranches command="password NAME --new" />
     </FormDialog>
   );
 }
@@ -143,7 +145,16 @@ function Delete({ at, role, owned, close }: { at: string; role: Role; owned: str
       <p>
         No client can log in as <strong><bdi>{role.name}</bdi></strong> any more. Its objects are transferred to the database owner. A role with limited privileges cannot be deleted while it owns objects.
       </p>
+      <OtherBranches command="delete NAME" />
     </Confirm>
+  );
+}
+
+function OtherBranches({ command }: { command: string }) {
+  return (
+    <p class="muted">
+      Other branches are not changed. To include them, run <code>ogel role {command} --all-branches</code>.
+    </p>
   );
 }
 

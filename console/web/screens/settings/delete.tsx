@@ -6,6 +6,7 @@ import { WayBack } from "../../parts/deleted";
 import { Confirm } from "../../parts/dialog";
 import { toast } from "../../parts/toast";
 import { typeable } from "../../parts/typeable";
+import { may, onlyIf } from "../../permissions";
 import { go } from "../../router";
 import type { OverviewPage, Project } from "../../types";
 
@@ -30,7 +31,7 @@ export function Delete({ project }: { project: Project }) {
         <p class="muted">With all branches, snapshots and their history. A protected branch keeps it from being deleted.</p>
       </div>
       <div>
-        <button class="button danger" onClick={() => setIsAsking(true)}>
+        <button class="button danger" onClick={() => setIsAsking(true)} {...onlyIf(may("all"))}>
           Delete project
         </button>
       </div>

@@ -8,6 +8,7 @@ import { Icon } from "../../parts/icon";
 import { inPieces } from "../../parts/pieces";
 import { quoteName } from "../../parts/quote";
 import { toast } from "../../parts/toast";
+import { may, mayWriteData, onlyIf } from "../../permissions";
 import type { Cell } from "../../sql";
 import type { Structure } from "./catalog";
 import { type Changes, noChanges, statementsFor } from "./changes";
@@ -234,7 +235,7 @@ export function Rows({ database, structure }: RowsProps) {
                 <Icon name="plus" /> Add row
               </button>
               {changed === 0 && (
-                <button class="button" onClick={() => setIsImporting(true)}>
+                <button class="button" onClick={() => setIsImporting(true)} {...onlyIf(may("write"))}>
                   Import CSV
                 </button>
               )}
@@ -248,7 +249,7 @@ export function Rows({ database, structure }: RowsProps) {
               <button class="button" onClick={() => change({ changes: noChanges() })}>
                 Discard
               </button>
-              <button class="button primary" onClick={() => setIsSaving(true)}>
+              <button class="button primary" onClick={() => setIsSaving(true)} {...onlyIf(mayWriteData())}>
                 Save {changed === 1 ? "1 change" : `${changed} changes`}
               </button>
             </>

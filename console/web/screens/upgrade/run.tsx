@@ -7,6 +7,7 @@ import { Icon } from "../../parts/icon";
 import { marked } from "../../parts/marked";
 import { Clock, duration } from "../../parts/time";
 import { toast } from "../../parts/toast";
+import { may, onlyIf } from "../../permissions";
 import type { Upgrade } from "../../types";
 import { Aftercare, Care } from "./care";
 import { Statements } from "./statements";
@@ -43,7 +44,7 @@ export function Run({ listed }: { listed: Upgrade }) {
         <div class="head">
           <h2 aria-live="polite">{headline(upgrade)}</h2>
           {canCancel && (
-            <button type="button" class="button" onClick={cancel}>
+            <button type="button" class="button" onClick={cancel} {...onlyIf(may("branches"))}>
               {upgrade.rehearsal ? "Cancel trial" : "Cancel upgrade"}
             </button>
           )}

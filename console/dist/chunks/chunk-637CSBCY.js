@@ -1,1 +1,0 @@
-import{L as n,w as t}from"./chunk-C76BGNPG.js";function i(e,o=15){let s=e?t`/ogel/v1/projects/${e}/branches`:void 0,r=n(s,o);return{got:r,branches:(r.value?.branches??[]).toSorted((u,a)=>Number(a.is_default)-Number(u.is_default))}}export{i as a};
