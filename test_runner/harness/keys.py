@@ -8,6 +8,8 @@ import urllib.request
 from dataclasses import dataclass
 from typing import Any
 
+from harness.api import Api
+
 
 @dataclass
 class Key:
@@ -31,3 +33,8 @@ class Key:
         status, text = self.send(method, path, body)
         assert status < 300, text
         return json.loads(text)
+
+
+def create_key(api: Api, name: str, *options: str) -> Key:
+    """`options` are those of `ogel key create`."""
+    return Key(api.url.removesuffix("/api/v2"), api.cluster.ogel("key", "create", name, *options)["key"])

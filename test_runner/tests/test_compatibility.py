@@ -16,7 +16,8 @@ from harness.project import MakeProject
 from harness.recorder import PendingCommit
 from suites import regress_variant, tap_suites
 
-PAGE = (ROOT / "docs" / "compatibility.md").read_text()
+PAGES = [(ROOT / "docs" / name).read_text() for name in ("compatibility.md", "low-level.md")]
+PAGE = "".join(text[text.index("\n## ") :] for text in PAGES)
 
 
 @pytest.fixture(scope="module")
@@ -58,7 +59,7 @@ def rows(server: Cluster | int, query: str) -> list[tuple]:
 
 
 def section(title: str) -> str:
-    return PAGE.split(f"\n## {title}\n")[1].split("\n## ")[0]
+    return "".join(rest.split("\n## ")[0] for rest in PAGE.split(f"\n## {title}\n")[1:])
 
 
 # --- what is the same ------------------------------------------------------

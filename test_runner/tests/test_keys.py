@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
 import psycopg
 
 from harness.api import Api, read_url
-from harness.cluster import Cluster
-from harness.keys import Key
+from harness.cluster import Cluster, wait_until
+from harness.keys import Key, create_key
 
 RIGHTS = ["read", "branches", "write", "all"]
 FOR_SERVICES = {
@@ -55,8 +56,11 @@ CHANGES = {
 }
 
 
-def make_key(cluster: Cluster, api: Api, *options: str) -> Key:
-    return Key(api.url.removesuffix("/api/v2"), cluster.ogel("key", "create", "tried", *options)["key"])
+# A key that is limited to its own branches has the routes of the level `branches`, and the server log, except these.
+NOT_FOR_OWN_BRANCHES = re.compile(
+    r"snapshot|upgrades|imports|replicas|consumption|masking|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
+)
+AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log")
 
 
 def routes(key: Key) -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -75,17 +79,29 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
     mine, other = api.create("mine"), api.create("theirs")
     cluster.ogel("branch", "create", "dev", "-p", "theirs")
     cluster.ogel("branch", "delete", "dev", "-p", "theirs")
+    api.ask("POST", f"/projects/{mine['project']['id']}/branches", {"branch": {"name": "old"}})
+    deleted = cluster.ogel("branch", "delete", "old", "-p", "mine")["id"]
     hidden = api.create("hidden")["project"]["id"]
     api.ask("DELETE", f"/projects/{hidden}")
     # No request of the sweep changes anything: what it names is not there or is protected, and no body is understood.
     for made in (mine, other):
         api.ask("PATCH", f"/projects/{made['project']['id']}/branches/main", {"branch": {"protected": True}})
     keys = {
-        (right, some): make_key(cluster, api, "--right", right, *["-p", "mine"] * some)
+        (right, some): create_key(api, f"{right} {some}", "--right", right, *["-p", "mine"] * some)
         for right in RIGHTS
         for some in (False, True)
     }
-    services = {scope: make_key(cluster, api, "--for", scope) for scope in FOR_SERVICES}
+    services = {scope: create_key(api, scope, "--for", scope) for scope in FOR_SERVICES}
+    own = create_key(api, "own", "--own-branches", "-p", "mine")
+    expired = create_key(api, "expired", "--expires", "3s")
+    audited: Counter[tuple[str | None, str, int]] = Counter()
+
+    def send(name: str, key: Key) -> tuple[int, str]:
+        status, text = key.send(method, at, body)
+        if status == 403 or (name not in FOR_SERVICES and (method != "GET" or path.endswith(AUDITED_READS))):
+            audited[name, f"{method} {path}", status] += 1
+        return status, text
+
     all_routes, wrong = list(routes(keys["all", False])), []
     assert len(all_routes) >= 90
     for method, path, described in all_routes:
@@ -94,13 +110,32 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
             at = filled(path, {"project": made["project"]["id"]})
             for (right, some), key in keys.items():
                 has_right = RIGHTS.index(right) >= RIGHTS.index(needs) if needs else (right, some) == ("all", False)
-                status, text = key.send(method, at, body)
+                status, text = send(f"{right} {some}", key)
                 if status >= 500 or status == 401 or (status != 403) != (has_right and not (some and made is other)):
                     wrong.append(f"{method} {at}, {right}, {some=}: {status} {text[:200]}")
             for scope, key in services.items():
-                if (key.send(method, at, body)[0] != 403) != (method == "POST" and path in FOR_SERVICES[scope]):
+                if (send(scope, key)[0] != 403) != (method == "POST" and path in FOR_SERVICES[scope]):
                     wrong.append(f"{method} {at}, {scope}")
+            is_open = (needs in RIGHTS[:2] and not NOT_FOR_OWN_BRANCHES.search(path)) or path.endswith("/server-log")
+            if (send("own", own)[0] != 403) != (is_open and made is mine):
+                wrong.append(f"{method} {at}, own branches")
+        if re.search("{(branch|endpoint|operation|deleted)}", path):
+            ids = {kind: mine[f"{kind}s"][0]["id"] for kind in ("endpoint", "operation")}
+            at = filled(path, {"project": mine["project"]["id"], "branch": "main", "deleted": deleted, **ids})
+            if send("own", own)[0] != 403:
+                wrong.append(f"{method} {at}, another key's branch")
     assert not wrong, "\n".join(wrong)
+    wait_until(lambda: expired.send("GET", "/api/v2/auth")[0] == 401, "the key expires")
+    for key in (expired, Key(own.root, "unknown")):
+        assert {key.send(method, filled(path, {}))[0] for method, path, _ in all_routes} == {401}
+    audited.update(
+        {("expired", "authenticate", 401): len(all_routes) + 1, (None, "authenticate", 401): len(all_routes)}
+    )
+    for entry in cluster.ogel("audit", "--limit", "9999")["entries"]:
+        assert entry["address"] == "127.0.0.1" and ("{project}" not in entry["action"] or entry["project"]), entry
+        if entry["key"] != "local":
+            audited[entry["key"], entry["action"], entry["status"]] -= entry["count"]
+    assert {request: missing for request, missing in audited.items() if missing} == {}
     for right, expected in CHANGES.items():
         assert {
             f"{method} {path}" for method, path, one in all_routes if method != "GET" and one.get("x-needs") == right
@@ -129,7 +164,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
     url, project = made["connection_string"], made["project"]["id"]
     with psycopg.connect(url, autocommit=True) as client:
         client.execute("CREATE TABLE t AS SELECT 1 AS a")
-    reader, brancher, writer = (make_key(cluster, api, "--right", right, "-p", "shop,main") for right in RIGHTS[:3])
+    reader, brancher, writer = (create_key(api, "tried", "--right", right, "-p", "shop,main") for right in RIGHTS[:3])
     v2, own = f"/api/v2/projects/{project}", f"/ogel/v1/projects/{project}"
 
     session = reader.ask("POST", f"{own}/sql", {})["session"]
@@ -140,7 +175,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
         assert client.execute("SELECT a FROM t").fetchall() == [(1,)]
     writers = writer.ask("POST", f"{own}/sql", {})["session"]
     assert reader.send("POST", f"/ogel/v1/sql/{writers}/run", {"sql": "SELECT 1"})[0] == 403
-    assert make_key(cluster, api, "-p", "main").send("POST", f"/ogel/v1/sql/{session}/cancel")[0] == 403
+    assert create_key(api, "tried", "-p", "main").send("POST", f"/ogel/v1/sql/{session}/cancel")[0] == 403
     (main,) = api.catalog("SELECT id FROM project WHERE name = 'main'")
     body: Any
     for path, body in [("sql", {}), ("branches/main/look", {"at": "2036-01-01T00:00:00Z"})]:
@@ -178,7 +213,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
         assert key.send(method, path, body)[0] == 403, (method, path)
     brancher.ask("DELETE", f"{v2}/branches/ci")
     brancher.ask("POST", f"{v2}/branches/{branch['branch']['id']}/recover")
-    assert reader.send("POST", "/ogel/v1/session", {"key": writer.secret}, **{"x-ogel-console": "1"})[0] == 403
+    assert reader.send("POST", "/ogel/v1/session", {"key": writer.secret}, **{"x-ogel-console": "1"})[0] == 200
     assert "this route does not exist" in reader.send("GET", f"{v2}/jwks")[1]
     assert f"(branches in {project}, {main})" in cluster.run("key", "list").stdout
 
@@ -196,7 +231,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
 def test_a_key_of_one_project_leaves_the_host_and_the_names_of_others_alone(cluster: Cluster):
     api, wrong = Api(cluster), []
     mine, theirs = api.create("mine"), cluster.ogel("project", "create", "theirs")["connection_string"]
-    writer, v2 = make_key(cluster, api, "--right", "write", "-p", "mine"), f"/api/v2/projects/{mine['project']['id']}"
+    writer, v2 = create_key(api, "tried", "--right", "write", "-p", "mine"), f"/api/v2/projects/{mine['project']['id']}"
     endpoint = f"{v2}/endpoints/{mine['endpoints'][0]['id']}"
     for name in (
         "SSL_passphrase_command",

@@ -128,40 +128,22 @@ impl Entry {
 
 impl From<Entry> for AuditEntry {
     fn from(entry: Entry) -> Self {
-        let Entry {
-            id,
-            at,
-            last_at,
-            count,
-            key_id,
-            key,
-            address,
-            via,
-            action,
-            project,
-            object,
-            details,
-            status,
-            ms,
-            ..
-        } = entry;
-        let outcome = AuditOutcome::of(status);
         Self {
-            id,
-            at,
-            last_at,
-            count,
-            key_id,
-            key,
-            address,
-            via,
-            action,
-            project,
-            object,
-            details,
-            outcome,
-            status,
-            ms,
+            outcome: AuditOutcome::of(entry.status),
+            id: entry.id,
+            at: entry.at,
+            last_at: entry.last_at,
+            count: entry.count,
+            key_id: entry.key_id,
+            key: entry.key,
+            address: entry.address,
+            via: entry.via,
+            action: entry.action,
+            project: entry.project,
+            object: entry.object,
+            details: entry.details,
+            status: entry.status,
+            ms: entry.ms,
         }
     }
 }
