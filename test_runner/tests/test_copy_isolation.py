@@ -17,7 +17,7 @@ import pytest
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
 from harness.consumers import Publisher
-from test_keys import Key, make_key
+from harness.keys import Key, create_key
 
 READ_ONLY = "25006"
 ENABLED = "SELECT subenabled FROM pg_subscription"
@@ -81,7 +81,7 @@ def test_a_disposable_compute_does_not_reach_the_publisher(cluster: Cluster, sou
     subscribe(target.url, source, "feed")
     target.api.ask("POST", f"{target.path}/suspend")
     source.sql("INSERT INTO t VALUES (1)")
-    key = make_key(cluster, target.api, "--right", "read", "-p", "target")
+    key = create_key(target.api, "tried", "--right", "read", "-p", "target")
     with point_in_time_query(key, target.id, target.branch) as copy:
         assert sql(copy, "SHOW max_logical_replication_workers") == [("0",)]
         assert sql(copy, "SELECT subconninfo FROM pg_subscription") == [("",)]
@@ -111,7 +111,7 @@ def test_a_disposable_compute_reads_foreign_tables_but_does_not_write_them(clust
     )
     api = Api(cluster)
     (project,) = [one["id"] for one in api.ask("GET", "/projects")["projects"] if one["name"] == "main"]
-    with point_in_time_query(make_key(cluster, api, "--right", "write"), project, "federated") as copy:
+    with point_in_time_query(create_key(api, "tried", "--right", "write"), project, "federated") as copy:
         for statement in (
             "DELETE FROM child",
             "INSERT INTO parent VALUES (2)",
@@ -120,7 +120,7 @@ def test_a_disposable_compute_reads_foreign_tables_but_does_not_write_them(clust
         ):
             assert sqlstate(copy, statement) == READ_ONLY
         assert sql(copy, "SELECT id FROM parent") == [(1,)]
-    reader = make_key(cluster, api, "--right", "read")
+    reader = create_key(api, "tried", "--right", "read")
     status, schema = reader.send("GET", f"/api/v2/projects/{project}/branches/federated/schema?db_name=postgres")
     assert status == 200 and "CREATE USER MAPPING" in schema and "mapping-secret" not in schema
 

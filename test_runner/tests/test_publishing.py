@@ -19,8 +19,8 @@ import pytest
 from harness import metrics, runbooks
 from harness.cluster import RELEASE, ROOT, Cluster, OgelError, pg_manifest, wait_until
 from harness.consumers import Publisher, Recvlogical, Subscriber, debezium
+from harness.keys import create_key
 from test_hosts import another_host
-from test_keys import make_key
 from twin import wire
 from twin.wire import Message, Turn
 
@@ -52,7 +52,7 @@ def all_have(ids: list[int], *consumers: Consumer) -> None:
 def test_owners_get_logical_replication_and_nothing_else(shared: Cluster) -> None:
     # The guard rests on a message for the log, which these settings would not let come.
     shop = Publisher(shared, "guarded", publishes=False, log_min_messages="panic", wal_level="replica")
-    key = make_key(shared, shop.api, "--right", "write", "-p", "guarded")
+    key = create_key(shop.api, "tried", "--right", "write", "-p", "guarded")
     refused = {"project": {"name": "other", "settings": {"enable_logical_replication": True}}}
     assert key.send("PATCH", f"/api/v2/projects/{shop.id}", refused)[0] == 403, "and it switches nothing on"
     with pytest.raises(psycopg.OperationalError, match="ogel project publish"):

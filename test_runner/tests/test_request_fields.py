@@ -11,7 +11,7 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
-from test_keys import make_key
+from harness.keys import create_key
 from test_privileges import status
 
 NOT_ALLOWED = 422
@@ -112,7 +112,7 @@ def test_allowed_ips_is_the_address_list(api: Api) -> None:
     path, url = f"/projects/{made['project']['id']}", made["connection_uris"][0]["connection_uri"]
     assert not connects(url)
     assert api.ask("GET", f"/ogel/v1{path}/limits") == {"addresses": ["192.0.2.7"]}
-    assert make_key(api.cluster, api, "--right", "write").send("PATCH", f"/api/v2{path}", allowing())[0] == 403
+    assert create_key(api, "tried", "--right", "write").send("PATCH", f"/api/v2{path}", allowing())[0] == 403
     assert status(api, "PATCH", path, allowing("anywhere")) == 400
     renamed = api.ask("PATCH", path, {"project": {"name": "guarded"}})
     assert renamed["project"]["settings"]["allowed_ips"]["ips"] == ["192.0.2.7"]

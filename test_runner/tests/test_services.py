@@ -14,7 +14,7 @@ import pytest
 from harness.cluster import Cluster, OgelError, wait_until
 from harness.railway_mock import ENVIRONMENT, SERVICE, TOKEN, Containers, Deployment, Railway
 from harness.services import PASSWORD, Services
-from test_keys import Key
+from harness.keys import Key
 
 
 @pytest.fixture
