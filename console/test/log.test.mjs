@@ -70,7 +70,7 @@ test("the same change several times is one line", async () => {
   const change = entries.find(({ action, branch_name }) => action === "apply_config" && branch_name);
   const same = Array.from({ length: 5 }, (_, at) => ({ ...change, id: `same-${at}` }));
   await page.route("**/ogel/v1/log?*", (route) => route.fulfill({ json: { entries: [...same, entries[0]] } }));
-  await page.getByRole("link", { name: "Log" }).click();
+  await page.getByRole("link", { name: "Operations" }).click();
   await page.getByRole("gridcell", { name: /Changed roles or databases of main.*, 5 times/ }).first().waitFor();
   assert.equal(await count(page), 2);
 });
