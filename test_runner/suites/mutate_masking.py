@@ -21,12 +21,18 @@ MARKERS, UPDATE, CHANGES = "no_marker_reaches", "an_update_equals", "changed_col
 TEST_FAILED = 1
 
 MUTATIONS = [
-    Mutation("M1", "a new column passes", f"{CORE}/plan.rs", "!one.rules.contains_key(&column.number)", "false", CHANGES),
+    Mutation(
+        "M1", "a new column passes", f"{CORE}/plan.rs", "!one.rules.contains_key(&column.number)", "false", CHANGES
+    ),
     Mutation("M1", "a replaced column passes", f"{JOB}/mod.rs", "order.is_approved", "true", CHANGES),
     Mutation("M1", "JSON is kept", f"{CORE}/transform/json.rs", "&Rule::Scramble", "&Rule::Keep", MARKERS),
-    Mutation("M2", "the key is fixed", f"{JOB}/sessions.rs", "self.order.key.as_bytes()", '"".as_bytes()', "its_own_key"),
+    Mutation(
+        "M2", "the key is fixed", f"{JOB}/sessions.rs", "self.order.key.as_bytes()", '"".as_bytes()', "its_own_key"
+    ),
     Mutation("M3", "rules do not propagate", f"{CORE}/plan.rs", "if [[is_stored]] &&", "false", UPDATE),
-    Mutation("M3", "unique keys pass", f"{CORE}/constraints.rs", "columns.iter().any(merges)", "false", "check_refuses"),
+    Mutation(
+        "M3", "unique keys pass", f"{CORE}/constraints.rs", "columns.iter().any(merges)", "false", "check_refuses"
+    ),
     Mutation(
         "M4",
         "statistics are dumped",

@@ -32,6 +32,7 @@ BRANCH = "/projects/{project}/branches/{branch}"
 # All that is open to these rights but for GET. A route that joins them is looked at by somebody first.
 CHANGES = {
     "read": {
+        "POST /ogel/v1/projects/{project}/masking/check",
         "POST /ogel/v1/projects/{project}/sql",
         "POST /ogel/v1/sql/{session}/run",
         "POST /ogel/v1/sql/{session}/cancel",

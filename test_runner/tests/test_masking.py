@@ -14,10 +14,11 @@ from urllib.parse import urlsplit
 
 import psycopg
 import pytest
+
 from harness import runbooks
 from harness.api import read_url
 from harness.cluster import RELEASE, pg_bin, wait_until
-from harness.keys import Key
+from harness.keys import Key, create_key
 from harness.masking import (
     Masked,
     contents,
@@ -64,8 +65,7 @@ def mask() -> Iterator[Mask]:
 
 
 def key_for(project: Project) -> Key:
-    created = project.cluster.ogel("key", "create", f"key{next(NUMBERS)}", "--permission", "write", "-p", project.name)
-    return Key(project.api.url.removesuffix("/api/v2"), created["key"])
+    return create_key(project.api, f"key{next(NUMBERS)}", "--permission", "write", "-p", project.name)
 
 
 def suspend(project: Project) -> None:
@@ -134,9 +134,9 @@ def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Ma
     assert markers_in_export(masked) == COPIED
     assert markers_in_files(project.cluster.dir / "logs", project.cluster.dir / "host/logs") == set()
     names = {"project": masked.id, "branch": "main", "endpoint": masked.endpoint()}
-    for path, methods in key.ask("GET", "/openapi.json")["paths"].items():
+    for path, methods in key.ask("GET", "/v1/openapi.json")["paths"].items():
         filled = "/".join(names.get(part[1:-1], part) for part in path.split("/"))
-        responses += [key.send("GET", filled)] if "get" in methods and "{" not in filled else []
+        responses += [key.send("GET", filled)] if "get" in methods and "{" not in filled and path != "/" else []
     assert markers(json.dumps(responses).encode()) <= COPIED
     findings = key.ask("GET", "/ogel/v1/health")["findings"]
     assert [one["subject"] for one in findings if one["check"] == "masking"] == [masked.name]
@@ -150,7 +150,9 @@ def test_m2_m3_m9_an_update_equals_a_full_copy(project: Project, mask: Mask) -> 
     project.sql(SHOP)
     masked = mask(project, SHOP_RULES)
     url, first = masked.url(), masked.sql("SELECT email FROM customers WHERE id = 100")
-    joined = "SELECT count(*) FROM customers JOIN visits USING (email) JOIN buyers ON buyer = email WHERE email !~ 'real'"
+    joined = (
+        "SELECT count(*) FROM customers JOIN visits USING (email) JOIN buyers ON buyer = email WHERE email !~ 'real'"
+    )
     assert masked.sql(joined) == [(500,)]
     masked.sql("DELETE FROM orders; CREATE TABLE scribble ()")
     project.sql("""
@@ -173,7 +175,9 @@ def test_m1_m8_changed_columns_and_rules_need_attention(project: Project, mask: 
     project.sql("CREATE TABLE t (id int, code text, secret text); INSERT INTO t VALUES (1, 'public', 'private')")
     rules = 'tables."public.t" = { keep = ["id", "code"], mask.secret = "null" }'
     masked = mask(project, rules)
-    project.sql("ALTER TABLE t DROP code; ALTER TABLE t RENAME secret TO code; ALTER TABLE t ADD new int, ALTER id TYPE text")
+    project.sql(
+        "ALTER TABLE t DROP code; ALTER TABLE t RENAME secret TO code; ALTER TABLE t ADD new int, ALTER id TYPE text"
+    )
     project.sql("CREATE TABLE other ()")
     project.sql("CREATE DATABASE second")
     replaced = {f"{project.name}/public.{name}" for name in ("t.id", "t.code", "t.new", "other")}
@@ -286,7 +290,9 @@ def test_proposed_rules_mask_every_type(project: Project, mask: Mask) -> None:
     assert kept == ["id", "flag", "mood"]
     masked = mask(project, "large_objects = true\n" + rules)
     query = """SELECT t::text FROM "odd ""s"."t.é" t"""
-    names = project.sql("""SELECT attname FROM pg_attribute WHERE attrelid = '"odd ""s"."t.é"'::regclass AND attnum > 0""")
+    names = project.sql(
+        """SELECT attname FROM pg_attribute WHERE attrelid = '"odd ""s"."t.é"'::regclass AND attnum > 0"""
+    )
     query = query.replace("t::text", ", ".join(f'"{name}"::text' for (name,) in names))
     pairs = zip(names, project.sql(query)[0], masked.sql(query)[0], strict=True)
     assert [name for (name,), original, result in pairs if original == result] == kept

@@ -14,6 +14,7 @@ from contextlib import suppress
 
 import psycopg
 import pytest
+
 from harness.api import Refused
 from harness.cluster import Cluster, wait_until
 from harness.imports import job_pid
@@ -99,7 +100,9 @@ class History:
         self.oracle: Masked | None = None
 
     def rules(self) -> str:
-        return "\n".join('tables."public.{}".mask.{} = {}'.format(*name.split("."), rule) for name, rule in self.chosen.items())
+        return "\n".join(
+            'tables."public.{}".mask.{} = {}'.format(*name.split("."), rule) for name, rule in self.chosen.items()
+        )
 
     def write(self, *statements: str) -> None:
         with self.source.connect() as connection:
@@ -120,7 +123,9 @@ class History:
             return len(steps) >= count or refresh["state"] != "running"
 
         wait_until(is_due, "the refresh proceeds")
-        print("kill", victim := self.random.choice(["job", "job", "control-plane", "host", "pageserver", "safekeeper-1"]))
+        print(
+            "kill", victim := self.random.choice(["job", "job", "control-plane", "host", "pageserver", "safekeeper-1"])
+        )
         with suppress(ValueError, ProcessLookupError, FileNotFoundError):  # The job is not running.
             os.kill(job_pid(cluster) if victim == "job" else cluster.node(victim)["process"]["pid"], signal.SIGKILL)
 
@@ -147,7 +152,9 @@ class History:
         elif event.startswith("target"):
             masked.sql("DELETE FROM posts; SELECT nextval('users_id_seq')")
             if event == "target reset":
-                masked.ogel("branch", "reset", "main", "--to", masked.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0])
+                masked.ogel(
+                    "branch", "reset", "main", "--to", masked.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0]
+                )
         self.write(*self.random.choices(WRITES, k=self.random.randint(2, 8)))
 
         may_fail = event in ("migration", "reset", "kill")

@@ -9,6 +9,7 @@ import { marked } from "../parts/marked";
 import { Search } from "../parts/search";
 import { type Column, Table } from "../parts/table";
 import { Ago, duration } from "../parts/time";
+import { may } from "../permissions";
 import type { Masking as Masked } from "../types";
 
 const EVERY_S = 2;
@@ -38,7 +39,7 @@ export default function Masking({ project }: Params) {
     <div class="stack">
       <div class="head">
         <h1>Masking</h1>
-        {state && (
+        {state && may("write") && (
           <button type="button" class="button primary" disabled={state === "running"} onClick={refresh}>
             Refresh now
           </button>
