@@ -16,7 +16,7 @@ pub mod x509;
 pub use cluster::{ClusterTls, Mode, SERVICE_NAME, VARIABLES, cluster, is_used_for};
 pub use reloaded::{Reloaded, read_chain, server_config};
 pub use stream::{Peer, SSL_REQUEST, Stream, accept, channel_binding, connect, is_forbidden, socket};
-pub use verify::http_client_config;
+pub use verify::{Presented, TrustPolicy, http_client_config, trusting};
 
 /// The ALPN name of PostgreSQL's protocol.
 pub const POSTGRESQL: &[u8] = b"postgresql";

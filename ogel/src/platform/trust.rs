@@ -3,14 +3,14 @@
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context;
+use ogel_tls::{Presented, TrustPolicy};
 use parking_lot::Mutex;
 use reqwest::{Client, ClientBuilder};
 use ring::digest::{SHA256, digest};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{CryptoProvider, ring::default_provider, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime},
+    CertificateError, DEFAULT_VERSIONS, Error,
+    client::danger::{ServerCertVerified, ServerCertVerifier},
+    crypto::ring::default_provider,
 };
 use rustls_platform_verifier::Verifier;
 
@@ -31,7 +31,6 @@ pub fn read_fingerprint(typed: &str) -> String {
 pub struct Trust {
     /// Fingerprint of the only one that counts, whoever has signed it.
     known: Option<String>,
-    provider: Arc<CryptoProvider>,
     /// Reading the system's takes milliseconds: only for who needs it.
     system: OnceLock<Option<Verifier>>,
     refused: Mutex<Option<String>>,
@@ -41,7 +40,7 @@ impl Trust {
     /// In the certificate with the fingerprint `known`; without one, in what the system trusts.
     pub fn new(known: Option<String>) -> Arc<Self> {
         let (system, refused) = (OnceLock::new(), Mutex::new(None));
-        Arc::new(Self { known, provider: Arc::new(default_provider()), system, refused })
+        Arc::new(Self { known, system, refused })
     }
 
     /// Whether it believes in one certificate only.
@@ -56,25 +55,17 @@ impl Trust {
 
     /// Has requests go to such servers only.
     pub fn client(self: &Arc<Self>, builder: ClientBuilder) -> anyhow::Result<Client> {
-        let config =
-            ClientConfig::builder_with_provider(self.provider.clone()).with_safe_default_protocol_versions()?;
-        let config = config.dangerous().with_custom_certificate_verifier(self.clone()).with_no_client_auth();
+        let config = ogel_tls::trusting(self.clone(), DEFAULT_VERSIONS);
         builder.tls_backend_preconfigured(config).build().context("could not create the HTTP client")
     }
 }
 
-impl ServerCertVerifier for Trust {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
+impl TrustPolicy for Trust {
+    fn check(&self, presented: &Presented<'_>) -> Result<ServerCertVerified, Error> {
+        let Presented { certificate, intermediates: others, name, ocsp, now } = *presented;
         let shown = fingerprint(certificate);
         let system = || {
-            let system = self.system.get_or_init(|| Verifier::new(self.provider.clone()).ok());
+            let system = self.system.get_or_init(|| Verifier::new(Arc::new(default_provider())).ok());
             system.as_ref().is_some_and(|all| all.verify_server_cert(certificate, others, name, ocsp, now).is_ok())
         };
         let is_believed = match &self.known {
@@ -86,28 +77,6 @@ impl ServerCertVerifier for Trust {
         }
         *self.refused.lock() = Some(shown);
         Err(CertificateError::ApplicationVerificationFailure.into())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
 
