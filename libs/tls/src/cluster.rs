@@ -63,6 +63,7 @@ impl Credentials {
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into()).build()?;
         let mut server = server_config(chain.clone(), key)?;
         server.send_tls13_tickets = 0;
+        server.ignore_client_order = true;
         let loaded = Self { server: server.into(), verifier, validity };
         loaded.verify(&chain[0], &chain[1..], UnixTime::now()).with_context(|| {
             format!("{} is not a valid certificate for {SERVICE_NAME} from {}", certificate.display(), ca.display())

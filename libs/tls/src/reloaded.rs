@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context, ensure};
 use parking_lot::{Mutex, RwLock};
 use rustls::{
-    ServerConfig,
+    CipherSuite, ServerConfig,
     crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
@@ -68,7 +68,11 @@ pub fn read_chain(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
 
 /// For a port that speaks PostgreSQL's protocol or HTTP.
 pub fn server_config(chain: Vec<CertificateDer<'static>>, key: &Path) -> anyhow::Result<ServerConfig> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    // The order matters only with `ignore_client_order`. AES-128 is faster than AES-256, and as strong as the key
+    // exchange.
+    let mut provider = default_provider();
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, PrivateKeyDer::from_pem_file(key).with_context(|| not_pem(key))?)

@@ -20,6 +20,8 @@ pub const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 const HANDSHAKE_RECORD: u8 = 0x16;
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A batch of pages fits, and so takes one system call, as it does without TLS. Only unsent records use memory.
+const SEND_BUFFER_BYTES: usize = 320 << 10;
 
 /// A connection between services.
 pub enum Stream {
@@ -82,7 +84,8 @@ pub async fn accept(mut tcp: TcpStream) -> io::Result<Stream> {
             return Ok(Stream::Plain(tcp));
         }
         tcp.set_nodelay(true)?;
-        let accepted = TlsAcceptor::from(tls.credentials().server.clone()).accept(tcp).await?;
+        let mut accepted = TlsAcceptor::from(tls.credentials().server.clone()).accept(tcp).await?;
+        accepted.get_mut().1.set_buffer_limit(Some(SEND_BUFFER_BYTES));
         Ok(Stream::Tls(Box::new(accepted.into())))
     };
     timeout(ACCEPT_TIMEOUT, Box::pin(negotiation)).await?
