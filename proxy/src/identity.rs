@@ -16,6 +16,7 @@ use crate::{
     server::{self, Refusal, Server, Ticket},
     shared::Proxy,
     slot::Slot,
+    vanished::until_moved,
     wake::wake,
 };
 
@@ -133,18 +134,30 @@ impl Identity {
         slot: Slot,
     ) -> Result<Server, Failure> {
         let (begun, mut slot) = (Instant::now(), Some(slot));
+        // The catalog may be the one that is out of date, so it interrupts at most one login.
+        let mut follows_catalog = proxy.directory.has_standby();
         loop {
             let place = match known.take() {
                 Some(place) => Ok(place),
                 None => wake(proxy, &self.target, &self.key, stream).await?,
             };
             let (reason, pause) = match place {
-                Ok(place) => match server::open(&place, &self.key, ticket, &mut slot).await {
-                    Ok(server) => return Ok(server),
-                    Err(Refusal::Refused(message)) => return Err(message.into()),
-                    // The compute has fallen asleep, or moved: the control plane knows where it is, and has it woken.
-                    Err(Refusal::NotNow(why)) => (why, RETRY_PAUSE),
-                },
+                Ok(place) => {
+                    let opened = tokio::select! {
+                        biased;
+                        opened = server::open(&place, &self.key, ticket, &mut slot) => opened,
+                        () = until_moved(proxy, &self.target.endpoint, &place.address), if follows_catalog => {
+                            follows_catalog = false;
+                            continue;
+                        }
+                    };
+                    match opened {
+                        Ok(server) => return Ok(server),
+                        Err(Refusal::Refused(message)) => return Err(message.into()),
+                        // The compute was suspended or has moved. A wake returns its address.
+                        Err(Refusal::NotNow(why)) => (why, RETRY_PAUSE),
+                    }
+                }
                 // The compute's host is lost, or the control plane starts again: both are over soon.
                 Err(why) => (why, ASK_AGAIN_PAUSE),
             };

@@ -19,6 +19,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 /// Clients that are between two transactions let go of their servers within this time, and keep their sessions.
 const LET_GO_TIME: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_secs(5);
+/// Most logins at a compute take less time than this, and cause no request to the control plane.
+const QUICK_LOGIN: Duration = Duration::from_millis(250);
+
+/// Returns when the catalog has another address for the compute, so that a login at this one is unlikely to finish.
+pub async fn until_moved(proxy: &Proxy, endpoint: &str, address: &str) {
+    sleep(QUICK_LOGIN).await;
+    let mut followed = proxy.states.follow(endpoint);
+    let moved = followed.wait_for(|state| {
+        state.as_ref().and_then(|state| state.place.as_ref()).is_some_and(|place| place.address != address)
+    });
+    let _the_proxy_keeps_the_sender = moved.await.is_ok();
+}
 
 /// Returns when the server at this address is of no use any more.
 pub async fn until_replaced(proxy: &Proxy, pool: &Pool, endpoint: &str, address: &str) -> io::Error {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 import subprocess
 import urllib.error
 from collections.abc import Callable
@@ -18,8 +19,8 @@ from harness.servers import Servers
 PLANES = ["control-plane-1", "control-plane-2"]
 
 
-def paired(make_servers: Callable[..., Servers]) -> Servers:
-    servers = make_servers(pageservers=1, control_planes=2)
+def paired(make_servers: Callable[..., Servers], hosts: int = 1) -> Servers:
+    servers = make_servers(pageservers=1, hosts=hosts, control_planes=2)
     key = servers.keys / "control-plane/passwords.key"
     key.write_bytes(os.urandom(32))
     for name, other in zip(PLANES, reversed(PLANES), strict=True):
@@ -131,6 +132,23 @@ def test_one_that_may_have_been_replaced_gives_no_orders(make_servers: Callable[
     servers.start(*away)
     wait_until(lambda: computes(servers) == [compute], "it goes on, since nobody has taken over")
     assert servers.sql("SELECT 1") == [(1,)]
+
+
+def test_a_login_that_waits_for_a_lost_host_follows_its_compute(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers, hosts=2).start()
+    shop = create(servers, until_agreed(servers)[0], "shop")
+    [(ip, port)] = servers.sql("SELECT host(inet_server_addr()), inet_server_port()", shop)
+    servers.kill(*[name for name in servers.of_kind("host") if servers.ip(name) == ip])
+
+    def listen() -> socket.socket | None:
+        try:
+            return socket.create_server((ip, port))
+        except OSError:
+            return None
+
+    # The old address never responds, and the proxy's own timeout for a login is 60 seconds.
+    with wait_until(listen, "the compute has exited"), servers.connect(shop, connect_timeout=40) as session:
+        assert session.execute("SELECT host(inet_server_addr())").fetchone() != (ip,)
 
 
 def computes(servers: Servers) -> list[str]:
