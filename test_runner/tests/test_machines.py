@@ -153,7 +153,9 @@ class World:
         assert self.server_of("shop") == server
 
     def restart_compute(self, project: str) -> str:
-        self.put_to_sleep("server-2", project)
+        """A suspension would keep the file cache, and the compute would return to the host that has it."""
+        self.machines.ogel("server-2", "compute", "stop", "-p", project)
+        self.machines.ogel("server-2", "compute", "start", "-p", project, *SMALL_CACHES)
         return self.server_of(project)
 
     def restart_hosts(self, servers: list[str]) -> None:
