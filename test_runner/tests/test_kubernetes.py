@@ -213,9 +213,7 @@ def test_scaling(measure: Measure) -> None:
     assert [one["projects"] > 0 for one in ogel("pageserver list")["pageservers"]] == [True] * 3
 
 
-@pytest.mark.parametrize(
-    "value", ["safekeeper.replicas=5", "host.runAsRoot=false", "hosts=3", "trial=true", "tls.mode=accept"]
-)
+@pytest.mark.parametrize("value", ["safekeeper.replicas=5", "host.runAsRoot=false", "hosts=3", "trial=true"])
 def test_unsafe_values_are_refused(value: str) -> None:
     with pytest.raises(RuntimeError):
         k8s.upgrade(value)
@@ -228,6 +226,13 @@ def test_a_downgrade_is_refused() -> None:
     assert len(k8s.pods("pageserver")) == 3
     shell("kubectl delete configmap/ogel-version job/ogel-setup; helm rollback ogel")
     k8s.upgrade("host.replicas=2")
+
+
+@pytest.mark.parametrize("value", ["tls.mode=accept", "bucket.url=s3://data/other", "catalog=other"])
+def test_values_that_conflict_with_running_pods_are_refused(value: str) -> None:
+    with pytest.raises(RuntimeError, match="ogel-setup"):
+        k8s.upgrade(value)
+    assert value.partition("=")[2] in shell("kubectl logs job/ogel-setup -c pods")
 
 
 def exposed(url: str) -> list[bool]:
@@ -266,6 +271,9 @@ def test_reinstallation_keeps_the_data_and_only_tls_hides_it(url: str) -> None:
 def test_tls_is_enabled_under_load(measure: Measure, url: str) -> None:
     for mode in ("accept", "connect", "require"):
         assert not unexpected(measure(partial(k8s.upgrade, f"tls.mode={mode}"), limit_s=3))
+    with pytest.raises(RuntimeError, match="ogel-setup"):
+        shell("helm rollback ogel 1")
+    shell("helm rollback ogel 4")
     assert exposed(url) == [False] * 3
 
 
@@ -298,6 +306,7 @@ def test_the_trial_runs_on_one_node_and_can_be_restricted() -> None:
     shell("kubectl delete secret ogel-keys")
     with pytest.raises(AssertionError, match="ogel-setup"):
         follow("kubernetes-trial")
+    assert "restore the Secret" in shell("kubectl logs job/ogel-setup -c keys")
     shell("kubectl delete pvc,secret --all; kubectl cordon node2 node3")
     printed = follow("kubernetes-trial").split()[-1]
     url = f"{from_outside(printed)} password={secret('ogel-connection')['password']}"

@@ -11,6 +11,7 @@ kind: Role
 metadata: {{ $always }}
 rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-keys], verbs: [get]}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-connection], verbs: [get, update]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-{{ $name }}-safekeeper-1], verbs: [get]}
@@ -39,20 +40,32 @@ spec:
           {{- include "ogel.container" (list . "setup" "controller") | nindent 10 }}
           args: [check-version, {{ $name }}-version]
       {{- /* An upgrade or a restore must not replace lost keys silently. */}}
-      {{- if and .Release.IsInstall (not .Values.restore) (not .Values.keys.existingSecret) }}
+      {{- $createsKeys := and .Release.IsInstall (not .Values.restore) (not .Values.keys.existingSecret) }}
+      {{- if $createsKeys }}
         - name: keys
           {{- include "ogel.container" (list . "setup" "controller") | nindent 10 }}
           args: [store-keys, {{ $name }}-keys, /keys, data-{{ $name }}-safekeeper-1]
           volumeMounts: [{name: keys, mountPath: /keys}]
+      {{- end }}
       initContainers:
+        - name: pods
+          {{- include "ogel.container" (list . "setup" "controller") | nindent 10 }}
+          {{- $env := (include "ogel.values" (list . "control-plane") | fromYaml).env }}
+          args:
+            - check-pods
+            - {{ quote $name }}
+            - --tls-mode={{ .Values.tls.mode }}
+            - --remote={{ $env.OGEL_REMOTE | default .Values.bucket.url | default "file:///objects/store" }}
+            - --catalog={{ $env.OGEL_CATALOG | default .Values.catalog }}
+      {{- if $createsKeys }}
         - name: generate
           {{- include "ogel.container" (list . "setup" "control-plane") | nindent 10 }}
           {{- $service := print $name "." .Release.Namespace }}
           command: [sh, -ec, 'ogel keys platform /keys; ogel keys tls /keys --proxy-names "$0"']
           args: [{{ list $name $service (print $service ".svc") (print $service ".svc.cluster.local") (include "ogel.hostname" .) "localhost" | uniq | join "," | quote }}]
           volumeMounts: [{name: keys, mountPath: /keys}]
-      volumes: [{name: keys, emptyDir: {medium: Memory}}]
       {{- end }}
+      volumes: [{name: keys, emptyDir: {medium: Memory}}]
 {{- if and .Values.firstProject (not .Values.restore) }}
 ---
 apiVersion: batch/v1

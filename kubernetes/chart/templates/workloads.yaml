@@ -8,16 +8,6 @@
 {{- if not (or $v.host.runAsRoot $v.host.acceptSharedUser) }}
 {{- fail "with host.runAsRoot=false, all projects share the user that can read the host's keys; set host.acceptSharedUser=true to accept that" }}
 {{- end }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (print .Release.Name "-safekeeper") }}
-  {{- $stages := dict "off" 0 "accept" 1 "connect" 2 "require" 3 }}{{ $current := "off" }}
-  {{- range (first .spec.template.spec.containers).env }}
-    {{- if eq .name "OGEL_CLUSTER_TLS" }}{{ $current = .value }}{{ end }}
-  {{- end }}
-  {{- $steps := sub (get $stages $v.tls.mode) (get $stages $current) }}
-  {{- if or (gt $steps 1) (lt $steps -1) }}
-    {{- fail (printf "pods with tls.mode=%s and %s cannot communicate; change it by one step per upgrade: off, accept, connect, require" $current $v.tls.mode) }}
-  {{- end }}
-{{- end }}
 
 {{- range $name, $service := include "ogel.services" . | fromYaml }}
 {{- $this := list $ $name }}

@@ -5,6 +5,7 @@ mod connection;
 mod hooks;
 mod objects;
 mod reconcile;
+mod running_pods;
 
 use std::path::PathBuf;
 
@@ -36,6 +37,8 @@ enum Command {
         /// Name of the ConfigMap
         config_map: String,
     },
+    /// Fail if the new values conflict with running pods
+    CheckPods(running_pods::NewValues),
     /// Create a project unless it exists, and write its connection Secret
     FirstProject {
         #[command(flatten)]
@@ -59,6 +62,7 @@ async fn main() -> anyhow::Result<()> {
             hooks::store_keys(client, &secret, &directory, &claim).await?
         }
         Command::CheckVersion { config_map } => hooks::check_version(client, &config_map).await?,
+        Command::CheckPods(new) => running_pods::check(client, &new).await?,
         Command::FirstProject { api, name, secret } => hooks::first_project(client, &api, &name, &secret).await?,
     }
     Ok(())
