@@ -523,6 +523,42 @@ export interface components {
             at: string;
             text: string;
         };
+        MaskedColumn: {
+            name: string;
+            rule: string;
+        };
+        MaskedTable: {
+            columns: components["schemas"]["MaskedColumn"][];
+            database: string;
+            name: string;
+        };
+        Masking: {
+            data_as_of?: string;
+            every_s?: number;
+            next_refresh_at?: string;
+            project: string;
+            project_name: string;
+            refresh: components["schemas"]["MaskingRefresh"];
+            source?: components["schemas"]["MaskingSource"];
+            tables: components["schemas"]["MaskedTable"][];
+            tenant: string;
+        };
+        MaskingRefresh: {
+            began_at: string;
+            details?: components["schemas"]["RefreshDetails"];
+            ended_at?: string;
+            is_full: boolean;
+            is_incomplete: boolean;
+            number: number;
+            state: components["schemas"]["RefreshState"];
+        };
+        MaskingSource: {
+            branch?: string;
+            project: string;
+            project_name?: string;
+            rules?: string;
+            stricter: string[];
+        };
         Newer: {
             newest: string;
             released: string;
@@ -634,6 +670,12 @@ export interface components {
             deletion_method: string;
             recoverable_until: string;
         };
+        RefreshDetails: {
+            full_reason?: string;
+            problems: components["schemas"]["ImportFinding"][];
+            progress: components["schemas"]["ImportProgress"];
+        };
+        RefreshState: "running" | "completed" | "failed";
         Replica: {
             branch: string;
             branch_id: string;
