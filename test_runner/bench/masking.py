@@ -1,4 +1,4 @@
-"""A masked project, compared with `pg_dump | pg_restore` between two projects of the same cluster (`make bench-masking`).
+"""A masked project, compared with `pg_dump | pg_restore` between two projects of one cluster (`make bench-masking`).
 
 Four of twelve columns, with about a third of the bytes, are masked. The data compresses poorly. The source is suspended
 before each copy, and the changed rows are spread evenly over all tables.

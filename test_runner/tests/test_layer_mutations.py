@@ -1,16 +1,24 @@
-"""`make mutate-layers` stays in step with the sources and the documented invariants."""
+"""`make mutate-layers` and `make mutate-masking` stay in step with the sources and the documented invariants."""
 
 from __future__ import annotations
 
 import re
 
 from harness.cluster import ROOT
+from suites import mutate_masking
 from suites.layer_mutations import MUTATIONS
-from suites.mutate_layers import SWITCH, with_switches
+from suites.mutate_layers import SWITCH
+from suites.mutation import with_switches
 
 
 def test_every_invariant_has_a_mutation_that_applies() -> None:
     documented = re.findall(r"^\| (S\d+) \|", (ROOT / "docs/layer-store.md").read_text(), re.M)
     assert set(documented) == {one.hazard for one in MUTATIONS}
-    switches = sum(source.count(SWITCH) for source in with_switches(MUTATIONS).values())
+    switches = sum(source.count(SWITCH) for source in with_switches(MUTATIONS, SWITCH).values())
     assert switches == len({one.name for one in MUTATIONS}) == len(MUTATIONS)
+
+
+def test_every_masking_rule_has_a_mutation_that_applies() -> None:
+    mutations = mutate_masking.MUTATIONS
+    assert {one.hazard for one in mutations} == {f"M{number}" for number in range(1, 11)}
+    assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)

@@ -37,12 +37,15 @@ NUMBERS = itertools.count()
 
 SHOP = """
     CREATE TABLE customers (id serial PRIMARY KEY, email text UNIQUE NOT NULL, name text, country text);
-    CREATE TABLE orders (id int PRIMARY KEY, buyer text REFERENCES customers (email) ON UPDATE CASCADE ON DELETE CASCADE);
+    CREATE TABLE orders (
+        id int PRIMARY KEY, buyer text REFERENCES customers (email) ON UPDATE CASCADE ON DELETE CASCADE);
     CREATE TABLE visits (email text);
     CREATE MATERIALIZED VIEW buyers AS SELECT DISTINCT buyer FROM orders;
-    CREATE FUNCTION visit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO visits VALUES (NEW.email); RETURN NEW; END';
+    CREATE FUNCTION visit() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO visits VALUES (NEW.email); RETURN NEW; END';
     CREATE TRIGGER visit AFTER INSERT ON customers FOR EACH ROW EXECUTE FUNCTION visit();
-    INSERT INTO customers (email, name, country) SELECT n || '@real.test', 'Real ' || n, 'NO' FROM generate_series(1, 500) n;
+    INSERT INTO customers (email, name, country)
+        SELECT n || '@real.test', 'Real ' || n, 'NO' FROM generate_series(1, 500) n;
     INSERT INTO orders SELECT id, email FROM customers;
     REFRESH MATERIALIZED VIEW buyers"""
 SHOP_RULES = """
@@ -120,7 +123,7 @@ def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Ma
     assert masked.sql("SELECT DISTINCT doc->>'plan', age, shout = name || '!' FROM people") == [("gold", "40", True)]
     assert masked.sql("SELECT count(*), current_setting('work_mem') FROM snapshot") == [(5, "5MB")]
     assert masked.sql("TABLE pg_user_mappings") == []
-    project.sql("UPDATE people SET name = 'markerupdatex9' WHERE id = 1")
+    project.sql("UPDATE people SET name = '(markerupdatex9)' WHERE id = 1")
     assert not masked.refresh()["is_full"]
     project.sql("UPDATE people SET age = 'markererrorx9' WHERE id = 2")
     key = key_for(masked)
@@ -272,10 +275,12 @@ def test_proposed_rules_mask_every_type(project: Project, mask: Mask) -> None:
         CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN short AS varchar(12) NOT NULL;
         CREATE SCHEMA "odd ""s"; CREATE ROLE app; GRANT app TO CURRENT_USER; GRANT ALL ON SCHEMA "odd ""s" TO app;
         CREATE TABLE "odd ""s"."t.é" (
-            id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, flag bool, mood mood, email citext UNIQUE, "full name" short,
-            code char(12), big int8, price numeric(12, 2), ratio float8 NOT NULL, born date, seen timestamptz, ip inet,
+            id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, flag bool, mood mood, email citext UNIQUE,
+            "full name" short, code char(12),
+            big int8, price numeric(12, 2), ratio float8 NOT NULL, born date, seen timestamptz, ip inet,
             token uuid, doc json, matrix text[], "a.b" bytea, search tsvector NOT NULL, place point, raw text);
-        INSERT INTO "odd ""s"."t.é" VALUES (DEFAULT, true, 'ok', 'A@b.c', 'Åse Ødegård', 'abcdefgh', -9223372036854775808,
+        INSERT INTO "odd ""s"."t.é" VALUES (
+            DEFAULT, true, 'ok', 'A@b.c', 'Åse Ødegård', 'abcdefgh', -9223372036854775808,
             1234567.89, 1.5, '0044-03-15 BC', now(), '2001:db8::1/64', gen_random_uuid(), '{"a": ["\ud800", 1e400]}',
             '[0:1][1:2]={{"a,\"b\\",NULL},{"NULL",""}}', '\x00ff5c0a', 'word', '(1,2)', E'tab\there\\N\r\n漢字');
         ALTER TABLE "odd ""s"."t.é" OWNER TO app;

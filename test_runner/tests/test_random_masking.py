@@ -34,7 +34,8 @@ SCHEMA = """
     CREATE TABLE posts_rest PARTITION OF posts DEFAULT;
     CREATE TABLE log (n int, line text);
     CREATE TABLE log_child () INHERITS (log);
-    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO log VALUES (NEW.n, NEW.login); RETURN NEW; END';
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO log VALUES (NEW.n, NEW.login); RETURN NEW; END';
     CREATE TRIGGER note AFTER INSERT ON users FOR EACH ROW EXECUTE FUNCTION note();
     CREATE MATERIALIZED VIEW totals AS SELECT login, count(*) FROM users JOIN posts ON author = id GROUP BY 1"""
 # `#` stands for a random number, and SOME for a random condition.
@@ -65,7 +66,8 @@ MIGRATIONS = [
     "ALTER TABLE log ADD CHECK (n > 100) NOT VALID",
     "ALTER TABLE log ADD extra text DEFAULT 'e#'",
     "ALTER TABLE log ALTER n TYPE bigint",
-    "CREATE TABLE posts_new PARTITION OF posts FOR VALUES FROM (1000) TO (2000); INSERT INTO posts SELECT 1500, id FROM users",
+    "CREATE TABLE posts_new PARTITION OF posts FOR VALUES FROM (1000) TO (2000);"
+    "INSERT INTO posts SELECT 1500, id FROM users",
 ]
 TEXT = ['"keep"', '"text"', '"name"', '"scramble"', '"null"', '{ constant = "c" }', '{ sql = "n * 2" }']
 CHOICES = {
@@ -131,7 +133,9 @@ class History:
 
         def has_recovered() -> bool:
             with suppress(OSError, Refused, psycopg.OperationalError):
-                return bool(self.masked.wait() and cluster.run("status").returncode == 0 and self.source.sql("SELECT"))
+                self.masked.wait()
+                is_healthy = self.source.api.ask("GET", "/ogel/v1/health")["healthy"]
+                return bool(is_healthy and self.source.sql("SELECT 1") and self.masked.sql("SELECT 1"))
             return False
 
         wait_until(has_recovered, "the cluster recovers")
