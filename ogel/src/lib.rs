@@ -269,14 +269,19 @@ fn local_layout(cli: &Cli) -> anyhow::Result<layout::Layout> {
     Ok(layout)
 }
 
+/// The steps of a takeover run in other directories and processes, and need a follower's saved key.
+fn export_operator_key(layout: &layout::Layout) -> anyhow::Result<()> {
+    for (name, value) in encryption::of_shell(layout)?.variables() {
+        // SAFETY: no other thread has been started yet.
+        value.into_iter().for_each(|value| unsafe { std::env::set_var(name, value) });
+    }
+    Ok(())
+}
+
 fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
     let layout = local_layout(&cli)?;
     if matches!(cli.command, Command::Takeover(_)) {
-        // Its steps run in other directories and processes, and need a follower's saved key.
-        for (name, value) in encryption::of_shell(&layout)?.variables() {
-            // SAFETY: no other thread has been started yet.
-            value.into_iter().for_each(|value| unsafe { std::env::set_var(name, value) });
-        }
+        export_operator_key(&layout)?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let json = cli.json;

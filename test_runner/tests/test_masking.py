@@ -270,6 +270,39 @@ def test_m9_what_history_cannot_follow_is_copied_again(project: Project, mask: M
 
 
 @pytest.mark.slow
+def test_m1_renames_reveal_nothing(project: Project, mask: Mask) -> None:
+    project.sql("""
+        CREATE TABLE events (region text) PARTITION BY LIST (region); CREATE TABLE eu PARTITION OF events DEFAULT;
+        CREATE TABLE people (nick text UNIQUE, legal text, shown text);
+        CREATE TABLE refs (nick text REFERENCES people (nick))""")
+    rules = """
+        [tables]
+        "public.events".keep = ["region"]
+        "public.eu".rows = "none"
+        "public.people".mask = { nick = "scramble", legal = "scramble", shown.sql = "upper(nick)" }
+        "public.refs".keep = ["nick"]
+        "public.links".keep = ["nick"]"""
+    masked = mask(project, rules)
+    project.sql("""
+        ALTER TABLE eu RENAME TO europe; ALTER TABLE refs RENAME TO links;
+        ALTER TABLE people DROP nick CASCADE; ALTER TABLE people RENAME legal TO nick""")
+    expected = {f"{project.name}/public.{name}" for name in ("europe", "people.shown", "links.nick")}
+    assert objects(masked.fail_refresh()["problems"]) == expected
+
+
+@pytest.mark.slow
+def test_a_masked_serial_column_and_a_domain_that_old_rows_violate(project: Project, mask: Mask) -> None:
+    project.sql("""
+        CREATE DOMAIN code AS text; CREATE TABLE t (id bigserial PRIMARY KEY, code code);
+        SELECT setval('t_id_seq', 9999999900); INSERT INTO t (code) VALUES ('a');
+        ALTER DOMAIN code ADD CHECK (length(VALUE) > 2) NOT VALID""")
+    masked = mask(project, 'tables."public.t" = { keep = ["code"], mask.id = "scramble" }')
+    project.sql("UPDATE t SET id = DEFAULT")
+    masked.refresh()
+    assert masked.sql("SELECT code, nextval('t_id_seq') - id FROM t") == [("a", 1)]
+
+
+@pytest.mark.slow
 def test_proposed_rules_mask_every_type(project: Project, mask: Mask) -> None:
     project.sql(r"""
         CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN short AS varchar(12) NOT NULL;

@@ -72,7 +72,7 @@ MIGRATIONS = [
 TEXT = ['"keep"', '"text"', '"name"', '"scramble"', '"null"', '{ constant = "c" }', '{ sql = "n * 2" }']
 CHOICES = {
     "users.id": ['"keep"', '"scramble"'],
-    "users.login": ['"keep"', '"email"', '"scramble"', '"uuid"', '{ sql = "md5(login)" }'],
+    "users.login": ['"keep"', '"email"', '"scramble"', '"uuid"'] * 4 + ['{ sql = "md5(login)" }'],
     "users.doc": ['"json"', '"null"'],
     "users.bio": TEXT,
     "posts.body": TEXT,

@@ -6,7 +6,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    plan::{Plan, TablePlan},
+    plan::{DatabasePlan, Plan, TablePlan},
     rules::Rule,
     schema::{Column, Database, Table},
 };
@@ -34,7 +34,7 @@ pub struct TableRecord {
 pub struct Record {
     /// By name. An entry outlives its column, so that a later column of that name is recognized as another one.
     pub exposures: BTreeMap<String, Exposure>,
-    /// The columns that were copied with another rule than `keep`.
+    /// The names and identities of the columns with another rule than `keep`, and the identities of omitted tables.
     pub masked: BTreeSet<String>,
     /// A digest of the roles, the schemas and the key.
     pub definitions: String,
@@ -61,7 +61,7 @@ pub struct Review {
     /// Columns whose rule was written for another column or type (M1).
     pub replaced: BTreeSet<String>,
     pub masked: BTreeSet<String>,
-    /// Kept columns that were masked before, for example through a foreign key that has been dropped (M1).
+    /// What was masked or omitted before and no longer is, as after a rename or the removal of a foreign key (M1).
     pub unmasked: BTreeSet<String>,
     /// Objects of which the target's history may reveal more than the rules now allow (M8).
     pub stricter: BTreeSet<String>,
@@ -89,12 +89,19 @@ fn objects(plan: &Plan<'_>) -> Vec<(String, Exposure, bool)> {
         for (at, table) in database.tables.iter().enumerate() {
             let rules = rules.map(|rules| &rules.tables[at]).filter(|rules| rules.has_rows);
             let lineage = database.lineage(table);
+            // Partitions come and go, so a column is identified by the table that introduces it.
+            let origin = |name: &str| lineage.iter().find_map(|one| Some((one.oid, one.column_named(name)?.number)));
             for column in &table.columns {
-                // Partitions come and go, so a column is identified by the table that introduces it.
-                let origin = lineage.iter().find_map(|one| Some((one.oid, one.column_named(&column.name)?.number)));
-                let identity = origin.map(|(oid, number)| format!("{} {oid} {number}", database.oid));
+                let identity = origin(&column.name).map(|(oid, number)| format!("{} {oid} {number}", database.oid));
                 let rule = rules.and_then(|rules| rules.rules.get(&column.number).copied());
-                add(column_name(database, table, column), identity, &column.signature, rule);
+                let mut signature = column.signature.clone();
+                if let Some(Rule::Sql(sql)) = rule {
+                    let plain = |text: &str| text.to_lowercase().replace('"', "");
+                    let inputs = table.columns.iter().filter(|input| plain(sql).contains(&plain(&input.name)));
+                    let inputs = inputs.map(|input| (&input.name, origin(&input.name), &input.signature));
+                    signature += &hash(&BTreeSet::from_iter(inputs));
+                }
+                add(column_name(database, table, column), identity, &signature, rule);
             }
         }
     }
@@ -102,6 +109,26 @@ fn objects(plan: &Plan<'_>) -> Vec<(String, Exposure, bool)> {
 }
 
 impl Record {
+    fn find_unmasked(&self, plan: &Plan<'_>, review: &mut Review) {
+        let mut visit = |name: String, identity: String, is_masked: bool| {
+            if is_masked {
+                review.masked.extend([name, identity]);
+            } else if self.masked.contains(&name) || self.masked.contains(&identity) {
+                review.unmasked.insert(name);
+            }
+        };
+        for DatabasePlan { database, tables, .. } in &plan.databases {
+            for plan in tables.iter().filter(|plan| plan.table.kind != 'm') {
+                let table = format!("{} {}", database.oid, plan.table.oid);
+                visit(format!("{}/{}", database.name, plan.table.name), table.clone(), !plan.has_rows);
+                for (column, rule) in plan.columns().into_iter().filter(|_| plan.has_rows) {
+                    let identity = format!("{table} {}", column.number);
+                    visit(column_name(database, plan.table, column), identity, *rule != Rule::Keep);
+                }
+            }
+        }
+    }
+
     pub fn review(&self, plan: &Plan<'_>) -> Review {
         let mut review = Review { exposures: self.exposures.clone(), ..Review::default() };
         let (objects, keep) = (objects(plan), hash(&Rule::Keep));
@@ -126,18 +153,7 @@ impl Record {
                 review.exposures.insert(name.clone(), now.clone());
             }
         }
-        for database in &plan.databases {
-            for table in database.tables.iter().filter(|table| table.has_rows) {
-                for (column, rule) in table.columns() {
-                    let name = column_name(database.database, table.table, column);
-                    if *rule != Rule::Keep {
-                        review.masked.insert(name);
-                    } else if self.masked.contains(&name) {
-                        review.unmasked.insert(name);
-                    }
-                }
-            }
-        }
+        self.find_unmasked(plan, &mut review);
         // A dropped partition needs no entry, because its parent has one.
         let inherited = plan.databases.iter().flat_map(|one| {
             let parents = one.database.tables.iter().filter(|table| table.kind == 'p');

@@ -92,6 +92,7 @@ pub struct Table {
     pub foreign_keys: Vec<ForeignKey>,
     /// The constraints that are `NOT VALID`.
     pub unvalidated: Vec<String>,
+    pub has_unvalidated_domain: bool,
     /// It has a trigger or rule that `session_replication_role` does not disable.
     pub fires_on_replica: bool,
 }

@@ -67,6 +67,10 @@ tables AS (
             FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f'
         ) AS foreign_keys,
         ARRAY(SELECT conname FROM pg_constraint WHERE conrelid = c.oid AND NOT convalidated) AS unvalidated,
+        c.oid IN (
+            SELECT attrelid FROM pg_constraint JOIN parts ON part = contypid JOIN pg_attribute ON atttypid = parts.oid
+            WHERE NOT convalidated
+        ) AS has_unvalidated_domain,
         EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled IN ('A', 'R'))
             OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = c.oid AND ev_enabled IN ('A', 'R')) AS fires_on_replica
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace LEFT JOIN columns ON attrelid = c.oid

@@ -31,8 +31,9 @@ const AFTER_HELP: &str = r#"Rules for a column:
   "scramble"              keeps length and character classes; unique values stay unique; also numbers and inet
   "shift", { shift = N }  moves a date by up to 30 or N days
   { round = STEP }
-  "json", { json = { "address.city" = "keep", "*" = "scramble" } }
-                          keys and values without a rule are scrambled; * matches all other keys
+  "json", { json = { "address.city" = "keep", "contacts.*" = "email" } }
+                          keys and values without a rule are scrambled; keys at and below a path with a rule
+                          are NOT masked; * matches all other keys
   { sql = "left(zip, 2)" }  an immutable expression over the original row"#;
 
 #[derive(clap::Args)]

@@ -74,6 +74,7 @@ fn try_table(pipe: &mut Pipe, plan: &TablePlan<'_>, problems: &mut Findings) -> 
         {
             Ok(())
         }
+        Err(error) if plan.table.has_unvalidated_domain && wire::has_code(&error, &["23514"]) => Ok(()),
         relayed => relayed.map(drop),
     }
 }

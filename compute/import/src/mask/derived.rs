@@ -26,7 +26,9 @@ pub fn compute(sessions: &Sessions<'_>, pipe: &mut Pipe, plan: &DatabasePlan<'_>
 }
 
 fn set_sequences(Pipe { from, to, .. }: &mut Pipe, plan: &DatabasePlan<'_>) -> anyhow::Result<()> {
-    for names in from.column(SEQUENCES)?.chunks(SEQUENCES_PER_STATEMENT) {
+    let (masked, mut all) = (continue_masked(to, plan)?, from.column(SEQUENCES)?);
+    all.retain(|name| !masked.contains(name));
+    for names in all.chunks(SEQUENCES_PER_STATEMENT) {
         let read = |name: &String| format!("SELECT {}, last_value, is_called FROM {name}", literal(name));
         // The sequence of an extension that was left out is missing.
         let set = |[name, value, is_called]: &[String; 3]| {
@@ -35,23 +37,30 @@ fn set_sequences(Pipe { from, to, .. }: &mut Pipe, plan: &DatabasePlan<'_>) -> a
         let values = from.query(&names.iter().map(read).collect::<Vec<_>>().join(" UNION ALL "))?;
         to.execute(values.iter().map(set).collect::<String>())?;
     }
-    // A masked number can be one that its sequence has yet to return.
-    for table in plan.tables.iter().filter(|table| table.has_rows) {
+    Ok(())
+}
+
+/// The sequence of a masked column continues from the masked values, because its own value reveals the last original.
+/// Returns the names of these sequences.
+fn continue_masked(target: &mut Connection, plan: &DatabasePlan<'_>) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for table in plan.tables.iter().filter(|table| table.table.parents.is_empty()) {
         for (column, rule) in table.columns() {
             if column.has_generator && column.kind == Kind::Integer && *rule != Rule::Keep {
                 let (table, column) = (&table.table.sql_name, &column.name);
-                to.execute(format!(
-                    "SELECT setval(seqrelid, least(v, seqmax)) FROM pg_sequence, (SELECT max({}) FROM {table}) m (v)
-                     WHERE seqrelid = pg_get_serial_sequence({}, {})::regclass AND seqincrement > 0
-                        AND v > coalesce(pg_sequence_last_value(seqrelid), seqmin)",
+                names.extend(target.query(&format!(
+                    "SELECT name, setval(seqrelid, greatest(seqmin, least(seqmax,
+                         coalesce(CASE WHEN seqincrement > 0 THEN high ELSE low END, seqstart))))
+                     FROM pg_get_serial_sequence({1}, {2}) name JOIN pg_sequence ON seqrelid = name::regclass,
+                         (SELECT min({0}), max({0}) FROM {table}) m (low, high)",
                     identifier(column),
                     literal(table),
                     literal(column)
-                ))?;
+                ))?);
             }
         }
     }
-    Ok(())
+    Ok(names.into_iter().map(|[name, _]| name).collect())
 }
 
 /// All views are emptied first, so a view that reads another one, even through a function, fails until that is current.

@@ -35,8 +35,8 @@ use sessions::Sessions;
 use update::NeedsFull;
 
 const MAX_OBJECTS: usize = 200;
-const REPLACED: &str = "this column was replaced or retyped after its rule was written";
-const UNMASKED: &str = "this kept column was masked in the last refresh";
+const REPLACED: &str = "this column, or an input of its rule, was replaced or retyped";
+const UNMASKED: &str = "the last refresh masked or omitted this, but it would now be copied";
 
 pub fn run(job: &Job, order: &MaskingOrder, report: &Report) -> anyhow::Result<ImportState> {
     let sessions = Sessions { job, order, report };
@@ -56,7 +56,7 @@ pub fn run(job: &Job, order: &MaskingOrder, report: &Report) -> anyhow::Result<I
     let replaced = review.replaced.iter().map(|column| (REPLACED, column));
     for (change, column) in replaced.chain(review.unmasked.iter().map(|column| (UNMASKED, column))) {
         match order.is_approved {
-            true => plan.notes.add(format!("{change}, and the given rules now apply to it"), column),
+            true => plan.notes.add(format!("{change}; the given rules approve that"), column),
             false => plan.problems.add(format!("{change}; review it, and pass the rules again"), column),
         }
     }

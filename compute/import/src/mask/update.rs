@@ -73,8 +73,9 @@ impl<'a> Update<'a> {
             let label = &task.table.label;
             let after = self.update(old, pipe, task).or_else(|error| {
                 // A full copy adds such a constraint after the rows.
-                let is_unvalidated =
-                    !task.table.table.unvalidated.is_empty() && wire::has_code(&error, &["23514", "23502"]);
+                let is_unvalidated = (task.table.table.has_unvalidated_domain
+                    || !task.table.table.unvalidated.is_empty())
+                    && wire::has_code(&error, &["23514", "23502"]);
                 NeedsFull::when(is_unvalidated, format!("{label} has a constraint that is NOT VALID"))?;
                 Err(error).with_context(|| format!("could not update table {label}"))
             })?;
