@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, wait_until
+from harness.masking import Masked, markers_in_wal
 from harness.project import Project, project_cluster
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
@@ -118,3 +119,23 @@ def test_a_project_with_an_added_library_is_upgraded(with_cron: Cluster) -> None
     with psycopg.connect(with_cron.ogel("url", "-p", "old")["connection_string"]) as session:
         assert session.info.server_version // 10000 == 18
         assert session.execute("SELECT cron.schedule('0 0 1 1 *', 'SELECT')").fetchone() == (1,)
+
+
+def test_a_masked_project_has_jobs_only_if_a_rule_names_them(with_cron: Cluster) -> None:
+    project = Project(with_cron, "original")
+    enable(project)
+    project.sql("SELECT cron.schedule('0 0 1 1 *', 'SELECT markerjobx9')")
+    masked = Masked(project, "masked", rules := 'tables."public.runs".rows = "none"')
+    assert masked.sql("TABLE cron.job") == [] and not markers_in_wal(masked)
+    rules += """
+        [tables."cron.job"]
+        keep = ["jobid", "schedule", "nodename", "nodeport", "database", "username", "active", "jobname"]
+        mask.command.constant = 'SELECT 1'"""
+    for is_full in (False, True):
+        masked.refresh(rules=rules, full=is_full)
+        assert masked.sql("SELECT command FROM cron.job") == [("SELECT 1",)] and not markers_in_wal(masked)
+    masked.sql(f"SELECT cron.schedule('1 seconds', '{JOB}')")
+    wait_until(lambda: masked.sql("TABLE runs"), "a job runs in the masked project")
+    assert not masked.is_marked()
+    masked.remove()
+    project.remove()

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from harness.cluster import PG_MAJOR, Cluster
+from harness.masking import Masked
 from harness.packages import Repository
 from harness.project import Project
 
@@ -83,3 +84,16 @@ def test_unusable_packages_change_nothing(make_cluster: Callable[..., Cluster], 
     assert not [*cluster.dir.glob("remote/extensions/*/*"), *cluster.dir.glob("ogel-postgresql*")]
     cluster.ogel(*ADD, "answer")
     assert cluster.ogel("destroy", "--yes")["left"] == []
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("repository")
+def test_a_masked_project_inherits_an_unreviewed_extension(make_cluster: Callable[..., Cluster]) -> None:
+    shop = Project(make_cluster().up("--no-compute"), "shop")
+    shop.cluster.ogel(*ADD, "answer")
+    shop.ogel("extension", "enable", "answer")
+    shop.sql("CREATE TABLE t (n int DEFAULT answer())")
+    masked = Masked(shop, "masked", 'tables."public.t".keep = ["n"]')
+    shop.sql("INSERT INTO t DEFAULT VALUES")
+    assert not masked.refresh()["is_full"]
+    assert masked.sql("SELECT n, answer() FROM t") == [(42, 42)] and masked.is_marked()

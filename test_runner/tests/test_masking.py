@@ -17,7 +17,7 @@ import pytest
 
 from harness import runbooks
 from harness.api import read_url
-from harness.cluster import RELEASE, pg_bin, wait_until
+from harness.cluster import RELEASE, lsn, pg_bin, wait_until
 from harness.keys import Key, create_key
 from harness.masking import (
     Masked,
@@ -116,8 +116,12 @@ SECRET_RULES = """
 COPIED = {"markerkeptx9", "markerschemax9"}
 
 
-def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Mask) -> None:
+def plant_secrets(project: Project) -> None:
     project.sql(SECRETS.replace("THIS", project.name).replace("KEY=", "A" * 43 + "="))
+
+
+def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Mask) -> None:
+    plant_secrets(project)
     masked = mask(project, SECRET_RULES)
     assert markers_in_wal(masked) == COPIED
     assert masked.sql("SELECT DISTINCT doc->>'plan', age, shout = name || '!' FROM people") == [("gold", "40", True)]
@@ -147,6 +151,23 @@ def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Ma
     for limited in (key, key_for(project)):
         assert limited.send("POST", f"{masked.path}/refresh", {"rules": SECRET_RULES})[0] == 403
         assert limited.send("PUT", f"{masked.path}/schedule", {"every_s": 60})[0] == 403
+
+
+@pytest.mark.slow
+def test_no_retained_point_in_time_has_a_marker(project: Project, mask: Mask) -> None:
+    """The points lie within and after a full copy and two updates."""
+    plant_secrets(project)
+    masked, ranges = mask(project, SECRET_RULES), []
+    for update in range(3):
+        if update:
+            project.sql(f"UPDATE people SET name = 'markerupdatex9', long = long || name WHERE id = {update}")
+            assert not masked.refresh()["is_full"]
+        assert markers_in_wal(masked) <= COPIED
+        timeline = masked.cluster.http("pageserver", masked.timeline_path())
+        ranges.append((lsn(timeline["start_lsn"]), lsn(timeline["last_record_lsn"])))
+    points = {first + (last - first) * quarter // 4 for first, last in ranges for quarter in (1, 2, 3, 4)}
+    found = [markers_in_export(masked, "--at", f"0/{point:X}") for point in sorted(points)]
+    assert found[0] < found[-1] == set().union(*found) == COPIED
 
 
 def test_m2_m3_m9_an_update_equals_a_full_copy(project: Project, mask: Mask) -> None:
