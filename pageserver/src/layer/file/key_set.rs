@@ -56,6 +56,17 @@ pub(super) struct KeySet {
     payload: Vec<u8>,
 }
 
+/// Scans 128 bits at a time, because a sequential scan looks up every key of a gap.
+fn first_set_bit(bits: &[u8], from: usize) -> Option<usize> {
+    let (first, rest) = bits.get(from / 8..)?.split_first()?;
+    if let remaining @ 1.. = first >> (from % 8) {
+        return Some(from + remaining.trailing_zeros() as usize);
+    }
+    let skipped = 16 * rest.as_chunks::<16>().0.iter().take_while(|word| **word == [0; 16]).count();
+    let index = skipped + rest[skipped..].iter().position(|byte| *byte != 0)?;
+    Some(8 * (from / 8 + 1 + index) + rest[index].trailing_zeros() as usize)
+}
+
 impl KeySet {
     pub fn count(&self) -> u64 {
         self.containers.iter().map(|container| u64::from(container.count)).sum()
@@ -122,10 +133,10 @@ impl KeySet {
     fn first_in(&self, container: &Container, from: u16) -> Option<u16> {
         match self.content(container) {
             (Form::Range, _) => Some(from),
-            (Form::Bitmap, bits) => (from..=container.last).find(|low| {
-                let bit = usize::from(low - container.first);
-                bits[bit / 8] >> (bit % 8) & 1 == 1
-            }),
+            (Form::Bitmap, bits) => {
+                let found = first_set_bit(bits, usize::from(from - container.first))?;
+                u16::try_from(usize::from(container.first) + found).ok().filter(|low| *low <= container.last)
+            }
             (Form::List, list) => {
                 let list = list.as_chunks().0;
                 list.get(list.partition_point(|low| u16::from_be_bytes(*low) < from)).copied().map(u16::from_be_bytes)
