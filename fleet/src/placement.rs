@@ -16,6 +16,8 @@ const LOW_BYTES: u64 = 256 << 20;
 const GONE_AFTER: Duration = Duration::from_secs(600);
 /// A host lists a cache only when its compute has stopped, which can take this long.
 const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);
+/// Longer than any poll takes.
+const STOPS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// What a new compute is reckoned to take until its host's own figures show it.
 const NEW_COMPUTE_BYTES: u64 = 192 << 20;
 
@@ -71,6 +73,8 @@ pub struct Placement {
     places: HashMap<String, Place>,
     /// Where the file caches of suspended computes are.
     caches: HashMap<String, Place>,
+    /// When computes were stopped recently. A response to an earlier poll still lists them.
+    stops: HashMap<String, Duration>,
 }
 
 impl Placement {
@@ -105,8 +109,10 @@ impl Placement {
         self.places
             .retain(|id, place| place.host != host || place.since >= asked_at || computes.contains(&id.as_str()));
         let mut strays = Vec::new();
+        self.stops.retain(|_, at| *at + STOPS_KEPT_FOR > asked_at);
         for &id in computes {
             match self.place(id) {
+                _ if self.stops.get(id).is_some_and(|at| *at > asked_at) => {}
                 Some(place) if place == host => {}
                 Some(place) if self.health(place, asked_at) != Some(Health::Lost) => strays.push(id),
                 _ => {
@@ -295,6 +301,7 @@ impl Placement {
     pub fn note_stopped(&mut self, compute: &str, now: Duration) {
         if self.unreachable(compute, false, now).is_none() {
             self.places.remove(compute);
+            self.stops.insert(compute.to_owned(), now);
         }
     }
 }
@@ -418,5 +425,18 @@ mod tests {
         assert_eq!(may_run_it(&all), [true, false], "it has said that it does not run it");
         assert!(all.gone(now + GONE_AFTER / 2).is_empty());
         assert_eq!(all.gone(now + GONE_AFTER), ["b"], "the one that answers stays");
+    }
+
+    #[test]
+    fn a_poll_that_overlaps_a_move_does_not_undo_it() {
+        let (mut placement, at) = (Placement::default(), Duration::from_secs);
+        placement.note_answer("new", 0, &[], at(0));
+        placement.note_answer("old", 0, &["ep"], at(0));
+        placement.note_stopped("ep", at(2));
+        placement.note_answer("old", 0, &["ep"], at(1));
+        placement.note_leaving("old");
+        assert_eq!(placement.choose("ep", at(3)).as_deref(), Some("new"));
+        assert!(placement.note_answer("new", 0, &["ep"], at(3)).is_empty(), "the starting compute is no duplicate");
+        assert_eq!(placement.note_answer("old", 0, &["ep"], at(3)), ["ep"]);
     }
 }

@@ -1,9 +1,10 @@
 //! Moves the computes of a host that has received SIGTERM.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use control_plane_catalog::{Store, find, problem::Problem};
 use futures::{StreamExt, stream};
+use tokio::time::{Instant, sleep_until};
 
 use super::{pauses::Pauses, start::Starter};
 use crate::{
@@ -15,6 +16,10 @@ use crate::{
 
 /// More would lengthen each pause, and fewer would miss the host's deadline.
 const PARALLEL: usize = 8;
+/// Concurrent starts compete for CPU while their clients wait, so moves begin up to this far apart.
+const STAGGER: Duration = Duration::from_secs(1);
+/// A third of the host's deadline.
+const MAX_DELAY: Duration = Duration::from_secs(10);
 
 pub struct HandOverComputes {
     store: Store,
@@ -35,7 +40,12 @@ impl BackgroundJob for HandOverComputes {
             poll.running.iter().filter(|one| awake.contains(&one.id) && self.hosts.should_move(&one.id)).collect();
         due.sort_by_key(|compute| std::cmp::Reverse(compute.clients));
         let ids: Vec<String> = due.into_iter().map(|compute| compute.id.clone()).collect();
-        let moves = stream::iter(ids).map(|id| self.move_one(id));
+        let (began, job) = (Instant::now(), &*self);
+        let stagger = STAGGER.min(MAX_DELAY.checked_div(ids.len() as u32).unwrap_or_default());
+        let moves = stream::iter(ids.into_iter().zip(0..)).map(|(id, place)| async move {
+            sleep_until(began + stagger * place).await;
+            job.move_one(id).await
+        });
         moves.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
     }
 }
