@@ -312,6 +312,32 @@ def test_m1_renames_reveal_nothing(project: Project, mask: Mask) -> None:
 
 
 @pytest.mark.slow
+def test_m1_what_was_computed_is_not_copied(project: Project, mask: Mask) -> None:
+    project.sql("""
+        CREATE TABLE t (email text, lowered text GENERATED ALWAYS AS (lower(email)) STORED);
+        CREATE MATERIALIZED VIEW v AS SELECT email FROM t""")
+    rules = 'tables."public.t" = { keep = ["lowered"], mask.email = "email" }\ntables."public.v".keep = ["email"]'
+    masked = mask(project, rules)
+    project.sql("""
+        ALTER TABLE t ALTER lowered DROP EXPRESSION; DROP MATERIALIZED VIEW v; CREATE TABLE v AS SELECT email FROM t""")
+    expected = {f"{project.name}/public.{name}" for name in ("t.lowered", "v")}
+    assert objects(masked.fail_refresh()["problems"]) == expected
+
+
+@pytest.mark.slow
+def test_a_child_shows_its_changes_after_refreshes(project: Project, mask: Mask) -> None:
+    project.sql(SHOP)
+    masked = mask(project, SHOP_RULES)
+    masked.sql("DELETE FROM visits")
+    masked.ogel("branch", "create", "dev")
+    masked.sql("DELETE FROM orders WHERE id < 4", branch="dev")
+    for is_full in (False, True):
+        project.sql("UPDATE customers SET country = country || '.'")
+        assert masked.refresh(full=is_full)["is_full"] == is_full
+        assert [(one["deleted"], one["updated"]) for one in masked.ogel("diff", "dev")["tables"]] == [(3, 0)]
+
+
+@pytest.mark.slow
 def test_a_masked_serial_column_and_a_domain_that_old_rows_violate(project: Project, mask: Mask) -> None:
     project.sql("""
         CREATE DOMAIN code AS text; CREATE TABLE t (id bigserial PRIMARY KEY, code code);

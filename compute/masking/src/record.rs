@@ -34,7 +34,7 @@ pub struct TableRecord {
 pub struct Record {
     /// By name. An entry outlives its column, so that a later column of that name is recognized as another one.
     pub exposures: BTreeMap<String, Exposure>,
-    /// The names and identities of the columns with another rule than `keep`, and the identities of omitted tables.
+    /// The names and identities of the columns and tables that are masked, omitted or computed from masked values.
     pub masked: BTreeSet<String>,
     /// A digest of the roles, the schemas and the key.
     pub definitions: String,
@@ -118,12 +118,14 @@ impl Record {
             }
         };
         for DatabasePlan { database, tables, .. } in &plan.databases {
-            for plan in tables.iter().filter(|plan| plan.table.kind != 'm') {
+            for plan in tables {
                 let table = format!("{} {}", database.oid, plan.table.oid);
-                visit(format!("{}/{}", database.name, plan.table.name), table.clone(), !plan.has_rows);
-                for (column, rule) in plan.columns().into_iter().filter(|_| plan.has_rows) {
+                let has_rows = plan.has_rows && plan.table.kind != 'm';
+                visit(format!("{}/{}", database.name, plan.table.name), table.clone(), !has_rows);
+                for column in plan.table.columns.iter().filter(|_| has_rows) {
+                    let is_kept = plan.rules.get(&column.number) == Some(&&Rule::Keep);
                     let identity = format!("{table} {}", column.number);
-                    visit(column_name(database, plan.table, column), identity, *rule != Rule::Keep);
+                    visit(column_name(database, plan.table, column), identity, !is_kept);
                 }
             }
         }

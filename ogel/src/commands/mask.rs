@@ -220,6 +220,7 @@ async fn create(layout: &Layout, args: &Create, json: bool) -> anyhow::Result<Ex
     }
     let wanted =
         NewMasking { name: args.name.clone(), branch, rules, schema_only: args.schema_only, every_s: args.every };
+    say(&format!("creating {}; the copy continues if you interrupt this command", args.name));
     let created = source.api.ask(Method::POST, &path(&source.id, "/copies"), Some(&json!(wanted))).await?;
     let created: ogel_import_api::masking::Masking = serde_json::from_value(created)?;
     let masked = Masked { api: source.api, id: created.project.clone(), name: created.project_name.clone() };

@@ -27,11 +27,14 @@ impl Request {
                 let transaction = self.transaction(xid).await?;
                 (self.branch.clone(), Some(transaction.before_lsn.to_string()), Some(transaction.lsn.to_string()))
             }
-            None if from.is_none() && from_at.is_none() => {
-                let preview = ApplyRequest { dry_run: true, ..ApplyRequest::default() };
-                let merge = self.compare_for_merge(at, &preview, output).await?;
-                return Ok((merge.base, merge.tip, merge.differences));
-            }
+            None if from.is_none() && from_at.is_none() => match self.start_before_refresh().await? {
+                Some(start) => (self.branch.clone(), Some(start.to_string()), at),
+                None => {
+                    let preview = ApplyRequest { dry_run: true, ..ApplyRequest::default() };
+                    let merge = self.compare_for_merge(at, &preview, output).await?;
+                    return Ok((merge.base, merge.tip, merge.differences));
+                }
+            },
             None => {
                 let (project, id) = (self.branch.project.clone(), from.unwrap_or_else(|| self.branch.id.clone()));
                 (self.parts.store.with(move |tx| find::meant(tx, &project, &id)).await?, from_at, at)

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use control_plane_catalog::{Branch, problem::Problem};
+use control_plane_catalog::{Branch, masking::StoredMasking, problem::Problem};
 use control_plane_core::branches::lineage;
 use futures::try_join;
 use ogel_api::history::{ApplyRequest, HistoryLine};
@@ -66,6 +66,18 @@ impl Request {
             lineage.push((timeline, end));
         }
         Ok(lineage)
+    }
+
+    /// Where the branch's timeline begins, if a refresh has removed that position from its masked parent's history.
+    pub(super) async fn start_before_refresh(&self) -> Result<Option<Lsn>, Problem> {
+        let branch = self.branch.clone();
+        let masked_parent = self.parts.store.with(move |tx| {
+            let Some(masking) = StoredMasking::of(tx, &branch.project)? else { return Ok(None) };
+            Ok(lineage::parent(tx, &branch)?.filter(|parent| parent.id == masking.branch))
+        });
+        let Some(parent) = masked_parent.await? else { return Ok(None) };
+        let (own, of_parent) = try_join!(self.lineage(&self.branch), self.lineage(&parent))?;
+        Ok(own.get(1).map(|(_, start)| *start).filter(|_| MergeBases::find(&own, &of_parent, &[]).is_err()))
     }
 
     async fn base(&self, lsn: Lsn) -> Result<State, Problem> {

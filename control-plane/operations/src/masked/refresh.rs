@@ -167,7 +167,8 @@ impl Refresh<'_> {
             tokio::join!(self.parts.sources.open(&self.origin, Some(baseline.source.1)), self.hide(&start));
         let (previous, hidden) = match previous.and_then(|previous| Ok((previous, hidden?))) {
             Err(problem) if problem.status.is_client_error() => {
-                return Ok(Err(format!("{EXPIRED} ({})", problem.message)));
+                let cause = problem.message.split("; hint:").next().unwrap_or_default();
+                return Ok(Err(format!("{EXPIRED} ({cause})")));
             }
             opened => opened?,
         };
