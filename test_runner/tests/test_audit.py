@@ -61,6 +61,14 @@ def test_entries_name_the_key_the_object_and_the_outcome_but_no_secret(project: 
     assert [one for one in merged if "request" not in one] == key.ask("GET", path)["entries"] == operations
 
 
+def test_a_diff_that_fails_after_its_status_is_recorded_as_failed(project: Project):
+    key = create_key(project.api, project.name, "-p", project.name)
+    assert key.send("POST", f"/ogel/v1/projects/{project.id}/branches/-/diff", {})[0] == 200
+    assert key.send("GET", "/ogel/v1/audit?limit=5&refused=true")[0] == 403
+    diff, listing = entries(project.cluster, "--key", project.name)
+    assert (diff["outcome"], listing["details"]) == ("failed", {"limit": "5", "refused": "true"})
+
+
 def test_unauthenticated_requests_cannot_fill_the_log(project: Project):
     def counts() -> list[int]:
         return [one["count"] for one in entries(project.cluster, "--refused") if one["key"] is None]

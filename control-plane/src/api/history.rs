@@ -61,7 +61,7 @@ async fn diff(
 ) -> Result<HistoryLines, Problem> {
     own_branches::check(&parts.store, &project, body.from.as_deref().or(Some(&branch))).await?;
     let request = parts.history.request(&project, &branch, body.scope.clone()).await?;
-    Ok(HistoryLines(Lines(Output::stream(|output| request.diff(body, output)))))
+    Ok(HistoryLines(Lines(Output::stream(|output| audit::streamed(request.diff(body, output), status_of)))))
 }
 
 /// The status under which the audit log records a result.

@@ -27,6 +27,15 @@ pub fn name(text: &str) -> String {
     }
 }
 
+/// The parameters of a query string as a JSON object, with their flags and numbers.
+pub fn typed(query: BTreeMap<String, String>) -> Value {
+    let value = |text: String| match serde_json::from_str(&text) {
+        Ok(Value::Bool(flag)) => flag.into(),
+        _ => text.parse::<u32>().map_or(Value::String(text), Value::from),
+    };
+    query.into_iter().map(|(field, text)| (field, value(text))).collect()
+}
+
 /// Adds the fields of a JSON object by their paths, such as `branch.protected`.
 pub fn add(details: &mut BTreeMap<String, String>, fields: &Value, parents: &[&str]) {
     for (field, value) in fields.as_object().into_iter().flatten() {

@@ -29,16 +29,15 @@ use control_plane_operations::Parts;
 use jiff::Timestamp;
 use ogel_api::{audit::AUTHENTICATE, proxy::CLIENT_ADDRESS, v2::KeyScope};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The ends of the routes that return credentials or data, or that clients repeat often.
-const ACCESS_ROUTES: [&str; 20] = [
+const ACCESS_ROUTES: [&str; 19] = [
     "/reveal_password",
     "/connection_uri",
     "/reach",
     "/server-log",
     "/{branch}/look",
-    "/{branch}/diff",
     "/{project}/sql",
     "/sql/{session}",
     "/{session}/run",
@@ -116,7 +115,7 @@ impl Draft {
         let at = Timestamp::now();
         let mut entry = Entry { at, last_at: at, count: 1, address, via, action, object, ..Entry::default() };
         if let Ok(Query(query)) = Query::<BTreeMap<String, String>>::try_from_uri(request.uri()) {
-            details::add(&mut entry.details, &json!(query), &[]);
+            details::add(&mut entry.details, &details::typed(query), &[]);
         }
         Self { parts, entry, kind, stage: Stage::Unauthenticated, started: Instant::now() }
     }

@@ -157,7 +157,10 @@ async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value
         say(&format!("role {role:?} had been dropped or renamed, and was restored with its old password"));
     }
     if let Some(roles) = done.added_roles.as_ref().filter(|roles| !roles.is_empty()) {
-        say(&format!("the reset added these roles, with the passwords that they have on {}: {roles:?}", done.from));
+        say(&format!(
+            "the reset added the roles {roles:?} from {}; they keep their passwords unless {name} has its own",
+            done.from
+        ));
     }
     if let Some(error) = &done.roles_error {
         say(&format!(

@@ -91,8 +91,8 @@ pub fn check_creator(branch: &Branch) -> Result<(), Problem> {
             StatusCode::FORBIDDEN,
             NOT_OWN_BRANCH,
             format!(
-                "key {:?} can use only the branches that it created; hint: create one with `ogel branch create NAME`",
-                key.name
+                "key {:?} can use only the branches that it created; hint: run `ogel branch create NAME -p {}`",
+                key.name, branch.project
             ),
         )),
     }
