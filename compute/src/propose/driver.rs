@@ -74,6 +74,7 @@ struct Driver {
     reported: (Lsn, Lsn),
     /// An answer is due even if nothing has changed.
     report_due: bool,
+    report_at_tick: bool,
     /// When the last two pieces of WAL came.
     wal_came: [Instant; 2],
     reserve: Reserve,
@@ -109,6 +110,7 @@ pub(super) async fn run(
         back_pressure: false,
         reported: (Lsn::INVALID, Lsn::INVALID),
         report_due: false,
+        report_at_tick: false,
         wal_came: [Instant::now(); 2],
         reserve: Reserve::default(),
         holds: Holds::default(),
@@ -184,7 +186,7 @@ impl Driver {
         self.note_lowest_xmin();
         self.reserve.choose(&self.proposer);
         self.progress.set_term(self.proposer.term());
-        self.report_due |= self.apply_lag_to_report() > 0;
+        self.report_due |= std::mem::take(&mut self.report_at_tick) || self.apply_lag_to_report() > 0;
     }
 
     fn on_link(&mut self, from: FromLink) {
@@ -265,7 +267,13 @@ impl Driver {
                     self.wal_came = [self.wal_came[1], Instant::now()];
                     self.step(ProposerEvent::Wal { begin, wal });
                 }
-                Some(Ok(Some(WalsenderMessage::Keepalive { reply_requested }))) => self.report_due |= reply_requested,
+                Some(Ok(Some(WalsenderMessage::Keepalive { reply_requested }))) => {
+                    // A stopping walsender asks again after each reply, until all of its WAL is committed.
+                    match self.proposer.commit_lsn() < self.proposer.end_lsn() {
+                        true => self.report_at_tick |= reply_requested,
+                        false => self.report_due |= reply_requested,
+                    }
+                }
                 Some(Ok(None)) => return self.detach("PostgreSQL closed the stream"),
                 Some(Err(error)) => return self.detach(&error.to_string()),
             }
