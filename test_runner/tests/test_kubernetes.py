@@ -263,6 +263,9 @@ def test_reinstallation_keeps_the_data_and_only_tls_hides_it(url: str) -> None:
     assert exposed(url) == [False] * 3
     before = sql(url, CONTENTS)
     follow("kubernetes-uninstall")
+    with pytest.raises(RuntimeError, match="ogel-setup"):
+        shell("helm install ogel $CHART -f values.yaml --set bucket.url=s3://data/other")
+    assert k8s.ENV["BUCKET"] in shell("kubectl logs job/ogel-setup -c pods; helm uninstall ogel")
     shell("helm install ogel $CHART -f values.yaml --wait --set tls.mode=off")
     assert sql(url, CONTENTS) == before
     assert exposed(url) == [True] * 3
@@ -304,8 +307,8 @@ def test_two_lost_safekeepers_stop_commits_and_the_backup_has_all_data(kubernete
 def test_the_trial_runs_on_one_node_and_can_be_restricted() -> None:
     follow("kubernetes-uninstall")
     shell("kubectl delete secret ogel-keys")
-    with pytest.raises(AssertionError, match="ogel-setup"):
-        follow("kubernetes-trial")
+    with pytest.raises(RuntimeError, match="ogel-setup"):
+        shell("helm install ogel $CHART -f values.yaml")
     assert "restore the Secret" in shell("kubectl logs job/ogel-setup -c keys")
     shell("kubectl delete pvc,secret --all; kubectl cordon node2 node3")
     printed = follow("kubernetes-trial").split()[-1]

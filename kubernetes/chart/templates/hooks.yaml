@@ -15,7 +15,7 @@ rules:
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-keys], verbs: [get]}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-connection], verbs: [get, update]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-{{ $name }}-safekeeper-1], verbs: [get]}
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-version], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-version, {{ $name }}-storage], verbs: [get, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -57,6 +57,9 @@ spec:
             - --tls-mode={{ .Values.tls.mode }}
             - --remote={{ $env.OGEL_REMOTE | default .Values.bucket.url | default "file:///objects/store" }}
             - --catalog={{ $env.OGEL_CATALOG | default .Values.catalog }}
+            {{- if .Values.restore }}
+            - --restore
+            {{- end }}
       {{- if $createsKeys }}
         - name: generate
           {{- include "ogel.container" (list . "setup" "control-plane") | nindent 10 }}

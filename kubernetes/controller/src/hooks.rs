@@ -67,11 +67,31 @@ pub async fn check_version(client: Client, name: &str) -> anyhow::Result<()> {
              backup, or if no service of {installed} has started, delete ConfigMap {name}"
         );
     }
-    let map = ConfigMap {
-        metadata: named(name),
-        data: Some([("version".into(), VERSION.into())].into()),
-        ..ConfigMap::default()
-    };
+    write(&maps, name, [("version".into(), VERSION.into())].into()).await
+}
+
+/// Records where the data is stored. The volumes of a stopped cluster are useless with another bucket or catalog.
+pub async fn check_location(
+    client: Client,
+    release: &str,
+    new: Option<String>,
+    is_stopped: bool,
+) -> anyhow::Result<()> {
+    let (maps, name) = (Api::<ConfigMap>::default_namespaced(client.clone()), format!("{release}-storage"));
+    let old = maps.get_opt(&name).await?.and_then(|map| map.data?.remove("location"));
+    if let Some((old, new)) = old.zip(new.as_ref()).filter(|(old, new)| is_stopped && old != *new) {
+        let claims = Api::<PersistentVolumeClaim>::default_namespaced(client);
+        ensure!(
+            claims.get_opt(&format!("data-{release}-safekeeper-1")).await?.is_none(),
+            "the existing volumes belong to {old}, not to {new}; hint: use the earlier values; if they were wrong, or \
+             you have copied the bucket, delete ConfigMap {name}"
+        );
+    }
+    write(&maps, &name, new.into_iter().map(|new| ("location".into(), new)).collect()).await
+}
+
+async fn write(maps: &Api<ConfigMap>, name: &str, data: BTreeMap<String, String>) -> anyhow::Result<()> {
+    let map = ConfigMap { metadata: named(name), data: Some(data), ..ConfigMap::default() };
     maps.patch(name, &PatchParams::apply("ogelbase").force(), &Patch::Apply(map)).await?;
     Ok(())
 }

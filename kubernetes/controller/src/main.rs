@@ -37,7 +37,7 @@ enum Command {
         /// Name of the ConfigMap
         config_map: String,
     },
-    /// Fail if the new values conflict with running pods
+    /// Fail if the new values conflict with running pods, or with the volumes of an uninstalled release
     CheckPods(running_pods::NewValues),
     /// Create a project unless it exists, and write its connection Secret
     FirstProject {

@@ -21,6 +21,9 @@ pub struct NewValues {
     /// Name of the catalog
     #[arg(long)]
     catalog: String,
+    /// A restore is pending, and will determine the catalog
+    #[arg(long)]
+    restore: bool,
 }
 
 fn variable<'a>(pod: &'a Pod, name: &str) -> Option<&'a str> {
@@ -40,9 +43,12 @@ fn stage(mode: &str) -> anyhow::Result<usize> {
 pub async fn check(client: Client, new: &NewValues) -> anyhow::Result<()> {
     let labels = format!("app.kubernetes.io/name=ogelbase,app.kubernetes.io/instance={}", new.release);
     let running = ListParams::default().labels(&labels).fields("status.phase=Running");
-    let pods = Api::<Pod>::default_namespaced(client).list(&running).await?;
+    let pods = Api::<Pod>::default_namespaced(client.clone()).list(&running).await?;
     // Only services have a data directory. Terminating pods count, because a proxy serves clients while it drains.
-    pods.iter().filter(|pod| variable(pod, "OGEL_DATA_DIR").is_some()).try_for_each(|pod| check_pod(pod, new))
+    let services = Vec::from_iter(pods.iter().filter(|pod| variable(pod, "OGEL_DATA_DIR").is_some()));
+    services.iter().try_for_each(|pod| check_pod(pod, new))?;
+    let location = (!new.restore).then(|| format!("catalog {} in {}", new.catalog, new.remote));
+    crate::hooks::check_location(client, &new.release, location, services.is_empty()).await
 }
 
 fn check_pod(pod: &Pod, new: &NewValues) -> anyhow::Result<()> {
