@@ -38,8 +38,10 @@ def create_masked(debian: Debian, source: str, name: str, masks: list[str]) -> N
     debian.shell(f'ogel mask create {name} --from {source} --rules - <<<"$RULES"', RULES="\n".join(rules))
 
 
-def markers(debian: Debian, project: str) -> set[str]:
-    return set(re.findall(r"marker([a-z]+)x9", debian.shell(f"ogel exec -p {project} main pg_dump").lower()))
+def markers(debian: Debian, project: str) -> dict[str, str]:
+    """Each marker, with a table that contains it."""
+    tables = debian.shell(f"ogel exec -p {project} main pg_dump").lower().split("\ncopy ")
+    return {found: table.split()[0] for table in tables for found in re.findall(r"marker([a-z]+)x9", table)}
 
 
 @pytest.mark.parametrize("app", sorted((ROOT / "test_runner/apps").glob("*.sh")), ids=lambda path: path.stem)
@@ -67,7 +69,7 @@ def test_an_application_is_suspended_and_branched(debian: Debian, app: Path) -> 
     if masks := debian.shell(script + "echo ${masks:-}").split():
         run("personal")
         create_masked(debian, project, masked := f"{project}-masked", masks)
-        assert markers(debian, project) >= {"name", "address", "message"} and not markers(debian, masked)
+        assert markers(debian, project).keys() >= {"name", "address", "message"} and not markers(debian, masked)
         constraints = "SELECT conname, contype FROM pg_constraint WHERE convalidated AND contype <> 'n' ORDER BY 1, 2"
         assert debian.sql(masked, constraints) == debian.sql(project, constraints)
         debian.ogel("branch", "create", "dev", "-p", masked)
