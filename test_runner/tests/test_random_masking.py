@@ -114,6 +114,8 @@ class History:
                 print(statement)
                 with suppress(psycopg.IntegrityError, psycopg.errors.DuplicateColumn, psycopg.errors.DuplicateTable):
                     connection.execute(statement)
+            # A failed statement advances sequences without a flush, so two copies could read different states.
+            connection.execute("SELECT pg_logical_emit_message(true, 'flush', '')")
 
     def kill(self) -> None:
         """Kills a process after the refresh has shown a random number of different steps."""
