@@ -237,6 +237,17 @@ mod tests {
         Key::rel_page(Rel { spc: 1663, db: 5, rel: 9 }.fork(Fork::Main), block)
     }
 
+    #[test]
+    fn a_bit_is_found_across_any_gap() {
+        for set in 0..400 {
+            let mut bits = [0; 50];
+            bits[set / 8] = 1 << (set % 8);
+            for from in 0..=400 {
+                assert_eq!(first_set_bit(&bits, from), (from <= set).then_some(set));
+            }
+        }
+    }
+
     proptest! {
         #[test]
         fn a_decoded_set_equals_a_btree_set(
