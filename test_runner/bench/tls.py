@@ -1,17 +1,21 @@
 """The cost of TLS between services (`make bench-tls`), for a default project that its owner reaches through the proxy.
 
-One cluster restarts with and without TLS in turn. Two clusters would differ in their layer files, which affect a scan
-as much as TLS does.
+Two copies of one cluster run each workload in alternating time slices. Each copy has TLS in half of the rounds.
+Separately loaded clusters would differ in their layer files, which affect a scan as much as TLS does.
 """
 
 import argparse
 import os
-import re
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import partial
+from math import sqrt
 from statistics import median
 
+from bench.time_slices import Clock, alternate
 from harness.cluster import pg_bin, wait_until
 from harness.servers import Servers
 
@@ -20,66 +24,123 @@ TABLES = """
     CREATE TABLE t AS SELECT sha512(int4send(n)) || sha512(int4send(-n)) || sha512(int8send(n)) AS filler
     FROM generate_series(1, {}) n"""
 ROWS_PER_MB = 4400
-GOALS = {"commits, 1 client": 0.9, "commits, 16 clients": 0.9, "cold scans": 0.8}
-SCANS = 2
+NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+WARM_UP_COMMITS = 1000
+COMMITS_S = 5
+
+Rate = Callable[[Clock], float]
 
 
-class Bench:
-    def __init__(self, servers: Servers, size_mb: int) -> None:
-        self.servers = servers.require_tls().start()
-        self.tls_variables = servers.env[""]
-        wait_until(lambda: servers.run("project", "create", "shop").returncode == 0, "the project is created")
-        self.url = servers.ogel("url", "-p", "shop")["connection_string"]
-        for statement in (TABLES.format(size_mb * ROWS_PER_MB), "VACUUM (FREEZE, ANALYZE)"):
-            servers.sql(statement, self.url)
+def succeed(servers: Servers, *command: str) -> None:
+    wait_until(lambda: servers.run(*command).returncode == 0, f"ogel {' '.join(command)} succeeds")
 
-    def restart_compute(self) -> None:
-        """The deletion of the file cache must not delay the next flush of a safekeeper."""
-        wait_until(lambda: self.servers.run("compute", "restart", "-p", "shop").returncode == 0, "the compute restarts")
-        os.sync()
 
-    def commits_per_s(self, clients: int) -> float:
-        pgbench = [pg_bin("pgbench"), "-nf-", "-T2", f"-c{clients}", self.url]
-        report = subprocess.check_output(pgbench, input="INSERT INTO log VALUES (random())", text=True)
-        return float(re.findall(r"tps = ([\d.]+)", report)[0])
+def owner_url(servers: Servers) -> str:
+    return str(servers.ogel("url", "-p", "shop")["connection_string"])
 
-    def cold_scans_per_s(self) -> float:
-        """A restart deletes the file cache. The time includes all handshakes."""
-        self.restart_compute()
-        began = time.monotonic()
-        self.servers.sql("SELECT sum(length(filler)) FROM t", self.url)
-        return 1 / (time.monotonic() - began)
 
-    def measure(self, has_tls: bool) -> list[float]:
-        """The rates, in the order of `GOALS`. The faster scan counts, because the first one warms the pageserver."""
-        self.servers.stop()
-        self.servers.env[""] = self.tls_variables if has_tls else {}
-        self.servers.start()
-        self.restart_compute()
-        assert self.servers.sql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()", self.url) == [(has_tls,)]
-        return [self.commits_per_s(1), self.commits_per_s(16), max(self.cold_scans_per_s() for _ in range(SCANS))]
+@contextmanager
+def commits(clients: int, servers: Servers) -> Iterator[Rate]:
+    """On established connections."""
+    url, script = owner_url(servers), servers.dir / "commit.sql"
+    script.write_text("INSERT INTO log VALUES (random())")
+    command = [pg_bin("pgbench"), f"-nf{script}", "-T600", f"-c{clients}", url]
+    with servers.connect(url) as observer, subprocess.Popen(command, stdout=subprocess.DEVNULL) as pgbench:
+
+        def count() -> int:
+            assert pgbench.poll() is None, "pgbench has failed"
+            return int(observer.execute(NEXT_XID).fetchall()[0][0])
+
+        def rate(clock: Clock) -> float:
+            before, began = count(), clock()
+            time.sleep(COMMITS_S)
+            return (count() - before) / (clock() - began)
+
+        try:
+            warm = count() + WARM_UP_COMMITS
+            wait_until(lambda: count() > warm, "pgbench commits")
+            yield rate
+        finally:
+            pgbench.terminate()
+
+
+@contextmanager
+def cold_scan(servers: Servers) -> Iterator[Rate]:
+    """A restart deletes the file cache. The time includes all handshakes."""
+    url = owner_url(servers)
+    succeed(servers, "compute", "restart", "-p", "shop")
+    os.sync()
+
+    def rate(clock: Clock) -> float:
+        servers.sql("SELECT sum(length(filler)) FROM t", url)
+        return 1 / clock()
+
+    yield rate
+
+
+WORKLOADS: dict[str, tuple[Callable[[Servers], AbstractContextManager[Rate]], float]] = {
+    "commits, 1 client": (partial(commits, 1), 0.9),
+    "commits, 16 clients": (partial(commits, 16), 0.9),
+    "cold scans": (cold_scan, 0.8),
+}
+
+
+def load(first: Servers, second: Servers, size_mb: int) -> None:
+    first.require_tls().start()
+    succeed(first, "project", "create", "shop")
+    for statement in (TABLES.format(size_mb * ROWS_PER_MB), "VACUUM (FREEZE, ANALYZE)"):
+        first.sql(statement, owner_url(first))
+    first.stop()
+    subprocess.run(["cp", "-a", f"{first.dir}/.", second.dir], check=True)
+    second.tls, second.env = first.tls, {"": dict(first.env[""])}
+
+
+def restart(servers: Servers, has_tls: bool) -> None:
+    servers.stop()
+    servers.env[""]["OGEL_CLUSTER_TLS"] = "require" if has_tls else "off"
+    succeed(servers.start(), "compute", "restart", "-p", "shop")
+    assert servers.sql("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()", owner_url(servers)) == [(has_tls,)]
+    os.sync()
+
+
+def measure(name: str, plain: Servers, tls: Servers) -> tuple[float, float]:
+    """The rate without TLS, and the ratio."""
+    workload, _ = WORKLOADS[name]
+    with workload(plain) as plain_rate, workload(tls) as tls_rate:
+        without, with_tls = alternate({plain: plain_rate, tls: tls_rate})
+    return without, with_tls / without
+
+
+def report(name: str, rounds: list[tuple[float, float]]) -> bool:
+    """Prints the median ratio with its 95% confidence interval (sign test), and returns whether it meets the goal."""
+    rates, ratios = map(sorted, zip(*rounds, strict=True))
+    outside, goal = max(0, int((len(rounds) - 1 - 1.96 * sqrt(len(rounds))) / 2)), WORKLOADS[name][1]
+    interval = f"{ratios[outside]:.2f} to {ratios[-1 - outside]:.2f}; goal {goal}"
+    print(f"{name}: {median(rates):.2f}/s, and {median(ratios):.3f} of that with TLS ({interval})")
+    return bool(median(ratios) >= goal)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=11)
-    parser.add_argument("--size-mb", type=int, default=400, help="of the scanned table")
-    options, servers, rounds = parser.parse_args(), Servers(pageservers=1), []
-    try:
-        bench = Bench(servers, options.size_mb)
-        for number in range(options.rounds):
-            rates = {has_tls: bench.measure(has_tls) for has_tls in (number % 2 == 0, number % 2 == 1)}
-            rounds.append([(plain, tls / plain) for plain, tls in zip(rates[False], rates[True], strict=True)])
-            print(f"round {number + 1}:", *(f"{ratio:.2f}" for _, ratio in rounds[-1]), flush=True)
-    finally:
-        servers.remove()
-    is_met = True
-    for at, (name, goal) in enumerate(GOALS.items()):
-        plain, ratios = zip(*(one[at] for one in rounds), strict=True)
-        spread = f"{min(ratios):.2f} to {max(ratios):.2f}; goal {goal}"
-        print(f"{name}: {median(plain):.1f}/s, and {median(ratios):.2f} of that with TLS ({spread})")
-        is_met &= median(ratios) >= goal
-    return 0 if is_met else 1
+    parser.add_argument("--rounds", type=int, default=10, help="with TLS in each copy, after one to warm up")
+    parser.add_argument("--size-mb", type=int, default=1024, help="of the scanned table")
+    parser.add_argument("--control", action="store_true", help="use TLS in neither copy, to show the method's error")
+    options = parser.parse_args()
+    rounds: dict[str, list[tuple[float, float]]] = {name: [] for name in WORKLOADS}
+    with ExitStack() as cleanup:
+        first, second = Servers(pageservers=1), Servers(pageservers=1)
+        cleanup.callback(first.remove)
+        cleanup.callback(second.remove)
+        load(first, second, options.size_mb)
+        for plain, tls in ((first, second), (second, first)):
+            restart(plain, has_tls=False)
+            restart(tls, has_tls=not options.control)
+            for name in WORKLOADS:
+                _, *measured = (measure(name, plain, tls) for _ in range(1 + options.rounds))
+                print(f"  {name}:", *(f"{ratio:.2f}" for _, ratio in measured), flush=True)
+                rounds[name] += measured
+    are_met = [report(name, measured) for name, measured in rounds.items()]
+    return 0 if all(are_met) else 1
 
 
 if __name__ == "__main__":
