@@ -220,7 +220,8 @@ establish(const char *local_socket, TimestampTz deadline)
 		numeric, port, "ogel", "ogel",
 		"ogel compute", "UTF8", is_tls ? "verify-full" : "disable", "disable",
 		is_tls ? "direct" : "", ogel_page_server_ca, "disable",
-	"10", "5", "3", "30000", page_token(), "-c visible_marks=on", NULL};
+		"10", "5", "3", "30000", page_token(),
+	is_tls ? "-c visible_marks=on -c optional_checksums=on" : "-c visible_marks=on", NULL};
 
 	if (local_socket == NULL)
 		address_generation = page_address_generation();
@@ -386,6 +387,12 @@ uint64
 page_connection_number(void)
 {
 	return connection_number;
+}
+
+bool
+page_connection_has_tls(void)
+{
+	return PQsslInUse(conn);
 }
 
 void

@@ -15,7 +15,7 @@ use crate::{
 pub const PROTOCOL_VERSION: u32 = 3;
 
 /// How a page stream is spoken, which its version says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Dialect {
     /// Every request and answer ends with a checksum: since version 2.
     pub checksums: bool,
@@ -23,6 +23,8 @@ pub struct Dialect {
     pub packed: bool,
     /// The client can mark a compressed page all-visible. Set by a startup option, which older servers ignore.
     pub visible_marks: bool,
+    /// The client relies on TLS to detect corruption, so an answer may have a checksum of zero. Also a startup option.
+    pub optional_checksums: bool,
 }
 
 /// What a client may ask for.
@@ -157,7 +159,7 @@ impl std::str::FromStr for Command {
         };
         match (name, fields) {
             ("pagestream", [tenant, timeline, term]) => Ok(Self::PageStream {
-                dialect: Dialect { checksums: version >= 2, packed: version >= 3, visible_marks: false },
+                dialect: Dialect { checksums: version >= 2, packed: version >= 3, ..Dialect::default() },
                 tenant: field(tenant)?,
                 timeline: field(timeline)?,
                 // No later term fences a replica: it asks for no more than it has replayed.
@@ -293,7 +295,7 @@ mod tests {
         let id = "0123456789abcdef0123456789abcdef";
         for (version, checksums, packed) in [(1, false, false), (2, true, false), (3, true, true)] {
             let command = format!("pagestream {version} {id} {id} 7").parse();
-            let expected = Dialect { checksums, packed, visible_marks: false };
+            let expected = Dialect { checksums, packed, ..Dialect::default() };
             assert!(matches!(command, Ok(Command::PageStream { term: Term(7), dialect, .. }) if dialect == expected));
         }
         assert!(matches!(

@@ -233,11 +233,13 @@ impl PageStream<'_> {
 
     /// Writes one answer, with its checksum if the client understands that.
     fn put(&mut self, answer: impl FnOnce(&mut BytesMut)) {
-        let checksums = self.dialect.checksums;
+        let Dialect { checksums, optional_checksums, .. } = self.dialect;
         self.writer.copy_data(|out| {
             let start = out.len();
             answer(out);
-            if checksums {
+            if checksums && optional_checksums {
+                out.extend_from_slice(&0u32.to_be_bytes());
+            } else if checksums {
                 put_seal(start, out);
             }
         });
@@ -284,7 +286,8 @@ impl PageStream<'_> {
         Ok(())
     }
 
-    /// The system takes the pages from where the page cache has them.
+    /// The system takes the pages from where the page cache has them. Their checksum is sent even if it is optional,
+    /// because it also covers their time in the cache.
     async fn send_kept(&mut self, asked: &Asked, lsn: Lsn, pages: &[Hit]) -> Result<(), WireError> {
         const UNPACKED: [u8; 2] = (PAGE_SIZE as u16).to_be_bytes();
         let mut head = BytesMut::with_capacity(ANSWER_HEAD_BYTES);

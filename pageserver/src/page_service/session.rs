@@ -84,6 +84,7 @@ async fn query(
     match command {
         Ok(Command::PageStream { tenant, timeline, term, mut dialect }) => {
             dialect.visible_marks = connection.startup().setting("visible_marks") == Some("on");
+            dialect.optional_checksums = connection.startup().setting("optional_checksums") == Some("on");
             match pageserver.attached(tenant, timeline).await {
                 Ok(timeline) => pagestream::run(connection, pageserver, pool, timeline, (term, dialect)).await,
                 Err(error) => connection.refuse(&unavailable(&error)).await,
