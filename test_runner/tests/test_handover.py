@@ -1,8 +1,10 @@
 """Planned restarts, in a cluster that requires TLS between its services. `make test-kubernetes` measures the pauses."""
 
 import json
+import os
 import shutil
 import signal
+import socket
 import ssl
 import urllib.error
 import urllib.request
@@ -47,6 +49,14 @@ class World:
     def configure(self, setting: str) -> None:
         self.servers.ogel("compute", "restart", "-p", "shop", "--pg-setting", setting)
 
+    def paused(self) -> list[str]:
+        known = {"life": 1, "servers": {}}
+        return list(self.servers.http("control-plane-1", "/ogel/v1/pauses", "POST", known)["endpoints"])
+
+    def compute_url(self) -> str:
+        [(host, port)] = self.servers.sql("SELECT host(inet_server_addr()), inet_server_port()", self.url)
+        return psycopg.conninfo.make_conninfo(self.url, host=host, port=port, user="shop")
+
     def host(self) -> str:
         [(address,)] = self.servers.sql("SELECT host(inet_server_addr())", self.url)
         return next(name for name in self.servers.of_kind("host") if self.servers.ip(name) == address)
@@ -78,14 +88,7 @@ def test_a_restart_waits_for_a_transaction_and_keeps_its_session(world: World, c
         with session.transaction():
             session.execute(f"INSERT INTO t_{cause} VALUES (42)")
             restarted = pool.submit(restart)
-            known = {"life": 1, "servers": {}}
-            wait_until(
-                lambda: (
-                    world.endpoint.split("/")[-1]
-                    in servers.http("control-plane-1", "/ogel/v1/pauses", "POST", known)["endpoints"]
-                ),
-                "clients are held",
-            )
+            wait_until(lambda: world.endpoint.split("/")[-1] in world.paused(), "clients are held")
         restarted.result()
         state = f"SELECT i, current_setting('work_mem'), pg_postmaster_start_time() > %s FROM t_{cause}"
         assert session.execute(state, (started,)).fetchall() == [(42, "7MB", True)]
@@ -155,6 +158,22 @@ def test_large_values_cancellations_and_notifications_pass_through_tls(world: Wo
         assert isinstance(sleeping.exception(), psycopg.errors.QueryCanceled)
 
 
+def test_a_compute_answers_all_tls_records_of_one_packet(world: World) -> None:
+    """After the first response, the other requests are in OpenSSL's buffer, and the socket is empty."""
+    with world.servers.connect(world.compute_url()) as session, socket.socket(fileno=os.dup(session.fileno())) as tcp:
+        session.execute("CREATE TABLE pipelined (n int)")
+        session.pgconn.enter_pipeline_mode()
+        tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        for number in (b"1", b"2", b"3"):
+            session.pgconn.send_query_params(b"INSERT INTO pipelined VALUES ($1)", [number])
+            session.pgconn.pipeline_sync()
+        tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
+        try:
+            wait_until(lambda: world.servers.sql("SELECT sum(n) FROM pipelined", world.url) == [(6,)], "all commit", 30)
+        finally:
+            session.close()
+
+
 def test_a_dump_is_imported_through_tls(world: World) -> None:
     (world.servers.dir / "dump.sql").write_text("CREATE TABLE t AS SELECT 42;")
     world.servers.ogel("import", "dump.sql", "-p", "imported")
@@ -164,9 +183,8 @@ def test_a_dump_is_imported_through_tls(world: World) -> None:
 
 def test_no_service_accepts_plaintext(world: World) -> None:
     servers, token = world.servers, (world.servers.keys / "control-plane/admin.token").read_text()
-    [(host, port)] = servers.sql("SELECT host(inet_server_addr()), inet_server_port()", world.url)
     storage = [f"postgresql://ogel:{token}@{servers.wire_address(name)}" for name in ("safekeeper-1", "pageserver-1")]
-    for url in [*storage, psycopg.conninfo.make_conninfo(world.url, host=host, port=port, user="shop")]:
+    for url in [*storage, world.compute_url()]:
         servers.connect(url, sslmode="require").close()
         with pytest.raises(psycopg.OperationalError):
             servers.connect(url, sslmode="disable")
@@ -247,3 +265,29 @@ def test_sessions_end_if_the_last_host_empties_unlogged_tables(own_world: World)
         own_world.roll("host-1")
         with pytest.raises(psycopg.errors.AdminShutdown):
             session.execute("TABLE t")
+
+
+@pytest.mark.slow
+def test_a_moved_branch_resumes_while_another_waits_for_a_transaction(own_world: World) -> None:
+    servers = own_world.servers
+    servers.stop("host-2")
+    servers.ogel("branch", "create", "dev", "-p", "shop")
+    url = servers.ogel("url", "-p", "shop", "-b", "dev")["connection_string"]
+    ids = {one["id"] for one in servers.ogel("api", own_world.endpoint.rpartition("/")[0])["endpoints"]}
+    with servers.connect(own_world.url) as one, servers.connect(url) as other:
+        for session in (one, other):
+            session.execute("BEGIN; CREATE TABLE t AS SELECT 42")
+        own_world.roll("host-2")
+        servers.processes["host-1"].send_signal(signal.SIGTERM)
+        wait_until(lambda: ids <= set(own_world.paused()), "both are paused", 30)
+        for session in (one, other):
+            session.execute("COMMIT")
+            moved = session.execute("SELECT *, host(inet_server_addr()) FROM t").fetchall()
+            assert moved == [(42, servers.ip("host-2"))]
+
+
+@pytest.mark.slow
+def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
+    own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
+    own_world.servers.kill("safekeeper-1", "safekeeper-2")
+    assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{own_world.endpoint}/suspend")

@@ -159,7 +159,7 @@ impl Core {
         let launcher = part!(Launcher: config, store, vault, pageservers, hosts, runs, direct_ports, pauses,
             start_failures);
         let followers = part!(Followers: store, hosts, pending, runs, known_roles, launcher);
-        let starter = part!(Starter: store, storage, hosts, pending, budgets, known_roles, launcher, followers);
+        let starter = part!(Starter: store, storage, hosts, locks, pending, budgets, known_roles, launcher, followers);
         let stopper = part!(Stopper: store, hosts, runs, activity, slots, direct_ports, known_roles);
         let waker = part!(Waker: store, locks, temporary, state_changes, pauses, activity, direct_ports, start_failures,
             launcher, starter);

@@ -180,8 +180,9 @@ async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             _ => Ok(()),
         });
         checked.await?;
-        let warning = asked.hosts.warn_of_stop(&id).await;
-        Ok((asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?, warning))
+        let (began, warning) = (Timestamp::now(), asked.hosts.warn_of_stop(&id).await);
+        let suspended = asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?;
+        Ok((suspended, warning.or_else(|| asked.hosts.warn_of_loss(&id, began))))
     });
     let (suspended, warning) = suspended.await?;
     Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &suspended) }))
@@ -193,13 +194,18 @@ async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
         let mut guard = asked.locks.take(&of).await;
         let (project, named) = (of.clone(), id.clone());
         let (endpoint, _) = asked.store.with(move |tx| find::endpoint(tx, &project, &named)).await?;
-        let warning = asked.hosts.warn_of_stop(&id).await;
+        let (began, warning) = (Timestamp::now(), asked.hosts.warn_of_stop(&id).await);
+        let drain = async {
+            let _compute = asked.locks.take_part(&id).await;
+            quiesce::for_restart(&asked.hosts, &asked.pauses, &endpoint).await
+        };
         let pause = match endpoint.is_awake {
-            true => Some(quiesce::for_restart(&asked.hosts, &asked.pauses, &endpoint).await?),
+            true => Some(asked.locks.share_with_wakes(&of, drain).await?),
             false => None,
         };
         asked.stopper.suspend(&of, &id).await?;
         warning.iter().for_each(|_| asked.hosts.note_loss(&id));
+        let warning = warning.or_else(|| asked.hosts.warn_of_loss(&id, began));
         // Clients now wait for the project's lock.
         drop(pause);
         Ok((asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await?, warning))

@@ -1,10 +1,17 @@
 //! Moves the computes of a host that has received SIGTERM.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use control_plane_catalog::{Store, find, problem::Problem};
-use futures::{StreamExt, stream};
-use tokio::time::{Instant, sleep_until};
+use futures::future::join_all;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep_until},
+};
 
 use super::{pauses::Pauses, start::Starter};
 use crate::{
@@ -27,6 +34,7 @@ pub struct HandOverComputes {
     locks: Arc<ProjectLocks>,
     pauses: Arc<Pauses>,
     starter: Arc<Starter>,
+    slots: Semaphore,
 }
 
 impl BackgroundJob for HandOverComputes {
@@ -42,25 +50,36 @@ impl BackgroundJob for HandOverComputes {
         let ids: Vec<String> = due.into_iter().map(|compute| compute.id.clone()).collect();
         let (began, job) = (Instant::now(), &*self);
         let stagger = STAGGER.min(MAX_DELAY.checked_div(ids.len() as u32).unwrap_or_default());
-        let moves = stream::iter(ids.into_iter().zip(0..)).map(|(id, place)| async move {
-            sleep_until(began + stagger * place).await;
-            job.move_one(id).await
-        });
-        moves.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
+        let mut projects = HashMap::<String, Vec<(String, Instant)>>::new();
+        for (id, place) in ids.into_iter().zip(0..) {
+            if let Some((_, project)) = find::endpoint_and_project(&job.store, &id).await? {
+                projects.entry(project).or_default().push((id, began + stagger * place));
+            }
+        }
+        let moves = projects.into_iter().map(|(project, computes)| job.move_project(project, computes));
+        join_all(moves).await.into_iter().collect()
     }
 }
 
 impl HandOverComputes {
     pub fn new(Core { store, hosts, locks, pauses, starter, .. }: &Core) -> Self {
         let (store, hosts, locks) = (store.clone(), hosts.clone(), locks.clone());
-        Self { store, hosts, locks, pauses: pauses.clone(), starter: starter.clone() }
+        Self { store, hosts, locks, pauses: pauses.clone(), starter: starter.clone(), slots: Semaphore::new(PARALLEL) }
     }
 
-    async fn move_one(&self, id: String) -> Result<(), Problem> {
-        let Some((_, project)) = find::endpoint_and_project(&self.store, &id).await? else { return Ok(()) };
+    async fn move_project(&self, project: String, computes: Vec<(String, Instant)>) -> Result<(), Problem> {
+        sleep_until(computes[0].1).await;
         let _guard = self.locks.take(&project).await;
+        let moves = join_all(computes.into_iter().map(|(id, at)| self.move_one(id, at)));
+        self.locks.share_with_wakes(&project, moves).await.into_iter().collect()
+    }
+
+    async fn move_one(&self, id: String, at: Instant) -> Result<(), Problem> {
+        sleep_until(at).await;
+        let _slot = self.slots.acquire().await;
+        let _compute = self.locks.take_part(&id).await;
         match find::endpoint_and_project(&self.store, &id).await? {
-            Some((endpoint, _)) if endpoint.is_awake && !self.pauses.is_paused(&id) => {
+            Some((endpoint, project)) if endpoint.is_awake && !self.pauses.is_paused(&id) => {
                 self.starter.run_again(&project, endpoint).await.map(drop)
             }
             _ => Ok(()),

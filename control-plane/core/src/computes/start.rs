@@ -13,7 +13,10 @@ use tokio::time::timeout;
 use super::{followers::Followers, launch::Launcher};
 use crate::{
     hosts::{Hosts, OLDER_HOST},
-    projects::{limits::check_awake, locks::ProjectGuard},
+    projects::{
+        limits::check_awake,
+        locks::{ProjectGuard, ProjectLocks},
+    },
     roles::known_roles::KnownRoles,
     storage::{Source, Storage, pending::PendingTimelines},
     usage::budgets::Budgets,
@@ -32,6 +35,7 @@ pub struct Starter {
     pub store: Store,
     pub storage: Arc<Storage>,
     pub hosts: Arc<Hosts>,
+    pub locks: Arc<ProjectLocks>,
     pub pending: Arc<PendingTimelines>,
     pub budgets: Arc<Budgets>,
     pub known_roles: Arc<KnownRoles>,
@@ -226,7 +230,11 @@ impl Starter {
                     .order(project, &endpoint, ogel_api::doors::DoorAction::SleepIfReconfigured, reason)
                     .await?;
             }
-            self.run_again(project, endpoint).await?;
+            let restart = async {
+                let _compute = self.locks.take_part(&endpoint.id).await;
+                self.run_again(project, endpoint).await
+            };
+            self.locks.share_with_wakes(project, restart).await?;
         }
         Ok(())
     }

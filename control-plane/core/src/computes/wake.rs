@@ -12,7 +12,10 @@ use super::{
     launch::Launcher, pauses::Pauses, start::Starter, start_failures::StartFailures, state_changes::StateChanges,
     suspend::activity::Activity, temporary::TemporaryComputes,
 };
-use crate::{direct_ports::DirectPorts, projects::locks::ProjectLocks};
+use crate::{
+    direct_ports::DirectPorts,
+    projects::locks::{ProjectLocks, WakeGuard},
+};
 
 pub struct Waker {
     pub store: Store,
@@ -35,10 +38,7 @@ impl Waker {
         }
         let missing = || Problem::not_found("endpoint", id);
         let (_, project) = find::endpoint_and_project(&self.store, id).await?.ok_or_else(missing)?;
-        let mut guard = self.locks.take(&project).await;
-        while self.pauses.is_paused(id) {
-            guard.without(self.pauses.until_resumed(id)).await?;
-        }
+        let mut guard = self.lock(&project, id).await?;
         self.direct_ports.refresh(&project).await?;
         let (endpoint, _) = find::endpoint_and_project(&self.store, id).await?.ok_or_else(missing)?;
         self.start_failures.check(id).await?;
@@ -47,9 +47,10 @@ impl Waker {
         self.activity.note_wake(id);
         let endpoint = if endpoint.is_awake && !self.locks.is_opening(id) {
             self.starter.run_again(&project, endpoint).await?
-        } else if endpoint.is_read_only {
-            self.starter.start_in(&mut guard, &project, id, ComputeReason::ClientConnected.text()).await?.endpoint
+        } else if let (true, WakeGuard::Exclusive(guard)) = (endpoint.is_read_only, &mut guard) {
+            self.starter.start_in(guard, &project, id, ComputeReason::ClientConnected.text()).await?.endpoint
         } else {
+            let _awake_count = self.locks.take_part(&project).await;
             self.starter.rise(&project, endpoint).await?
         };
         let (own, id) = (endpoint.timeline, endpoint.id);
@@ -58,6 +59,30 @@ impl Waker {
         let branch = self.store.with(move |tx| find::branch(tx, &project, &endpoint.branch)).await?;
         self.state_changes.note();
         Ok(self.launcher.awake_at(&id, address, own.unwrap_or(branch.timeline)))
+    }
+
+    /// Returns when the compute is not paused. Direct ports and the start of a replica need the exclusive lock.
+    async fn lock(&self, project: &str, id: &str) -> Result<WakeGuard, Problem> {
+        let mut can_share = !self.direct_ports.serves(project);
+        loop {
+            let guard = match can_share {
+                true => self.locks.take_for_wake(project, id).await,
+                false => WakeGuard::Exclusive(self.locks.take(project).await),
+            };
+            if self.pauses.is_paused(id) {
+                drop(guard);
+                self.pauses.until_resumed(id).await?;
+            } else if matches!(guard, WakeGuard::Shared { .. }) && self.starts_replica(id).await? {
+                can_share = false;
+            } else {
+                return Ok(guard);
+            }
+        }
+    }
+
+    async fn starts_replica(&self, id: &str) -> Result<bool, Problem> {
+        let found = find::endpoint_and_project(&self.store, id).await?;
+        Ok(self.locks.is_opening(id) || found.is_some_and(|(endpoint, _)| endpoint.is_read_only && !endpoint.is_awake))
     }
 }
 

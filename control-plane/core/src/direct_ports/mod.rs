@@ -92,7 +92,7 @@ impl DirectPorts {
         ticket_key::secret(&self.state.source.get()?.1, timeline)
     }
 
-    fn serves(&self, project: &str) -> bool {
+    pub(crate) fn serves(&self, project: &str) -> bool {
         self.state.source.get().is_some_and(|(served, _)| served == project)
     }
 

@@ -33,6 +33,13 @@ impl Hosts {
         tokio::time::timeout(SIZE_TIMEOUT, self.busy(id, true)).await.ok()?.ok()?.stop_warning()
     }
 
+    /// A warning if a stop of this compute has lost something since then.
+    pub fn warn_of_loss(&self, id: &str, since: Timestamp) -> Option<String> {
+        let warning = "the compute could not save its state at shutdown, so its sessions have ended and its unlogged \
+                       tables may be empty; hint: check the safekeepers with `ogel status`";
+        (self.last_loss(id)? >= since).then(|| warning.to_owned())
+    }
+
     /// Ends the sessions that have begun so far, when they next use the compute.
     pub fn note_loss(&self, id: &str) {
         self.losses.lock().insert(id.to_owned(), Timestamp::now());
