@@ -213,7 +213,17 @@ def test_scaling(measure: Measure) -> None:
     assert [one["projects"] > 0 for one in ogel("pageserver list")["pageservers"]] == [True] * 3
 
 
-@pytest.mark.parametrize("value", ["safekeeper.replicas=5", "host.runAsRoot=false", "hosts=3", "trial=true"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "safekeeper.replicas=5",
+        "host.runAsRoot=false",
+        "hosts=3",
+        "trial=true",
+        "catalog=",
+        "networkPolicy.enabled=null",
+    ],
+)
 def test_unsafe_values_are_refused(value: str) -> None:
     with pytest.raises(RuntimeError):
         k8s.upgrade(value)
@@ -233,6 +243,13 @@ def test_values_that_conflict_with_running_pods_are_refused(value: str) -> None:
     with pytest.raises(RuntimeError, match="ogel-setup"):
         k8s.upgrade(value)
     assert value.partition("=")[2] in shell("kubectl logs job/ogel-setup -c pods")
+
+
+def test_a_restore_does_not_replace_a_cluster() -> None:
+    with pytest.raises(RuntimeError, match="ogel-setup"):
+        k8s.upgrade("restore=true,backup.url=s3://data/other")
+    assert "restore=true" in shell("kubectl logs job/ogel-setup -c pods")
+    assert len(k8s.pods("control-plane")) == 2
 
 
 def exposed(url: str) -> list[bool]:

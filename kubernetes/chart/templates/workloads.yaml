@@ -4,6 +4,9 @@
 {{- fail "trial=true runs one pod of each service, so replicas cannot be set" }}
 {{- end }}
 {{- if and $v.restore (not $v.backup.url) }}{{ fail "restore=true requires backup.url" }}{{ end }}
+{{- if and $v.backup.url (eq $v.backup.url $v.bucket.url) (eq $v.backup.endpoint $v.bucket.endpoint) }}
+{{- fail "backup.url must differ from bucket.url" }}
+{{- end }}
 {{- if gt (len .Release.Name) 38 }}{{ fail "the release name can have at most 38 characters" }}{{ end }}
 {{- if not (or $v.host.runAsRoot $v.host.acceptSharedUser) }}
 {{- fail "with host.runAsRoot=false, all projects share the user that can read the host's keys; set host.acceptSharedUser=true to accept that" }}

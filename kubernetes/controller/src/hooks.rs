@@ -71,6 +71,7 @@ pub async fn check_version(client: Client, name: &str) -> anyhow::Result<()> {
 }
 
 /// Records where the data is stored. The volumes of a stopped cluster are useless with another bucket or catalog.
+/// `new` is `None` for a restore.
 pub async fn check_location(
     client: Client,
     release: &str,
@@ -79,10 +80,16 @@ pub async fn check_location(
 ) -> anyhow::Result<()> {
     let (maps, name) = (Api::<ConfigMap>::default_namespaced(client.clone()), format!("{release}-storage"));
     let old = maps.get_opt(&name).await?.and_then(|map| map.data?.remove("location"));
-    if let Some((old, new)) = old.zip(new.as_ref()).filter(|(old, new)| is_stopped && old != *new) {
-        let claims = Api::<PersistentVolumeClaim>::default_namespaced(client);
+    let claims = Api::<PersistentVolumeClaim>::default_namespaced(client);
+    if let (Some(old), Some(_)) = (old, claims.get_opt(&format!("data-{release}-safekeeper-1")).await?) {
+        let new = new.as_ref().with_context(|| {
+            format!(
+                "cannot set restore=true, because the existing volumes belong to {old}; hint: set restore=false, or \
+                 uninstall the chart and delete its volumes"
+            )
+        })?;
         ensure!(
-            claims.get_opt(&format!("data-{release}-safekeeper-1")).await?.is_none(),
+            !is_stopped || old == *new,
             "the existing volumes belong to {old}, not to {new}; hint: use the earlier values; if they were wrong, or \
              you have copied the bucket, delete ConfigMap {name}"
         );

@@ -48,7 +48,9 @@ pub async fn check(client: Client, new: &NewValues) -> anyhow::Result<()> {
     let services = Vec::from_iter(pods.iter().filter(|pod| variable(pod, "OGEL_DATA_DIR").is_some()));
     services.iter().try_for_each(|pod| check_pod(pod, new))?;
     let location = (!new.restore).then(|| format!("catalog {} in {}", new.catalog, new.remote));
-    crate::hooks::check_location(client, &new.release, location, services.is_empty()).await
+    let has_control_plane =
+        services.iter().any(|pod| variable(pod, "OGEL_CATALOG").is_some() && pod.metadata.deletion_timestamp.is_none());
+    crate::hooks::check_location(client, &new.release, location, !has_control_plane).await
 }
 
 fn check_pod(pod: &Pod, new: &NewValues) -> anyhow::Result<()> {
