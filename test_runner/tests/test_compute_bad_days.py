@@ -87,6 +87,11 @@ def flipped_bit(frame: bytes) -> bytes:
     return frame[:at] + bytes([frame[at] ^ 4]) + frame[at + 1 :]
 
 
+def flipped_bit_without_checksum(frame: bytes) -> bytes:
+    """Only TLS makes the checksum optional."""
+    return flipped_bit(frame)[:-4] + bytes(4)
+
+
 def of_length(length: int) -> Callable[[bytes], bytes]:
     """A frame that says so, whatever it holds."""
     return lambda frame: frame[:1] + length.to_bytes(4, "big") + frame[5:]
@@ -119,6 +124,7 @@ def with_notice(frame: bytes) -> bytes:
 
 GARBAGE = [
     flipped_bit,
+    flipped_bit_without_checksum,
     noise,
     wrong_tag,
     wrong_id,
