@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from math import sqrt
-from statistics import median
+from statistics import geometric_mean, median
 
 from bench.time_slices import Clock, alternate
 from harness.cluster import pg_bin, wait_until
@@ -26,7 +26,7 @@ TABLES = """
 ROWS_PER_MB = 4400
 NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 WARM_UP_COMMITS = 1000
-COMMITS_S = 5
+COMMITS_S = 4
 
 Rate = Callable[[Clock], float]
 
@@ -103,11 +103,16 @@ def restart(servers: Servers, has_tls: bool) -> None:
     os.sync()
 
 
-def measure(name: str, plain: Servers, tls: Servers) -> tuple[float, float]:
-    """The rate without TLS, and the ratio."""
+def run(name: str, first: Servers, second: Servers) -> list[float]:
     workload, _ = WORKLOADS[name]
-    with workload(plain) as plain_rate, workload(tls) as tls_rate:
-        without, with_tls = alternate({plain: plain_rate, tls: tls_rate})
+    with workload(first) as first_rate, workload(second) as second_rate:
+        return alternate({first: first_rate, second: second_rate})
+
+
+def measure(name: str, plain: Servers, tls: Servers) -> tuple[float, float]:
+    """The rate without TLS, and the ratio. The copy that starts has an advantage, so each starts once."""
+    both_orders = zip(run(name, plain, tls), reversed(run(name, tls, plain)), strict=True)
+    without, with_tls = map(geometric_mean, both_orders)
     return without, with_tls / without
 
 
@@ -122,7 +127,7 @@ def report(name: str, rounds: list[tuple[float, float]]) -> bool:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=10, help="with TLS in each copy, after one to warm up")
+    parser.add_argument("--rounds", type=int, default=5, help="with TLS in each copy, after one to warm up")
     parser.add_argument("--size-mb", type=int, default=1024, help="of the scanned table")
     parser.add_argument("--control", action="store_true", help="use TLS in neither copy, to show the method's error")
     options = parser.parse_args()
