@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -164,12 +165,13 @@ def test_a_compute_answers_all_tls_records_of_one_packet(world: World) -> None:
         session.execute("CREATE TABLE pipelined (n int)")
         session.pgconn.enter_pipeline_mode()
         tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
-        for number in (b"1", b"2", b"3"):
-            session.pgconn.send_query_params(b"INSERT INTO pipelined VALUES ($1)", [number])
+        # Only the last statement writes, because a commit sets the latch, which would end a wrong wait.
+        for statement in [*[b"SELECT"] * 50, b"INSERT INTO pipelined VALUES (42)"]:
+            session.pgconn.send_query_params(statement, [])
             session.pgconn.pipeline_sync()
         tcp.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
         try:
-            wait_until(lambda: world.servers.sql("SELECT sum(n) FROM pipelined", world.url) == [(6,)], "all commit", 30)
+            wait_until(lambda: world.servers.sql("TABLE pipelined", world.url) == [(42,)], "the last one commits", 30)
         finally:
             session.close()
 
@@ -291,3 +293,22 @@ def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
     own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
     own_world.servers.kill("safekeeper-1", "safekeeper-2")
     assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{own_world.endpoint}/suspend")
+
+
+@pytest.mark.slow
+def test_a_starting_replica_gets_a_changed_setting(request: pytest.FixtureRequest) -> None:
+    servers = Servers(pageservers=1)
+    request.addfinalizer(servers.remove)
+    world = World(servers.start())
+    [replica] = re.findall(r"postgres\S+://\S+", servers.run("replica", "create", "-p", "shop").stdout)
+    endpoints = world.endpoint.rpartition("/")[0]
+    ids = {one["id"] for one in servers.ogel("api", endpoints)["endpoints"]}
+    for one in ids:
+        servers.ogel("api", "-X", "POST", f"{endpoints}/{one}/suspend")
+    servers.freeze("pageserver-1")
+    with ThreadPoolExecutor() as pool:
+        level = pool.submit(servers.sql, "SHOW wal_level", replica)
+        wait_until(lambda: ids & {one["id"] for one in servers.http("host-1", "/v1/computes")["computes"]}, "it starts")
+        servers.ogel("project", "publish", "shop")
+        servers.thaw("pageserver-1")
+    assert level.result() == [("logical",)]

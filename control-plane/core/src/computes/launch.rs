@@ -1,6 +1,6 @@
 //! Has a host run a compute. Limits, passwords and the catalog are the caller's business.
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use control_plane_catalog::{
     Endpoint, Project, Store, find, problem::Problem, secrets::Vault, upgrades::rehearsal_settings,
@@ -62,7 +62,7 @@ impl Launcher {
         // Clients of a proxy do not know the port, and somebody else may have it by now. One that runs keeps its own.
         let before = endpoint.address.as_ref().filter(|_| self.config.proxy.is_none());
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
-        let settings = settings(project, &self.inherited_settings(&endpoint, timeline).await?, &endpoint);
+        let settings = self.settings(project, &endpoint, timeline).await?;
         let _pause = self.stop_if_outdated(project, &endpoint, &settings_digest(&settings)).await?;
         let life = (self.runs.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
@@ -84,6 +84,16 @@ impl Launcher {
         let (address, now) = (Some(compute.sql_address), Timestamp::now());
         let (reason, since) = if endpoint.is_awake { (endpoint.reason, endpoint.since) } else { (reason.into(), now) };
         Ok(Endpoint { is_awake: true, reason, since, address, updated_at: now, ..endpoint })
+    }
+
+    /// The settings with which a compute would start now.
+    pub async fn settings(
+        &self,
+        project: &Project,
+        endpoint: &Endpoint,
+        timeline: TimelineId,
+    ) -> Result<BTreeMap<String, String>, Problem> {
+        Ok(settings(project, &self.inherited_settings(endpoint, timeline).await?, endpoint))
     }
 
     /// Stops a compute between transactions, if it has other settings or its host is shutting down.

@@ -90,6 +90,7 @@ impl Starter {
         }
         loop {
             let (project, before, branch) = self.find_startable(project_id, id).await?;
+            let settings = self.launcher.settings(&project, &before, branch.timeline).await?;
             let mut opened = pin!(async {
                 self.followers.shorten_replay(&before).await?;
                 self.launcher.run(&project, before.clone(), branch.served(), reason).await
@@ -107,7 +108,9 @@ impl Starter {
                     "compute {id} was suspended while it was starting; hint: try again"
                 )));
             }
-            if branch_now.timeline == branch.timeline {
+            if branch_now.timeline == branch.timeline
+                && settings == self.launcher.settings(&project, &now, branch.timeline).await?
+            {
                 let awake = Endpoint { is_awake, reason, since, address, updated_at, ..now };
                 return self.enter((project, awake, branch_now), None, began_at).await;
             }
