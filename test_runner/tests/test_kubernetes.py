@@ -279,7 +279,7 @@ def exposed(url: str) -> list[bool]:
 def test_reinstallation_keeps_the_data_and_only_tls_hides_it(url: str) -> None:
     assert exposed(url) == [False] * 3
     before = sql(url, CONTENTS)
-    print(follow("kubernetes-uninstall"))
+    follow("kubernetes-uninstall")
     assert k8s.pods("proxy") == []
     with pytest.raises(RuntimeError, match="ogel-setup"):
         shell("helm install ogel $CHART -f values.yaml --set bucket.url=s3://data/other")
