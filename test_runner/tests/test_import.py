@@ -480,17 +480,14 @@ GATES = """
     CREATE SEQUENCE copy_gate; CREATE SEQUENCE index_gate; CREATE SEQUENCE cutover_gate;
     CREATE FUNCTION gate(gate text, seconds float, id int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
         IF current_setting('application_name') = 'ogel import' THEN
-            IF gate IS NULL OR nextval(gate) = 1 THEN PERFORM pg_sleep(seconds); END IF;
+            IF nextval(gate) = 1 THEN PERFORM pg_sleep(seconds); END IF;
         END IF;
         RETURN true;
     END $$;
     CREATE TABLE gated (id int CHECK (gate('public.copy_gate', 600, id)));
     CREATE TABLE indexed (id int); CREATE INDEX ON indexed (gate('public.index_gate', 600, id));
-    -- Finished tables are recorded once a second, so this one lets the interrupted copy keep some.
-    CREATE TABLE delayed (id int CHECK (gate(NULL, 1.1, id)));
     CREATE UNLOGGED TABLE late (id int CHECK (gate('public.cutover_gate', 600, id)));
-    INSERT INTO gated VALUES (1); INSERT INTO indexed VALUES (1); INSERT INTO delayed VALUES (1);
-    INSERT INTO late VALUES (1)"""
+    INSERT INTO gated VALUES (1); INSERT INTO indexed VALUES (1); INSERT INTO late VALUES (1)"""
 
 
 def kill_job(ogel: Cluster, api: Api, started: dict[str, Any]) -> None:
@@ -535,7 +532,9 @@ def migrate_under_load(ogel: Cluster, api: Api, source: Source, victims: list[st
         reach("the slot is being created", lambda _: source.sql("TABLE pg_replication_slots"))
         kill_job(ogel, api, started)
         reach("the job starts again", lambda _: not source.sql("TABLE pg_replication_slots"))
-    saved = """EXISTS (SELECT FROM pg_shdescription WHERE description ~ '"copied":[^]]*delayed')"""
+    # While one table blocks, the job records all others.
+    saved = """EXISTS (SELECT FROM pg_shdescription WHERE CASE WHEN description ~ '"copied":' THEN
+        (description::jsonb -> 'published') - 'public.gated' = description::jsonb -> 'copied' END)"""
     kill_at_gate("copying the data", "copy_gate", saved)
     kill_at_gate("creating indexes", "index_gate")
     reach("ready", lambda now: now["state"] == "ready")

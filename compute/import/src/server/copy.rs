@@ -1,19 +1,23 @@
 //! Copies tables in parallel, and large tables in ranges of pages.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        atomic::{AtomicUsize, Ordering},
+        mpsc::{self, Receiver},
+    },
+    thread,
     time::{Duration, Instant},
 };
 
 use anyhow::Context;
-use parking_lot::Mutex;
 
-use super::{Migration, tables::Table};
+use super::{Migration, state::State, tables::Table};
 use crate::{
     parallel,
     relay::{self, Relay},
     report::Report,
     sql::literal,
+    target::Target,
     wire::Connection,
 };
 
@@ -83,19 +87,30 @@ pub fn tables(migration: &mut Migration<'_>, tables: &[Table], snapshot: Option<
         to.execute("SET session_replication_role = replica; SET client_min_messages = error; SET xmloption = content")?;
         Ok((from, to))
     };
-    let saved = Mutex::new((&mut migration.state, Instant::now()));
-    parallel::for_each(&tasks, jobs, open, |(from, to), task| {
+    let (sender, finished) = mpsc::channel();
+    let copy = move |(from, to): &mut (Connection, Connection), task: &Task<'_>| {
         relay(from, to, task, target.report).with_context(|| format!("could not copy table {}", task.table.name))?;
         if task.remaining.fetch_sub(1, Ordering::AcqRel) == 1 && snapshot.is_some() {
-            let (state, saved_at) = &mut *saved.lock();
-            state.copied.insert(task.table.name.clone());
-            if saved_at.elapsed() >= SAVE_INTERVAL {
-                state.save(target)?;
-                *saved_at = Instant::now();
-            }
+            sender.send(task.table.name.clone())?;
         }
         Ok(())
+    };
+    thread::scope(|scope| {
+        let copying = scope.spawn(|| parallel::for_each(&tasks, jobs, open, copy));
+        let recorded = record(finished, &mut migration.state, target);
+        recorded.and(copying.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
+}
+
+/// Saves each finished table within [`SAVE_INTERVAL`], even if the next one takes hours. Returns when the copy ends.
+fn record(finished: Receiver<String>, state: &mut State, target: &Target<'_>) -> anyhow::Result<()> {
+    while let Ok(first) = finished.recv() {
+        let deadline = Instant::now() + SAVE_INTERVAL;
+        let next = || finished.recv_timeout(deadline.checked_duration_since(Instant::now())?).ok();
+        state.copied.extend([first].into_iter().chain(std::iter::from_fn(next)));
+        state.save(target)?;
+    }
+    Ok(())
 }
 
 fn relay(from: &mut Connection, to: &mut Connection, task: &Task<'_>, report: &Report) -> anyhow::Result<()> {
