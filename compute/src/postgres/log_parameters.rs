@@ -20,7 +20,10 @@ const IS_MISSING: &str = "
 
 /// Writes nothing if the privilege exists. After a failure, the next start tries again.
 pub async fn grant_to_owners(client: &mut Client) {
-    if let Err(error) = grant_if_missing(client).await {
+    // The startup check and the creation of the first owner can grant concurrently, and then one of them fails.
+    if grant_if_missing(client).await.is_err()
+        && let Err(error) = grant_if_missing(client).await
+    {
         tracing::warn!(%error, "could not allow owners to set the logging and replication parameters");
     }
 }
