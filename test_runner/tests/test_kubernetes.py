@@ -229,6 +229,11 @@ def test_unsafe_values_are_refused(value: str) -> None:
         k8s.upgrade(value)
 
 
+def test_a_backup_cannot_share_the_location_of_the_data() -> None:
+    with pytest.raises(RuntimeError, match=r"backup.url .* bucket.url"):
+        k8s.upgrade(f"backup.url={k8s.ENV['BUCKET']}")
+
+
 def test_a_downgrade_is_refused() -> None:
     shell("""kubectl patch configmap ogel-version -p '{"data": {"version": "99.0.0"}}'""")
     with pytest.raises(RuntimeError):

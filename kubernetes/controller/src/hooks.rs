@@ -38,7 +38,8 @@ pub async fn store_keys(client: Client, name: &str, directory: &Path, claim: &st
     }
     ensure!(
         Api::<PersistentVolumeClaim>::default_namespaced(client).get_opt(claim).await?.is_none(),
-        "volume {claim} exists, but Secret {name} does not; hint: restore the Secret, or delete the volumes"
+        "volume {claim} exists, but Secret {name} does not; hint: restore the Secret; to erase the cluster \
+         instead, delete its volumes"
     );
     let mut data = BTreeMap::new();
     for service in fs::read_dir(directory)? {
@@ -84,8 +85,9 @@ pub async fn check_location(
     if let (Some(old), Some(_)) = (old, claims.get_opt(&format!("data-{release}-safekeeper-1")).await?) {
         let new = new.as_ref().with_context(|| {
             format!(
-                "cannot set restore=true, because the existing volumes belong to {old}; hint: set restore=false, or \
-                 uninstall the chart and delete its volumes"
+                "cannot set restore=true, because the existing volumes belong to {old}; hint: set restore=false to keep \
+                 that cluster; to replace it and lose its changes since the backup, uninstall the chart and delete its \
+                 volumes"
             )
         })?;
         ensure!(
