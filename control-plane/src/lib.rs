@@ -17,9 +17,11 @@ mod health;
 #[cfg(test)]
 mod import_cycles;
 mod request;
+mod requests_in_progress;
 mod restore;
 mod seed_usage;
 mod standby;
+mod stopping;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};
 
@@ -45,7 +47,7 @@ use ogel_service::{
 };
 use tokio::{net::TcpListener, sync::Notify, time::timeout};
 
-use self::standby::Standby;
+use self::{standby::Standby, stopping::Stopping};
 
 /// What a fenced compute ends with, too: whoever supervises this process must not start it again by itself.
 const EXIT_SUPERSEDED: i32 = 41;
@@ -176,23 +178,23 @@ async fn work(
         Some(standby) => standby.guard(routes),
         None => routes,
     };
-    let served = serve(listener, routes, shutdown.clone());
+    let stopping = Stopping::new(parts.pauses.clone(), standby.cloned());
+    let served = serve(listener, stopping.requests.track(routes), stopping.port.clone());
     let server = shutdown.spawn_lasting(Job::continuous("http"), async { served.await.expect("the port is served") });
-    let pauses = parts.pauses.clone();
-    shutdown.hand_over_first(async move { pauses.finish_restarts().await });
+    shutdown.hand_over_first(stopping.clone().prepare());
     let settled = Arc::new(Notify::new());
     let jobs = jobs::spawn(&parts, platform, settled.clone(), &shutdown);
     // Whoever waits for this finds the databases awake that were. Requests are answered before.
-    let _late = timeout(SETTLE_TIMEOUT, settled.notified()).await;
-    readiness.set_ready();
-    tracing::info!(%address, "control plane is ready");
+    tokio::select! {
+        _late = timeout(SETTLE_TIMEOUT, settled.notified()) => {
+            readiness.set_ready();
+            tracing::info!(%address, "control plane is ready");
+        }
+        () = shutdown.wait() => {}
+    }
     shutdown.wait().await;
     readiness.set_not_ready("shutting down");
-    parts.pauses.close();
-    server.await?;
-    for job in jobs {
-        job.await?;
-    }
+    stopping.finish(server, jobs).await?;
     parts.audit_log.flush().await.map_err(|problem| anyhow::anyhow!(problem.message))?;
     shutdown.result()
 }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import re
@@ -9,6 +10,7 @@ import socket
 import subprocess
 import urllib.error
 from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -19,12 +21,12 @@ from harness.servers import Servers
 PLANES = ["control-plane-1", "control-plane-2"]
 
 
-def paired(make_servers: Callable[..., Servers], hosts: int = 1) -> Servers:
+def paired(make_servers: Callable[..., Servers], hosts: int = 1, takeover_s: int = 8) -> Servers:
     servers = make_servers(pageservers=1, hosts=hosts, control_planes=2)
     key = servers.keys / "control-plane/passwords.key"
     key.write_bytes(os.urandom(32))
     for name, other in zip(PLANES, reversed(PLANES), strict=True):
-        servers.env[name] = {"OGEL_STANDBY": servers.http_address(other), "OGEL_TAKEOVER_S": "8"}
+        servers.env[name] = {"OGEL_STANDBY": servers.http_address(other), "OGEL_TAKEOVER_S": str(takeover_s)}
     return servers
 
 
@@ -52,6 +54,11 @@ def until_agreed(servers: Servers) -> tuple[str, str]:
 
     active, standby = wait_until(agreed, "one is active and the other stands by")
     return active, standby
+
+
+def until_handed_over(servers: Servers, name: str) -> None:
+    until_role(servers, name, "active")
+    assert "after_s=0" in servers.log(name).rpartition("is taking over")[2], "it was a failover"
 
 
 def project_names(servers: Servers, plane: str) -> set[str]:
@@ -103,11 +110,58 @@ def test_the_standby_takes_over_and_the_replaced_one_becomes_the_standby(make_se
 
         # One that is stopped hands over, and the old folder's catalog counts for nothing.
         servers.stop(second)
-        until_role(servers, first, "active")
-        assert "after_s=0" in servers.log(first).rpartition("is taking over")[2], "no time is waited"
+        until_handed_over(servers, first)
         assert {"shop", "late"} <= project_names(servers, first)
         assert session.execute("SELECT 1").fetchall() == [(1,)]
     assert servers.sql("SELECT answer FROM kept", shop) == [(42,)]
+
+
+def test_unreachable_hosts_do_not_disturb_a_handover(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers, hosts=2, takeover_s=20).start()
+    first, second = until_agreed(servers)
+    shop = create(servers, first, "shop")
+    (project,) = [one["id"] for one in servers.http(first, "/api/v2/projects")["projects"] if one["name"] == "shop"]
+    (endpoint,) = servers.http(first, f"/api/v2/projects/{project}/endpoints")["endpoints"]
+    wake = f"/ogel/v1/endpoints/{endpoint['id']}/wake"
+    started = servers.sql("SELECT pg_postmaster_start_time()", shop)
+    address = servers.http(first, wake, "POST")["address"]
+    with socket.create_server(("127.0.0.1", 0)) as lost:
+        servers.http(first, "/ogel/v1/hosts", "POST", {"address": f"127.0.0.1:{lost.getsockname()[1]}"})
+        servers.stop(first)
+        until_handed_over(servers, second)
+        assert servers.http(second, wake, "POST")["address"] == address
+    assert servers.sql("SELECT pg_postmaster_start_time()", shop) == started
+
+    # Without a host, a new control plane does not become ready before its own SIGTERM.
+    servers.kill(*servers.of_kind("host"))
+    for active, standby in ((second, first), (first, second)):
+        servers.start(standby)
+        assert until_agreed(servers) == (active, standby)
+        servers.stop(active)
+        until_handed_over(servers, standby)
+
+
+@pytest.mark.parametrize("completes", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_a_control_plane_serves_while_a_request_delays_its_handover(
+    make_servers: Callable[..., Servers], completes: bool
+):
+    servers = paired(make_servers, takeover_s=20).start()
+    first, second = until_agreed(servers)
+    wait_until(lambda: "ogel_control_plane_other_answers 1" in servers.http(first, "/metrics"), "it has a successor")
+    key, body = (servers.keys / "control-plane/api.key").read_text().strip(), b'{"key_name": "late"}'
+    headers = {"authorization": f"Bearer {key}", "content-type": "application/json", "expect": "100-continue"}
+    with closing(http.client.HTTPConnection(servers.http_address(first), timeout=60)) as slow:
+        slow.request("POST", "/api/v2/api_keys", headers=headers | {"content-length": str(len(body))})
+        assert slow.sock.recv(12, socket.MSG_PEEK) == b"HTTP/1.1 100"
+        servers.processes[first].terminate()
+        wait_until(lambda: "SIGTERM" in servers.log(first), "the signal has arrived")
+        assert [lead(servers, first).get("role") for _ in range(10)] == ["active"] * 10
+        if completes:
+            slow.send(body)
+        assert slow.getresponse().status == (200 if completes else 503)
+    assert servers.processes.pop(first).wait(60) == 0
+    until_handed_over(servers, second)
+    assert ("late" in [one["name"] for one in servers.http(second, "/api/v2/api_keys")]) == completes
 
 
 @pytest.mark.slow

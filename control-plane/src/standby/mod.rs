@@ -173,6 +173,10 @@ impl Standby {
         }
     }
 
+    pub fn does_other_respond(&self) -> bool {
+        self.pair.state.does_other_respond()
+    }
+
     /// Gives the term back, so that the other need not wait.
     pub async fn hand_over(&self) {
         let Pair { state, terms, .. } = &*self.pair;

@@ -123,6 +123,10 @@ impl State {
         self.set_gauges();
     }
 
+    pub fn does_other_respond(&self) -> bool {
+        self.other_answers.get() == 1
+    }
+
     fn set_gauges(&self) {
         self.is_active.set((self.role() == PlaneRole::Active).into());
         self.term.set(i64::try_from(self.term()).unwrap_or(i64::MAX));

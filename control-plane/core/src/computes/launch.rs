@@ -63,6 +63,7 @@ impl Launcher {
         let before = endpoint.address.as_ref().filter(|_| self.config.proxy.is_none());
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = self.settings(project, &endpoint, timeline).await?;
+        self.hosts.until_placeable(&endpoint.id, pg_version, endpoint.is_awake).await;
         let _pause = self.stop_if_outdated(project, &endpoint, &settings_digest(&settings)).await?;
         let life = (self.runs.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);

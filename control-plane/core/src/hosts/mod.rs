@@ -6,6 +6,7 @@ mod direct_ports;
 pub(crate) mod expiry;
 mod imports;
 pub(crate) mod kept_caches;
+mod listing;
 mod paused_jobs;
 pub mod poll;
 pub(crate) mod power;
@@ -76,6 +77,7 @@ pub struct Hosts {
     /// What signs the computes' tokens, if the storage asks for any.
     signing_key: Option<PathBuf>,
     placement: Mutex<Placement>,
+    first_poll: listing::FirstPoll,
     began: Instant,
     /// Machines for hosts are started when one is missing.
     can_be_started: AtomicBool,
@@ -136,6 +138,7 @@ impl Hosts {
             signing_key,
             bundles: bundles::Distributor::default(),
             placement: Mutex::new(placement),
+            first_poll: listing::FirstPoll::default(),
             began: Instant::now(),
             can_be_started: AtomicBool::new(false),
             missing_at: Mutex::default(),
@@ -426,75 +429,6 @@ impl Hosts {
         if has_place { self.check_reachable(id, false) } else { Ok(()) }
     }
 
-    /// Asks all hosts what they run, and has them stop what runs elsewhere by now.
-    pub async fn look(&self) -> Result<Vec<Compute>, Problem> {
-        let hosts = self.placement.lock().hosts(self.now());
-        let asked_at = self.now();
-        let answers = join_all(hosts.iter().map(|(host, _)| async move {
-            let advice = self.placement.lock().has_successor(host).map(|waits| format!("&hand_over={waits}"));
-            let path = format!("/v1/computes?direct_ports=true{}", advice.unwrap_or_default());
-            let listed = self.http.get::<Computes>(host, &path);
-            // A failover must not wait for this request.
-            let left = self.placement.lock().time_until_lost(host, asked_at).unwrap_or(ANSWER_TIMEOUT);
-            let answer = tokio::time::timeout(left.clamp(PROBE_INTERVAL, ANSWER_TIMEOUT), listed).await;
-            let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
-            (host, answer.unwrap_or_else(|late| Err(silent(late))))
-        }))
-        .await;
-        let (mut running, mut direct, mut refusal, mut answered) = (Vec::new(), Vec::new(), None, false);
-        for (host, answer) in answers {
-            match answer {
-                // It has unregistered meanwhile.
-                _ if !self.known().iter().any(|known| known.address == *host) => {}
-                Ok(Computes { mut computes, available_bytes, postgres, pg_versions, is_leaving }) => {
-                    answered = true;
-                    // A direct port ties its compute to the host, so placement ignores it.
-                    direct.extend(computes.extract_if(.., |compute| compute.idle_ms.is_some()));
-                    self.note_releases(host, postgres, pg_versions);
-                    let strays: Vec<String> = {
-                        let ids: Vec<&str> = computes.iter().map(|compute| compute.id.as_str()).collect();
-                        let mut placement = self.placement.lock();
-                        let strays = placement.note_answer(host, available_bytes, &ids, asked_at);
-                        if is_leaving {
-                            placement.note_leaving(host);
-                        }
-                        strays.into_iter().map(str::to_owned).collect()
-                    };
-                    for stray in &strays {
-                        tracing::info!(
-                            compute = stray,
-                            host,
-                            "stopped a duplicate of a compute that runs on another host"
-                        );
-                        if let Err(error) = self.http.delete::<IgnoredAny>(host, &path(stray, "")).await {
-                            tracing::warn!(
-                                compute = stray,
-                                host,
-                                error = error.error,
-                                "could not stop a duplicate compute; retrying"
-                            );
-                        }
-                    }
-                    computes.retain(|compute| !strays.contains(&compute.id));
-                    self.reported.lock().insert(host.clone(), computes.clone());
-                    running.append(&mut computes);
-                }
-                Err(error) => {
-                    self.placement.lock().note_silent(host, asked_at);
-                    refusal = Some(error);
-                }
-            }
-        }
-        *self.lags.lock() = running.iter().filter_map(lag_of).collect();
-        *self.ignored_settings.lock() =
-            running.iter().map(|one| (one.id.clone(), one.ignored_settings.clone())).collect();
-        running.extend(direct.into_iter().filter_map(|compute| self.with_endpoint_id(compute)));
-        match refusal {
-            Some(error) if !answered => Err(error.into()),
-            _ => Ok(running),
-        }
-    }
-
     /// Asks hosts for their versions if none has told any yet, as before the first host poll.
     pub async fn learn_pg_versions(&self) {
         if !self.postgres.lock().is_empty() {
@@ -532,7 +466,8 @@ impl Hosts {
     }
 
     fn host_of(&self, id: &str) -> Result<String, Problem> {
-        self.placement.lock().choose(id, self.now()).ok_or_else(no_host)
+        let is_known = self.first_poll.has_ended() || self.is_located(id);
+        self.placement.lock().choose(id, self.now()).filter(|_| is_known).ok_or_else(no_host)
     }
 
     /// Asks the host whether a compute without a direct port accepts connections.
