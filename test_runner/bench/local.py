@@ -22,6 +22,7 @@ import psycopg
 
 from bench.commit import mean_ratio
 from harness.cluster import Cluster, pg_bin
+from harness.processes import children
 from harness.released_programs import LAST_RELEASE, programs
 from harness.second_compute import SecondCompute
 
@@ -91,8 +92,7 @@ def memory_mb(cluster: Cluster) -> float:
     pids, kib = [daemon], 0
     for pid in pids:
         with suppress(FileNotFoundError, ProcessLookupError):  # a session that has just ended
-            for children in Path(f"/proc/{pid}/task").glob("*/children"):
-                pids += map(int, children.read_text().split())
+            pids += children(pid)
             sizes = re.findall(r"^Pss:\s+(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.M)
             kib += sum(map(int, sizes))
     return kib / 1024

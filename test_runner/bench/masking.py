@@ -12,11 +12,11 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
-from pathlib import Path
 
 from harness.cluster import Cluster, pg_bin, wait_until
 from harness.masking import Masked
 from harness.peak_memory import growth, private_mb
+from harness.processes import import_jobs
 from harness.project import Project
 
 MAX_COPY_RATIO = 1.5
@@ -60,10 +60,7 @@ def measure_pipe(source: Project) -> float:
 def memory_mb(pids: dict[str, int]) -> dict[str, int]:
     sizes = {name: private_mb(pid) for name, pid in pids.items()} | {"job": 0}
     with suppress(OSError, KeyError):  # A process has exited.
-        files = Path(f"/proc/{pids['host']}/task").glob("*/children")
-        children = [pid for file in files for pid in file.read_text().split()]
-        jobs = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text().endswith("\0import\0")]
-        sizes["job"] = sum(private_mb(int(pid)) for pid in jobs)
+        sizes["job"] = sum(map(private_mb, import_jobs(pids["host"])))
     return sizes
 
 

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import cycle
-from pathlib import Path
 
+from harness.processes import children
 from harness.servers import Servers
 
 SLICE_S = 0.25
@@ -22,13 +22,8 @@ Clock = Callable[[], float]
 def signal_tree(pid: int, number: signal.Signals) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, number)
-    children = []
-    with suppress(FileNotFoundError, ProcessLookupError):
-        for thread in os.listdir(f"/proc/{pid}/task"):
-            with suppress(FileNotFoundError, ProcessLookupError):
-                children += Path(f"/proc/{pid}/task/{thread}/children").read_text().split()
-    for child in children:
-        signal_tree(int(child), number)
+    for child in children(pid):
+        signal_tree(child, number)
 
 
 class Sliced:

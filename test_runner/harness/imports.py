@@ -16,6 +16,7 @@ from psycopg.conninfo import make_conninfo
 
 from harness.attribute_versions import without_versions
 from harness.cluster import PG_MAJOR, PG_MAJORS, Cluster, free_port, pg_bin, wait_until
+from harness.processes import import_jobs
 from twin.servers import Stock
 
 PASSWORD = "source-secret-7f3a"
@@ -181,7 +182,5 @@ def left_out(result: dict[str, Any]) -> str:
 
 def job_pid(cluster: Cluster) -> int:
     """The process of the cluster's only running import."""
-    threads = Path(f"/proc/{cluster.node('host')['process']['pid']}/task").glob("*/children")
-    children = [pid for file in threads for pid in file.read_text().split()]
-    (job,) = [pid for pid in children if Path(f"/proc/{pid}/cmdline").read_text().endswith("\0import\0")]
-    return int(job)
+    (job,) = import_jobs(cluster.node("host")["process"]["pid"])
+    return job

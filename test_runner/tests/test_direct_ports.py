@@ -11,7 +11,6 @@ import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -19,6 +18,7 @@ import pytest
 from harness.api import Api
 from harness.cluster import RELEASE, Cluster, wait_until
 from harness.old_layout import old_config, remove_catalog, write_old_config
+from harness.processes import children
 
 
 def values(cluster: Cluster) -> dict[str, int]:
@@ -174,9 +174,8 @@ def test_a_point_in_time_query_needs_no_password_for_any_role(cluster: Cluster) 
 def kill_tree(pid: int) -> None:
     with suppress(ProcessLookupError, FileNotFoundError):
         os.kill(pid, signal.SIGSTOP)
-        lists = [path.read_text() for path in Path(f"/proc/{pid}/task").glob("*/children")]
-        for child in " ".join(lists).split():
-            kill_tree(int(child))
+        for child in children(pid):
+            kill_tree(child)
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
 

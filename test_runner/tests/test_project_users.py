@@ -15,6 +15,7 @@ import pytest
 from harness.cluster import Cluster, row, wait_until
 from harness.import_process import process_status, sleeping_import
 from harness.imports import sql
+from harness.processes import children
 from harness.servers import Servers
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
@@ -46,10 +47,9 @@ def client_programs(host: int) -> dict[str, list[list[str]]]:
     """The identities of the running pg_dump and pg_restore of a host."""
     found = {}
     with suppress(FileNotFoundError, ProcessLookupError):
-        for file in Path(f"/proc/{host}/task").glob("*/children"):
-            for pid in map(int, file.read_text().split()):
-                if (name := process_status(pid)["Name"][0]) in ("pg_dump", "pg_restore"):
-                    found[name] = identity(pid)
+        for pid in children(host):
+            if (name := process_status(pid)["Name"][0]) in ("pg_dump", "pg_restore"):
+                found[name] = identity(pid)
     return found
 
 
