@@ -123,14 +123,17 @@ async fn run(config: Config) -> anyhow::Result<()> {
     standby.register(&mut registry);
     let (standby_server, listener) = standby.answer_meanwhile(listener)?;
     // A term that is left here is not handed over: its fence may not have passed.
-    tokio::select! {
+    let is_failover = tokio::select! {
         leads = standby.until_it_leads(&config) => leads?,
         () = shutdown.wait() => return shutdown.result(),
-    }
+    };
     let worked = async {
         let store = open_catalog(&config, objects.clone(), Some(standby.clone())).await?;
         standby.check_passwords_key(&store).await?;
         let parts = open_parts(&config, store.clone(), objects).await?;
+        if is_failover {
+            parts.hosts.note_failover();
+        }
         shutdown.spawn_lasting(Job::continuous("copy_watch"), standby.clone().watch_copy(parts.pending.clone()));
         standby.begin_to_serve(standby_server).await?;
         let worked = work(parts, platform, listener, registry, Some(&standby), shutdown.clone()).await;

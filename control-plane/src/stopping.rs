@@ -42,7 +42,7 @@ impl Stopping {
         if self.has_successor() {
             let _the_rest_is_canceled_later = timeout(REQUESTS_TIMEOUT, self.requests.until_none()).await;
         }
-        self.pauses.finish_restarts().await;
+        self.pauses.finish_restarts(self.has_successor()).await;
     }
 
     /// Runs when the jobs have been told to stop. Returns when the server has sent its last response.

@@ -9,6 +9,8 @@ use std::{
 /// A host that is silent for so long is lost: its computes are started elsewhere. Those that run there all the same are
 /// fenced by that (H18).
 pub const LOST_AFTER: Duration = Duration::from_secs(6);
+/// A host that is silent right after a control plane failover has probably failed together with that control plane.
+const LOST_AFTER_FAILOVER: Duration = Duration::from_secs(3);
 /// A host with less free memory than this is about to have a process ended by the kernel: computes that nobody uses
 /// sleep earlier there.
 const LOW_BYTES: u64 = 256 << 20;
@@ -40,6 +42,7 @@ pub enum Health {
 #[derive(Debug)]
 struct Host {
     state: State,
+    lost_after: Duration,
     available_bytes: u64,
     /// The host has said what it runs, since we began to ask.
     has_told: bool,
@@ -82,12 +85,18 @@ impl Placement {
     pub fn add(&mut self, host: &str, now: Duration) {
         let unknown = Host {
             state: State::SilentSince(now),
+            lost_after: LOST_AFTER,
             available_bytes: 0,
             has_told: false,
             is_leaving: false,
             pg_versions: Vec::new(),
         };
         self.hosts.entry(host.to_owned()).or_insert(unknown);
+    }
+
+    /// The previous control plane has failed. This shortens the wait for the first response of each known host.
+    pub fn note_failover(&mut self) {
+        self.hosts.values_mut().for_each(|host| host.lost_after = LOST_AFTER_FAILOVER);
     }
 
     /// The host is not one of ours any more.
@@ -123,7 +132,14 @@ impl Placement {
         let pg_versions = self.pg_versions(host).to_vec();
         self.hosts.insert(
             host.to_owned(),
-            Host { state: State::Answers, available_bytes, has_told: true, is_leaving: false, pg_versions },
+            Host {
+                state: State::Answers,
+                lost_after: LOST_AFTER,
+                available_bytes,
+                has_told: true,
+                is_leaving: false,
+                pg_versions,
+            },
         );
         strays
     }
@@ -182,8 +198,9 @@ impl Placement {
 
     /// `None` unless the host is silent, and not lost yet.
     pub fn time_until_lost(&self, host: &str, now: Duration) -> Option<Duration> {
-        let State::SilentSince(since) = self.hosts.get(host)?.state else { return None };
-        (since + LOST_AFTER).checked_sub(now)
+        let host = self.hosts.get(host)?;
+        let State::SilentSince(since) = host.state else { return None };
+        (since + host.lost_after).checked_sub(now)
     }
 
     /// A host was asked and has not answered.
@@ -212,9 +229,10 @@ impl Placement {
     }
 
     fn health(&self, host: &str, now: Duration) -> Option<Health> {
-        Some(match self.hosts.get(host)?.state {
+        let host = self.hosts.get(host)?;
+        Some(match host.state {
             State::Answers => Health::Answers,
-            State::SilentSince(since) if now.saturating_sub(since) < LOST_AFTER => Health::Silent,
+            State::SilentSince(since) if now.saturating_sub(since) < host.lost_after => Health::Silent,
             State::SilentSince(_) => Health::Lost,
         })
     }
@@ -324,6 +342,17 @@ mod tests {
         assert_eq!(["ep", "other"].map(|id| placement.choose(id, now).expect("a host")), ["large", "small"]);
         placement.note_answer("small", LOW_BYTES, &[], now);
         assert_eq!(placement.choose("other", now).as_deref(), Some("large"));
+    }
+
+    #[test]
+    fn after_a_failover_only_a_host_that_never_responds_is_lost_early() {
+        let (mut placement, hosts) = (Placement::default(), ["failed", "slow"]);
+        hosts.iter().for_each(|host| placement.add(host, Duration::ZERO));
+        placement.note_failover();
+        placement.note_answer("slow", GB, &[], Duration::ZERO);
+        placement.note_silent("slow", Duration::ZERO);
+        let lost_at = |seconds| hosts.map(|host| placement.is_lost(host, Duration::from_secs(seconds)));
+        assert_eq!([2, 3, 6].map(lost_at), [[false, false], [true, false], [true, true]]);
     }
 
     const GB: u64 = 1 << 30;

@@ -289,6 +289,20 @@ def test_a_moved_branch_resumes_while_another_waits_for_a_transaction(own_world:
 
 
 @pytest.mark.slow
+def test_a_move_does_not_wait_for_the_upload_of_the_catalog(own_world: World) -> None:
+    servers, host = own_world.servers, own_world.host()
+    uploads = servers.dir / "remote/control"
+    with servers.connect(own_world.url) as session:
+        kept = uploads.rename(servers.dir / "control")
+        uploads.touch()
+        servers.stop(host)
+        assert session.execute("SELECT host(inet_server_addr())").fetchone() != (servers.ip(host),)
+        assert 'ogel_duty_failures_total{duty="handover"} 0' in servers.http("control-plane-1", "/metrics")
+    uploads.unlink()
+    kept.rename(uploads)
+
+
+@pytest.mark.slow
 def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
     own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
     own_world.servers.kill("safekeeper-1", "safekeeper-2")

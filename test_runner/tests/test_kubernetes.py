@@ -231,7 +231,7 @@ def test_unsafe_values_are_refused(value: str) -> None:
 
 def test_a_backup_cannot_share_the_location_of_the_data() -> None:
     with pytest.raises(RuntimeError, match=r"backup.url .* bucket.url"):
-        k8s.upgrade(f"backup.url={k8s.ENV['BUCKET']}")
+        k8s.upgrade(f"backup.url={k8s.ENV['BUCKET']},backup.endpoint=$ENDPOINT")
 
 
 def test_a_downgrade_is_refused() -> None:

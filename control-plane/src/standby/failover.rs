@@ -19,6 +19,9 @@ use super::{
 
 /// The pause between two looks at the store, which is only looked at while the other control plane is not well.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
+/// A control plane that hands over ends its term within this time of closing its port. Logins wait meanwhile.
+const HANDOVER_TIME: Duration = Duration::from_millis(1500);
+const HANDOVER_PAUSE: Duration = Duration::from_millis(50);
 
 /// Returns when a term is claimed, with the time that has to pass before the first act. Fails when the two control
 /// planes do not belong together.
@@ -26,10 +29,10 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
     let (state, process) = (&pair.state, secrets::uuid());
     let claim = Claim { holder: state.id.clone(), process };
     let (mut detector, mut said) = (FailureDetector::new(&state.id, pair.takeover, Instant::now()), None);
-    let mut was_silent = false;
+    let (mut was_silent, mut well_at, mut pause) = (false, None, INTERVAL);
     state.set_term(pair.last_term());
     loop {
-        sleep(INTERVAL).await;
+        sleep(std::mem::replace(&mut pause, INTERVAL)).await;
         let other = tokio::select! {
             other = pair.ask_other() => other,
             () = until_due(&detector), if was_silent => None,
@@ -38,6 +41,8 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
         let lead = other.as_ref().and_then(|other| other.lead.as_ref());
         lead.map_or(Ok(()), |lead| check_other(pair, lead))?;
         let is_well = other.as_ref().is_some_and(is_well);
+        well_at = is_well.then(Instant::now).or(well_at);
+        let expects_handover = was_silent && well_at.is_some_and(|at| at.elapsed() < HANDOVER_TIME);
         let waits_for = if is_well && lead.is_none_or(|lead| lead.term == detector.term() && lead.term == state.term())
         {
             state.can_take_over.store(lead.is_some(), Ordering::Relaxed);
@@ -55,7 +60,8 @@ pub async fn until_claimed(pair: &Pair) -> anyhow::Result<Duration> {
                     pair.name_term(term)?;
                     match detector.due(Instant::now()).filter(|_| !is_well) {
                         Some(due) if take(pair, due, &claim).await? => return Ok(due.fence),
-                        _ => sleep(LOOK_PAUSE).await,
+                        _ if expects_handover => pause = HANDOVER_PAUSE,
+                        _ => pause += LOOK_PAUSE,
                     }
                     format!(
                         "control plane {} does not appear to be active; taking over unless it sends a heartbeat",

@@ -115,8 +115,9 @@ impl Standby {
         Ok((StandbyServer { leave, served }, TcpListener::from_std(listener)?))
     }
 
-    /// Stands by until this control plane holds a term, and the one before it can act no more.
-    pub async fn until_it_leads(&self, config: &Config) -> anyhow::Result<()> {
+    /// Stands by until this control plane holds a term, and the one before it can act no more. Returns whether that
+    /// one has failed, rather than handed over.
+    pub async fn until_it_leads(&self, config: &Config) -> anyhow::Result<bool> {
         self.pair.witnesses.check_keys(config).await?;
         let fence = failover::until_claimed(&self.pair).await?;
         tracing::info!(term = self.pair.state.term(), after_s = fence.as_secs(), "this control plane is taking over");
@@ -127,7 +128,7 @@ impl Standby {
         tokio::spawn(async move { this.step_down(&held.await.unwrap_or_else(|panic| panic.to_string())) });
         sleep(fence).await;
         self.pair.state.until_sure().await;
-        Ok(())
+        Ok(!fence.is_zero())
     }
 
     /// Refuses a key that opens none of the catalog's passwords. A lone control plane shows no fingerprint.

@@ -25,6 +25,8 @@ use crate::{
 const PARALLEL: usize = 8;
 /// Concurrent starts compete for CPU while their clients wait, so moves begin up to this far apart.
 const STAGGER: Duration = Duration::from_secs(1);
+/// A compute with clients also has to start their backends.
+const STAGGER_WITH_CLIENTS: Duration = Duration::from_secs(3);
 /// A third of the host's deadline.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
@@ -47,18 +49,29 @@ impl BackgroundJob for HandOverComputes {
         let mut due: Vec<_> =
             poll.running.iter().filter(|one| awake.contains(&one.id) && self.hosts.should_move(&one.id)).collect();
         due.sort_by_key(|compute| std::cmp::Reverse(compute.clients));
+        let delays = delays(due.iter().map(|compute| compute.clients));
         let ids: Vec<String> = due.into_iter().map(|compute| compute.id.clone()).collect();
         let (began, job) = (Instant::now(), &*self);
-        let stagger = STAGGER.min(MAX_DELAY.checked_div(ids.len() as u32).unwrap_or_default());
         let mut projects = HashMap::<String, Vec<(String, Instant)>>::new();
-        for (id, place) in ids.into_iter().zip(0..) {
+        for (id, delay) in ids.into_iter().zip(delays) {
             if let Some((_, project)) = find::endpoint_and_project(&job.store, &id).await? {
-                projects.entry(project).or_default().push((id, began + stagger * place));
+                projects.entry(project).or_default().push((id, began + delay));
             }
         }
         let moves = projects.into_iter().map(|(project, computes)| job.move_project(project, computes));
         join_all(moves).await.into_iter().collect()
     }
+}
+
+/// When each move begins, given the numbers of clients.
+fn delays(clients: impl Iterator<Item = u32>) -> Vec<Duration> {
+    let (mut delays, mut total) = (Vec::new(), Duration::ZERO);
+    for count in clients {
+        delays.push(total);
+        total += if count > 0 { STAGGER_WITH_CLIENTS } else { STAGGER };
+    }
+    let scale = MAX_DELAY.div_duration_f64(total.max(MAX_DELAY));
+    delays.into_iter().map(|delay| delay.mul_f64(scale)).collect()
 }
 
 impl HandOverComputes {
@@ -84,5 +97,16 @@ impl HandOverComputes {
             }
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_leave_time_for_clients_and_still_begin_before_the_deadline() {
+        assert_eq!(delays([16, 0, 0].into_iter()), [0, 3, 4].map(Duration::from_secs));
+        assert!(delays([1; 500].into_iter()).iter().all(|delay| *delay < MAX_DELAY));
     }
 }

@@ -36,6 +36,8 @@ const WAKE_PATIENCE: Duration = Duration::from_secs(50);
 
 /// All proxies have found a new control plane after this time.
 const DISCOVERY_TIME: Duration = Duration::from_secs(1);
+/// The least time between a move and a handover of the control plane, so that no client waits for both.
+const HANDOVER_GAP: Duration = Duration::from_secs(3);
 
 /// A shutdown waits this long for the restarts in progress.
 const RESTARTS_TIMEOUT: Duration = Duration::from_secs(8);
@@ -136,17 +138,18 @@ impl Pauses {
     }
 
     /// Refuses new restarts, and waits for the others, because proxies resume when their control plane stops.
-    pub async fn finish_restarts(&self) {
+    pub async fn finish_restarts(&self, has_successor: bool) {
         let _all_permits = timeout(RESTARTS_TIMEOUT, self.restarts.acquire_many(MAX_RESTARTS)).await;
         self.restarts.close();
         // The resumed clients ask for their compute's new address.
-        let since_last = self.last_restart.lock().map_or(DISCOVERY_TIME, |at| at.elapsed());
-        tokio::time::sleep(DISCOVERY_TIME.saturating_sub(since_last)).await;
+        let gap = if has_successor { HANDOVER_GAP } else { DISCOVERY_TIME };
+        let since_last = self.last_restart.lock().map_or(gap, |at| at.elapsed());
+        tokio::time::sleep(gap.saturating_sub(since_last)).await;
     }
 
     /// Just before and after a change of the control plane, the same clients would wait twice in a row.
     pub fn is_good_time_to_move(&self) -> bool {
-        self.began.elapsed() > 3 * DISCOVERY_TIME && self.restarts.available_permits() > 0 && !self.restarts.is_closed()
+        self.began.elapsed() > HANDOVER_GAP && self.restarts.available_permits() > 0 && !self.restarts.is_closed()
     }
 
     pub fn is_closed(&self) -> bool {

@@ -12,6 +12,7 @@ use crate::hosts::Hosts;
 
 /// A restart waits this long for open transactions. All other clients wait meanwhile.
 const RESTART_PATIENCE: Duration = Duration::from_secs(5);
+const WARM_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A proxy that still has servers after this time has sessions that are bound to them, or transactions.
 const LET_GO_IN: Duration = Duration::from_secs(1);
@@ -19,6 +20,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 /// Holds the clients of a running compute until the result is dropped. The caller has the project's lock.
 pub async fn for_restart(hosts: &Hosts, pauses: &Arc<Pauses>, endpoint: &Endpoint) -> Result<Pause, Problem> {
+    // The first check fetches catalog pages, for which clients should not wait.
+    let _the_drain_checks_again = timeout(WARM_UP_TIMEOUT, hosts.busy(&endpoint.id, true)).await;
     let pause = pauses.begin_restart(&endpoint.id).await?;
     if drain(hosts, &pause, slice::from_ref(endpoint), RESTART_PATIENCE).await.is_some() {
         tracing::warn!(endpoint = endpoint.id, "restarting a compute with an open transaction, which is rolled back");

@@ -258,7 +258,8 @@ impl Starter {
         let endpoint = self.launcher.run(&project, endpoint, served, "").await?;
         if endpoint.address != before {
             let moved = endpoint.clone();
-            self.store.with(move |tx| moved.save(tx)).await?;
+            // Its clients are waiting. If the change is lost, the next wake finds the address again.
+            self.store.with_late_copy(move |tx| moved.save(tx)).await?;
         }
         // Whoever has begun to start it may not have come that far.
         if !endpoint.is_read_only

@@ -98,6 +98,11 @@ impl Hosts {
         Ok(Listed { placed, direct })
     }
 
+    /// Call this before the first poll.
+    pub fn note_failover(&self) {
+        self.placement.lock().note_failover();
+    }
+
     fn is_registered(&self, host: &str) -> bool {
         self.known().iter().any(|known| known.address == host)
     }
