@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use control_plane_catalog::problem::Problem;
+use fleet::placement::LOST_AFTER;
 use futures::future::join_all;
 use ogel_api::{
     host::{Compute, Computes},
@@ -113,12 +114,14 @@ impl Hosts {
         placement.place(id).is_some() || placement.hosts(self.now()).len() <= 1
     }
 
-    /// Waits for as much of the first poll as a start needs. A suspended compute needs any suitable host, whereas a
-    /// second start of a running compute would fence it.
+    /// Waits until a new control plane knows enough for a start. A suspended compute needs any suitable host. A second
+    /// start of a running compute would fence it, so each host that may run it must have responded or be lost.
     pub async fn until_placeable(&self, id: &str, pg_version: PgMajor, may_be_running: bool) {
         let has_host = || self.placement.lock().choose_with(id, pg_version.0, self.now()).is_some();
-        let mut first_poll = self.first_poll.0.subscribe();
-        let ready = first_poll.wait_for(|has_ended| *has_ended || self.is_located(id) || !may_be_running && has_host());
-        let _the_start_reports_a_missing_host = timeout(ANSWER_TIMEOUT, ready).await;
+        let can_choose =
+            |has_ended: bool| if may_be_running { self.is_surely_down(id) } else { has_ended || has_host() };
+        let mut polls = self.first_poll.0.subscribe();
+        let ready = polls.wait_for(|has_ended| self.is_located(id) || can_choose(*has_ended));
+        let _the_start_reports_a_missing_host = timeout(LOST_AFTER.saturating_sub(self.now()), ready).await;
     }
 }
