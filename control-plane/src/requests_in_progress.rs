@@ -2,11 +2,13 @@
 
 use axum::{
     Router,
+    body::{Body, HttpBody},
     extract::{Request, State},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
 };
 use control_plane_catalog::problem::Problem;
+use futures::StreamExt;
 use tokio::sync::watch;
 
 /// Each proxy always has these requests open, and repeats them at the next control plane.
@@ -36,7 +38,7 @@ async fn run_until_canceled(State(requests): State<RequestsInProgress>, request:
         return next.run(request).await;
     }
     let mut state = requests.0.subscribe();
-    tokio::select! {
+    let response = tokio::select! {
         biased;
         _ = state.wait_for(|is_canceled| *is_canceled) => {
             let message = "the control plane shut down before the request completed; hint: check whether the request \
@@ -44,5 +46,12 @@ async fn run_until_canceled(State(requests): State<RequestsInProgress>, request:
             Problem::not_now(message).into_response()
         }
         response = next.run(request) => response,
-    }
+    };
+    // A streamed response, such as a diff, is in progress until its end.
+    response.map(|body| match body.size_hint().exact() {
+        Some(_) => body,
+        None => Body::from_stream(body.into_data_stream().inspect(move |_| {
+            let _held = &state;
+        })),
+    })
 }

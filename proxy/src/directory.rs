@@ -6,17 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use axum::{
-    body::Bytes,
-    http::{HeaderMap, HeaderValue, Method, StatusCode},
-};
+use axum::http::StatusCode;
 use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
 use ogel_api::{
     client::{http::Http, planes::ControlPlanes},
-    proxy::{Activity, Awake, KnownPauses, KnownStates, Login, Noted, Pauses, States, THROUGH, Target},
+    proxy::{Activity, Awake, KnownPauses, KnownStates, Login, Noted, Pauses, States, Target},
 };
 use ogel_service::health::Job;
 use ogel_service::{auth::TokenSource, http::ApiError};
@@ -24,6 +21,8 @@ use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
+
+use crate::forwarder::Forwarder;
 
 /// Logins that are remembered for when the control plane is away.
 const REMEMBERED: usize = 10_000;
@@ -33,8 +32,6 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// What is added to the patience of clients where a standby takes over from a control plane that is lost.
 const TAKEOVER: Duration = Duration::from_secs(25);
 const PAUSE: Duration = Duration::from_millis(200);
-/// Changes are answered when they are done.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 const API_KEY: Job = Job::critical("api_key", "the control plane rejects the proxy's API key, so logins fail");
 pub const CONNECTION: Job = Job::critical("control_plane", "could not reach the control plane, so logins fail");
@@ -88,8 +85,7 @@ impl Asker {
 /// The control plane.
 pub struct Directory {
     asker: Arc<Asker>,
-    /// For requests that show a key of their own.
-    http: reqwest::Client,
+    pub forwarder: Forwarder,
     known: Cache<Login, Target>,
     waking: Arc<Mutex<HashMap<String, Wake>>>,
 }
@@ -99,9 +95,8 @@ impl Directory {
     pub fn new(key: &TokenSource, addresses: &[String]) -> anyhow::Result<Self> {
         let http = Http::new(key)?;
         let asker = Arc::new(Asker { planes: ControlPlanes::follow(addresses)?, http });
-        // For each part: an answer may last as long as somebody looks at the past.
-        let http = ogel_service::http_client::internal().read_timeout(REQUEST_TIMEOUT).build()?;
-        Ok(Self { asker, http, known: Cache::new(REMEMBERED), waking: Arc::default() })
+        let forwarder = Forwarder::new(asker.planes.clone())?;
+        Ok(Self { asker, forwarder, known: Cache::new(REMEMBERED), waking: Arc::default() })
     }
 
     /// Reports to [`CONNECTION`] for ever. Other requests are too rare, or wait too long for their responses.
@@ -148,23 +143,6 @@ impl Directory {
             }
             sleep(PAUSE).await;
         }
-    }
-
-    /// Asks something for somebody else, and says so. `path` has the query.
-    pub async fn pass_on(
-        &self,
-        method: Method,
-        path: &str,
-        mut headers: HeaderMap,
-        body: Bytes,
-    ) -> Result<reqwest::Response, ApiError> {
-        headers.insert(THROUGH, HeaderValue::from_static("proxy"));
-        let request = |plane: String| async move {
-            let request =
-                self.http.request(method, ogel_service::http_client::url(&plane, path)).headers(headers).body(body);
-            request.send().await.map_err(|error| ApiError::unavailable(error.without_url(), "try again"))
-        };
-        self.asker.planes.ask(request).await
     }
 
     /// Tells which computes are used. What is not told in time is told when their clients speak again.

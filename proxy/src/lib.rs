@@ -53,6 +53,7 @@ mod connection;
 mod conversation;
 mod directory;
 mod entry;
+mod forwarder;
 mod greeting;
 mod http_sql;
 mod identity;

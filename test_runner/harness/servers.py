@@ -196,7 +196,7 @@ class Servers:
         request = urllib.request.Request(url, data, headers | {"content-type": "application/json"}, method=method)
         with urllib.request.urlopen(request, timeout=120, context=self.tls) as response:
             answer = response.read()
-        return json.loads(answer) if answer and "json" in response.headers.get("content-type", "") else answer.decode()
+        return json.loads(answer) if answer and "/json" in response.headers.get("content-type", "") else answer.decode()
 
     def run(self, *args: str, plane: str = "control-plane-1") -> subprocess.CompletedProcess[str]:
         """Runs `ogel` beside a control plane and returns what it printed, whatever its exit code."""

@@ -10,12 +10,14 @@ import socket
 import subprocess
 import urllib.error
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
 import pytest
 
-from harness.cluster import RELEASE, wait_until
+from harness.api import read_url
+from harness.cluster import RELEASE, row, wait_until
 from harness.servers import Servers
 
 PLANES = ["control-plane-1", "control-plane-2"]
@@ -120,9 +122,7 @@ def test_unreachable_hosts_do_not_disturb_a_handover(make_servers: Callable[...,
     servers = paired(make_servers, hosts=2, takeover_s=20).start()
     first, second = until_agreed(servers)
     shop = create(servers, first, "shop")
-    (project,) = [one["id"] for one in servers.http(first, "/api/v2/projects")["projects"] if one["name"] == "shop"]
-    (endpoint,) = servers.http(first, f"/api/v2/projects/{project}/endpoints")["endpoints"]
-    wake = f"/ogel/v1/endpoints/{endpoint['id']}/wake"
+    wake = f"/ogel/v1/endpoints/{read_url(shop)[1]}/wake"
     started = servers.sql("SELECT pg_postmaster_start_time()", shop)
     address = servers.http(first, wake, "POST")["address"]
     with socket.create_server(("127.0.0.1", 0)) as lost:
@@ -139,6 +139,43 @@ def test_unreachable_hosts_do_not_disturb_a_handover(make_servers: Callable[...,
         assert until_agreed(servers) == (active, standby)
         servers.stop(active)
         until_handed_over(servers, standby)
+
+
+@pytest.mark.slow
+def test_a_new_control_plane_waits_for_a_briefly_silent_host(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers, hosts=2, takeover_s=20).start()
+    first, second = until_agreed(servers)
+    shop = create(servers, first, "shop")
+    with servers.connect(shop) as session, ThreadPoolExecutor() as pool, session.transaction():
+        (ip,) = row(session, "SELECT host(inet_server_addr())")
+        (host,) = [name for name in servers.of_kind("host") if servers.ip(name) == ip]
+        servers.freeze(host)
+        servers.stop(first)
+        until_handed_over(servers, second)
+        woken = pool.submit(servers.http, second, f"/ogel/v1/endpoints/{read_url(shop)[1]}/wake", "POST")
+        wait_until(lambda: rounds(servers, second), "the first poll has timed out")
+        servers.thaw(host)
+        assert woken.result()["address"].startswith(f"{ip}:")
+        session.execute("CREATE TABLE kept ()")
+
+
+@pytest.mark.slow
+def test_commands_through_the_proxy_survive_a_handover(make_servers: Callable[..., Servers]):
+    servers = paired(make_servers, takeover_s=20).require_tls().start()
+    first, second = until_agreed(servers)
+    shop = create(servers, first, "shop")
+    (project,) = [one["id"] for one in servers.ogel("project", "list")["projects"] if one["name"] == "shop"]
+    session = servers.http(first, f"/ogel/v1/projects/{project}/sql", "POST", {})["session"]
+    query = {"sql": "SELECT pg_sleep(3), 'the' || ' end'"}
+    with ThreadPoolExecutor() as pool:
+        streamed = pool.submit(servers.http, first, f"/ogel/v1/sql/{session}/run", "POST", query)
+        sleeps = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        wait_until(lambda: streamed.done() or servers.sql(sleeps, shop), "the query runs")
+        servers.stop(first)
+        created = servers.run("branch", "create", "dev", "-p", "shop")
+    assert "the end" in streamed.result()
+    assert created.returncode == 0, created.stderr
+    until_handed_over(servers, second)
 
 
 @pytest.mark.parametrize("completes", [True, pytest.param(False, marks=pytest.mark.slow)])

@@ -55,7 +55,7 @@ pub async fn pass_on(
     if !Url::parse(&format!("http://control-plane{path}")).is_ok_and(|url| is_for_all(url.path())) {
         return (StatusCode::NOT_FOUND, "not found: the API is at /api/v2, and the console at /").into_response();
     }
-    let asked = caller.proxy.directory.pass_on(method, path, headers, body).await;
+    let asked = caller.proxy.directory.forwarder.forward(method, path, headers, body).await;
     match asked {
         Ok(answer) => {
             let (status, mut headers) = (answer.status(), answer.headers().clone());
@@ -63,8 +63,12 @@ pub async fn pass_on(
             (status, headers, Body::from_stream(answer.bytes_stream())).into_response()
         }
         Err(error) => {
-            tracing::warn!(error = error.error, "could not forward a request to the control plane");
-            (StatusCode::BAD_GATEWAY, "the control plane does not respond: try again").into_response()
+            tracing::warn!(error = error.reason, "could not forward a request to the control plane");
+            let message = match error.may_have_taken_effect {
+                true => "the control plane did not respond: check whether the request took effect before you repeat it",
+                false => "the control plane does not respond: try again",
+            };
+            (StatusCode::BAD_GATEWAY, message).into_response()
         }
     }
 }
