@@ -48,7 +48,9 @@ def test_few_lookups_and_partial_scans_start_none(cold: psycopg.Connection) -> N
     read(cold, SHUFFLED[:10])
     read(cold, list(range(0, PAGES, 40)))
     cold.execute(f"SELECT v FROM t LIMIT {PAGES // 2}")
-    assert row(cold, "SELECT writes FROM ogel.file_cache")[0] < PAGES / 2 + PAGES / 40 + CATALOGS
+    # If round trips are slow, the second miss in the extent of each lookup fetches all of its 32 pages.
+    extents, readahead = 10 * 32, 3 * 64
+    assert row(cold, "SELECT writes FROM ogel.file_cache")[0] < PAGES / 2 + PAGES / 40 + CATALOGS + extents + readahead
 
 
 def test_a_parallel_scan_requests_its_own_pages_in_large_batches(make_project: MakeProject) -> None:
