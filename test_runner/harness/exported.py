@@ -6,9 +6,9 @@ import os
 import re
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 import psycopg
 
@@ -107,3 +107,25 @@ def export(cluster: Cluster, name: str, *options: str, branch: str = "main") -> 
     """Into a folder of this name, which goes with the cluster."""
     folder = cluster.dir / "exports" / name
     return Exported(folder, cluster.ogel("export", branch, str(folder), *OWNER, *options, timeout_s=1800))
+
+
+@contextmanager
+def held(command: list[str | Path], folder: Path) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
+    """An export that has its basebackup and no page yet. It goes on when its progress is read, which fills a pipe."""
+    read_end, write_end = os.pipe()
+    os.set_blocking(write_end, False)
+    with suppress(BlockingIOError):
+        while os.write(write_end, b"\n" * 4096):
+            pass
+    os.set_blocking(write_end, True)
+    with (
+        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write_end) as process,
+        open(read_end, "rb") as progress,
+    ):
+        os.close(write_end)
+        try:
+            first, later = folder / "ogel_export.json", folder / "PG_VERSION"
+            wait_until(lambda: later.exists() and not first.exists(), "the basebackup is there")
+            yield process, progress
+        finally:
+            process.kill()

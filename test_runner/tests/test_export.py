@@ -10,9 +10,7 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO
 
 import psycopg
 import pytest
@@ -22,7 +20,7 @@ from harness.api import Api
 from harness.bank import Bank
 from harness.chaos import seed_from_environment
 from harness.cluster import RELEASE, ROOT, Cluster, lsn, pg_manifest, wait_until
-from harness.exported import OWNER, Exported, assert_same_dump, export, stock
+from harness.exported import OWNER, Exported, assert_same_dump, export, held, stock
 from harness.postgres_user import unprivileged
 from suites.pagecheck import regression, sampled
 
@@ -295,27 +293,8 @@ def test_what_cannot_be_exported_is_refused_and_leaves_nothing(shop: Cluster, tm
     assert done.returncode == 1 and "does not allow" in done.stderr and not Path(new).exists(), done.stderr
 
 
-@contextmanager
-def held_export(cluster: Cluster, folder: Path) -> Iterator[tuple[subprocess.Popen[bytes], IO[bytes]]]:
-    """An export that has its basebackup and no page yet. It goes on when its progress is read, which fills a pipe."""
-    read_end, write_end = os.pipe()
-    os.set_blocking(write_end, False)
-    with suppress(BlockingIOError):
-        while os.write(write_end, b"\n" * 4096):
-            pass
-    os.set_blocking(write_end, True)
-    command: list[str | Path] = [RELEASE / "ogel", "--dir", cluster.dir, "--json", "export", "main", folder, *OWNER]
-    with (
-        subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write_end) as process,
-        open(read_end, "rb") as progress,
-    ):
-        os.close(write_end)
-        try:
-            first, later = folder / "ogel_export.json", folder / "PG_VERSION"
-            wait_until(lambda: later.exists() and not first.exists(), "the basebackup is there")
-            yield process, progress
-        finally:
-            process.kill()
+def held_export(cluster: Cluster, folder: Path):
+    return held([RELEASE / "ogel", "--dir", cluster.dir, "--json", "export", "main", folder, *OWNER], folder)
 
 
 def leases(cluster: Cluster) -> list[str]:

@@ -16,7 +16,8 @@ import psycopg
 import pytest
 
 from harness import steady_load
-from harness.cluster import wait_until
+from harness.cluster import RELEASE, wait_until
+from harness.exported import OWNER, Exported, held
 from harness.servers import Servers
 
 
@@ -326,3 +327,29 @@ def test_a_starting_replica_gets_a_changed_setting(request: pytest.FixtureReques
         servers.ogel("project", "publish", "shop")
         servers.thaw("pageserver-1")
     assert level.result() == [("logical",)]
+
+
+@pytest.mark.slow
+def test_an_export_finds_and_follows_its_pageserver(own_world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    servers, copy = own_world.servers, Exported(own_world.servers.dir / "export")
+    servers.sql("CREATE TABLE t AS SELECT generate_series(1, 5000) i", own_world.url)
+    own_world.until_ready("pageserver-1", "pageserver-2")
+    servers.ogel("pageserver", "move", "shop", "2")
+    branch = re.findall(r"--(?:tenant|timeline)=\w+", servers.run("export", "main", "x", "-p", "shop").stderr)
+    for name in ("OGEL_CLUSTER_TLS_DIR", "OGEL_SAFEKEEPERS"):
+        monkeypatch.setenv(name, servers.variables("host-1")[name])
+    for name in ("OGEL_AUTH_TOKEN", "OGEL_FOLLOWER_TOKEN"):
+        monkeypatch.setenv(name, (servers.keys / "control-plane/admin.token").read_text().strip())
+    monkeypatch.setenv("OGEL_PAGESERVER", ",".join(map(servers.wire_address, servers.of_kind("pageserver"))))
+    command = [RELEASE / "compute", "export", copy.folder, "--follow", *branch, *OWNER]
+    with held(command, copy.folder) as (process, progress):
+        servers.stop("pageserver-2")
+        messages = progress.read().strip()
+        assert process.wait() == 0, messages
+    monkeypatch.setenv("HOME", str(copy.folder))  # libpq looks for a client certificate there
+    settings = copy.folder / "postgresql.conf"
+    verified = f"user=follower sslmode=verify-ca sslrootcert={servers.keys}/tls/ca.crt"
+    settings.write_text(settings.read_text().replace("user=follower", verified))
+    servers.sql("INSERT INTO t VALUES (0)", own_world.url)
+    with copy.running():
+        wait_until(lambda: copy.sql("SELECT count(*) FROM t", database="shop") == [(5001,)], "the standby has all rows")

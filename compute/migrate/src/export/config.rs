@@ -32,9 +32,9 @@ pub struct Args {
     /// Timeline of the branch: 32 hexadecimal digits
     #[arg(long, env = "OGEL_TIMELINE", value_name = "ID")]
     pub timeline: TimelineId,
-    /// Address of the pageserver's page service
-    #[arg(long, env = "OGEL_PAGESERVER", value_name = "HOST:PORT")]
-    pub pageserver: String,
+    /// Page service addresses of all pageservers, separated by commas. A host name expands to all its IP addresses
+    #[arg(long, env = "OGEL_PAGESERVER", value_name = "HOST:PORT,…", value_delimiter = ',', required = true)]
+    pub pageserver: Vec<String>,
     /// Point in time to export: a time (2026-11-21T10:59:00Z) or an LSN [default: the latest acknowledged commit]
     #[arg(long, value_name = "TIME|LSN", conflicts_with = "follow")]
     pub at: Option<Moment>,
@@ -98,7 +98,7 @@ pub struct Config {
     pub folder: PathBuf,
     pub tenant: TenantId,
     pub timeline: TimelineId,
-    pub pageserver: String,
+    pub pageservers: Vec<String>,
     pub at: Option<Moment>,
     pub follow: bool,
     /// `host:port` of each.
@@ -129,7 +129,7 @@ impl TryFrom<Args> for Config {
             folder: std::path::absolute(&args.folder).context("invalid export directory")?,
             tenant: args.tenant,
             timeline: args.timeline,
-            pageserver: args.pageserver,
+            pageservers: args.pageserver,
             at: args.at,
             follow: args.follow,
             safekeepers: args.safekeepers.into_iter().map(|safekeeper| safekeeper.address).collect(),

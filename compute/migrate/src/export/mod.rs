@@ -14,6 +14,7 @@ mod folder;
 pub(crate) mod heap;
 pub(crate) mod inventory;
 mod needs;
+pub(crate) mod pageservers;
 pub(crate) mod relations;
 mod report;
 mod settings;
@@ -24,7 +25,6 @@ use std::{fs, io::Write, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use compute::{
-    config::endpoint,
     life::stop::{Stop, StopMode},
     postgres::{run_user::RunUser, versioned_settings},
 };
@@ -37,6 +37,7 @@ pub use report::Report;
 
 use folder::Folder;
 use inventory::Inventory;
+use pageservers::Pageservers;
 use source::Source;
 
 const CONTROL_PATH: &str = "global/pg_control";
@@ -48,7 +49,8 @@ pub fn run(config: &Config) -> anyhow::Result<Report> {
     // Each connection writes its pages itself, on a thread that nothing else needs meanwhile.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(config.jobs + 1).enable_all().build()?;
     let stop = runtime.block_on(async { Stop::on_signals() })?;
-    let source = Arc::new(Source::new(endpoint(&config.pageserver, &config.token), config.tenant, config.timeline)?);
+    let pageservers = Pageservers::new(config.pageservers.clone(), config.token.clone());
+    let source = Arc::new(Source::new(pageservers, config.tenant, config.timeline)?);
     let folder = Folder::take(&config.folder, config.owner)?;
     let outcome = runtime.block_on(async {
         let filled = tokio::select! {

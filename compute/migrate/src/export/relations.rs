@@ -19,7 +19,7 @@ use std::{
 use anyhow::Context;
 use bytes::Bytes;
 use ogel_ids::Lsn;
-use ogel_pgwire::{CopyOut, WireError, sqlstate};
+use ogel_pgwire::{CopyOut, WireError};
 use ogel_util::size;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -27,6 +27,7 @@ use wal_decoder::key::{PAGE_SIZE, RelFork};
 
 use super::{
     inventory::{SizedFork, segment_path},
+    pageservers::is_transient,
     say,
     source::Source,
 };
@@ -134,11 +135,13 @@ impl Copier {
             let mut failing_since = None;
             while let Err(error) = self.copy_part(&part).await {
                 let is_news = failing_since.is_none();
-                if !may_pass(&error) || failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE {
+                if !error.downcast_ref().is_some_and(is_transient)
+                    || failing_since.get_or_insert_with(Instant::now).elapsed() > PATIENCE
+                {
                     return Err(error);
                 }
                 if is_news {
-                    say(&format!("waiting for the pageserver: {error}"));
+                    say(&format!("waiting for the pageserver: {error:#}"));
                 }
                 tokio::time::sleep(RETRY_AFTER).await;
             }
@@ -197,16 +200,6 @@ fn write_out(file: &File, pages: &[u8], offset: u64, fate: Fate) -> io::Result<(
     Ok(())
 }
 
-fn may_pass(error: &anyhow::Error) -> bool {
-    match error.downcast_ref() {
-        Some(WireError::Io(_) | WireError::Closed | WireError::TimedOut(_)) => true,
-        Some(WireError::Server(refusal)) => {
-            [sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, sqlstate::ADMIN_SHUTDOWN].contains(&refusal.sqlstate.as_str())
-        }
-        _ => false,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -242,6 +235,6 @@ mod tests {
         assert_eq!(checked(piece.clone().into(), 2 * 8192).expect("good"), pages[..]);
         assert!(checked(piece.clone().into(), 8192).is_err(), "more than the run has");
         piece[9000] ^= 1;
-        assert!(may_pass(&checked(piece.into(), 2 * 8192).expect_err("damaged").into()));
+        assert!(is_transient(&checked(piece.into(), 2 * 8192).expect_err("damaged")));
     }
 }

@@ -7,15 +7,15 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use compute::{
     basebackup::{self, Manifest},
     postgres::run_user::RunUser,
 };
 use ogel_ids::{Lsn, TenantId, TimelineId};
-use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint, WireError, sqlstate};
+use ogel_pgwire::{Client, CopyOut, WireError, sqlstate};
 
-use super::{config::Moment, say};
+use super::{config::Moment, pageservers::Pageservers, say};
 
 const LEASE: Duration = Duration::from_secs(15 * 60);
 /// Several renewals in a row may fail before the lease ends.
@@ -25,7 +25,7 @@ const LEASE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A timeline on its pageserver.
 pub struct Source {
-    options: ConnectOptions,
+    pageservers: Pageservers,
     tenant: TenantId,
     timeline: TimelineId,
     lease: String,
@@ -34,10 +34,10 @@ pub struct Source {
 
 impl Source {
     /// Nothing is asked yet.
-    pub fn new(pageserver: Endpoint, tenant: TenantId, timeline: TimelineId) -> anyhow::Result<Self> {
-        let random = getrandom::u64().map_err(|error| anyhow!("could not generate random bytes: {error}"))?;
+    pub fn new(pageservers: Pageservers, tenant: TenantId, timeline: TimelineId) -> anyhow::Result<Self> {
+        let random = getrandom::u64().map_err(|error| anyhow!("could not generate random bytes: {error:#}"))?;
         Ok(Self {
-            options: ConnectOptions::new(pageserver),
+            pageservers,
             tenant,
             timeline,
             lease: format!("{random:016x}"),
@@ -47,26 +47,23 @@ impl Source {
 
     /// Leases the moment, and unpacks its basebackup into `folder`.
     pub async fn begin(&self, at: Option<Moment>, folder: &Path) -> anyhow::Result<Manifest> {
-        let client = Client::connect(&self.options).await;
-        let client = client.with_context(|| format!("could not connect to pageserver {}", self.options.endpoint))?;
         let moment = at.map_or("head".to_owned(), |at| at.to_string());
         self.may_be_leased.store(true, Ordering::Relaxed);
-        let copy = match client.copy_out(&self.command("export", &format!("{} {moment}", self.lease))).await {
-            Err(WireError::Server(error))
-                if error.sqlstate == sqlstate::SYNTAX_ERROR && error.message.contains("pagestream") =>
-            {
-                anyhow::bail!("pageserver {} is too old to support exports; hint: update it", self.options.endpoint)
-            }
-            copy => copy?,
-        };
-        let manifest = basebackup::receive(copy, folder, RunUser::Same).await?;
+        let copy = self.copy_out(&self.command("export", &format!("{} {moment}", self.lease))).await;
+        if let Some(WireError::Server(error)) = copy.as_ref().err().and_then(|error| error.downcast_ref())
+            && error.sqlstate == sqlstate::SYNTAX_ERROR
+            && error.message.contains("pagestream")
+        {
+            anyhow::bail!("the pageserver is too old to support exports; hint: update it")
+        }
+        let manifest = basebackup::receive(copy?, folder, RunUser::Same).await?;
         manifest.check((self.tenant, self.timeline, manifest.lsn))?;
         Ok(manifest)
     }
 
     /// Asks for the pages of these runs, as the protocol writes them.
-    pub async fn pages(&self, lsn: Lsn, runs: &str) -> Result<CopyOut, WireError> {
-        Client::connect(&self.options).await?.copy_out(&self.command("export_pages", &format!("{lsn} {runs}"))).await
+    pub async fn pages(&self, lsn: Lsn, runs: &str) -> anyhow::Result<CopyOut> {
+        self.copy_out(&self.command("export_pages", &format!("{lsn} {runs}"))).await
     }
 
     /// Keeps the moment until it is dropped. Where a lease ends all the same, the pageserver refuses pages: it never sends wrong ones.
@@ -75,7 +72,7 @@ impl Source {
             tokio::time::sleep(RENEW_EVERY).await;
             if let Err(error) = self.lease_for(LEASE).await {
                 say(&format!(
-                    "could not renew the lease that protects the exported LSN from garbage collection: {error}"
+                    "could not renew the lease that protects the exported LSN from garbage collection: {error:#}"
                 ));
             }
         }
@@ -88,15 +85,20 @@ impl Source {
             && !after.is_zero()
         {
             say(&format!(
-                "could not renew the lease that retains WAL for the standby: {error}; hint: start the standby soon"
+                "could not renew the lease that retains WAL for the standby: {error:#}; hint: start the standby soon"
             ));
         }
     }
 
-    async fn lease_for(&self, length: Duration) -> Result<(), WireError> {
-        let command = self.command("export_lease", &format!("{} {}", self.lease, length.as_secs()));
-        let told = async { Client::connect(&self.options).await?.simple_query(&command).await.map(drop) };
-        tokio::time::timeout(LEASE_PATIENCE, told).await.unwrap_or(Err(WireError::TimedOut("renewing a lease")))
+    async fn lease_for(&self, length: Duration) -> anyhow::Result<()> {
+        let command = &self.command("export_lease", &format!("{} {}", self.lease, length.as_secs()));
+        let told =
+            self.pageservers.request(|mut client: Client| async move { client.simple_query(command).await.map(drop) });
+        tokio::time::timeout(LEASE_PATIENCE, told).await.map_err(|_elapsed| WireError::TimedOut("renewing a lease"))?
+    }
+
+    async fn copy_out(&self, command: &str) -> anyhow::Result<CopyOut> {
+        self.pageservers.request(|client| client.copy_out(command)).await
     }
 
     fn command(&self, name: &str, rest: &str) -> String {

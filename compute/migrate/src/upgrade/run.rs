@@ -33,7 +33,7 @@ use super::{
     shared, slots,
     survey::Survey,
 };
-use crate::export::source::Source;
+use crate::export::{pageservers::Pageservers, source::Source};
 
 /// Does the job that standard input has. Must be called on the main thread. Blocks.
 pub fn run() -> Answer {
@@ -60,7 +60,8 @@ async fn until_cancelled(job: &Job) -> anyhow::Result<Upgraded> {
         asks.ask(StopMode::Fast);
     });
     let token = job.spec.token.clone().map_or(TokenSource::None, TokenSource::Text);
-    let source = Arc::new(Source::new(endpoint(&job.pageserver, &token), job.spec.tenant, job.spec.ancestor)?);
+    let pageservers = Pageservers::new(vec![job.pageserver.clone()], token.clone());
+    let source = Arc::new(Source::new(pageservers, job.spec.tenant, job.spec.ancestor)?);
     let folder = Folder::create(&job.folder, job.user())
         .context("could not create the upgrade's working directory on the host")?;
     let mut upgrade = Upgrade { job, folder, token, answer: Upgraded::default(), step_began: Instant::now() };
