@@ -46,7 +46,10 @@ impl Registration {
         while !shutdown.has_begun() {
             let active = planes.active();
             let outcome = self.tell(planes, None).await;
-            REGISTRATION.report("", &outcome);
+            // A single attempt can fall into a handover between control planes.
+            if planes.is_lone() || outcome.is_ok() || said != Some(Ok(())) {
+                REGISTRATION.report("", &outcome);
+            }
             match &outcome {
                 _ if said.as_ref() == Some(&outcome) => {}
                 Ok(()) => tracing::info!(address = self.address, "registered with the control plane"),
