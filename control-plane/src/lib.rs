@@ -184,7 +184,7 @@ async fn work(
     let stopping = Stopping::new(parts.pauses.clone(), standby.cloned());
     let served = serve(listener, stopping.requests.track(routes), stopping.port.clone());
     let server = shutdown.spawn_lasting(Job::continuous("http"), async { served.await.expect("the port is served") });
-    shutdown.hand_over_first(stopping.clone().prepare());
+    shutdown.hand_over_first(stopping.clone().prepare(parts.upgrades.under_way.clone()));
     let settled = Arc::new(Notify::new());
     let jobs = jobs::spawn(&parts, platform, settled.clone(), &shutdown);
     // Whoever waits for this finds the databases awake that were. Requests are answered before.

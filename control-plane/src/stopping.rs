@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use control_plane_core::computes::pauses::Pauses;
+use control_plane_operations::upgrades::UnderWay;
 use futures::future::try_join_all;
 use ogel_service::Shutdown;
 use tokio::{task::JoinHandle, time::timeout};
@@ -38,9 +39,13 @@ impl Stopping {
     }
 
     /// Runs after SIGTERM, while the background jobs continue.
-    pub async fn prepare(self) {
+    pub async fn prepare(self, upgrades: Arc<UnderWay>) {
         if self.has_successor() {
-            let _the_rest_is_canceled_later = timeout(REQUESTS_TIMEOUT, self.requests.until_none()).await;
+            let idle = async {
+                upgrades.until_none().await;
+                self.requests.until_none().await;
+            };
+            let _the_rest_is_canceled_later = timeout(REQUESTS_TIMEOUT, idle).await;
         }
         self.pauses.finish_restarts(self.has_successor()).await;
     }

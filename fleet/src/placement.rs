@@ -228,7 +228,8 @@ impl Placement {
         self.hosts.keys().filter_map(|host| Some((host.clone(), self.health(host, now)?))).collect()
     }
 
-    fn health(&self, host: &str, now: Duration) -> Option<Health> {
+    /// `None` if the host is not registered.
+    pub fn health(&self, host: &str, now: Duration) -> Option<Health> {
         let host = self.hosts.get(host)?;
         Some(match host.state {
             State::Answers => Health::Answers,
@@ -256,6 +257,14 @@ impl Placement {
     /// As [`Placement::choose`], among the hosts that have this major version of PostgreSQL.
     pub fn choose_with(&self, compute: &str, pg_version: u32, now: Duration) -> Option<String> {
         self.choose_among(compute, now, |host| host.may_have(pg_version))
+    }
+
+    /// The host for a major upgrade: that of the branch, unless it is leaving and another one has both versions.
+    pub fn choose_for_upgrade<'a>(&'a self, own: &'a str, pg_versions: [u32; 2]) -> &'a str {
+        let fits = |host: &Host| host.accepts() && pg_versions.iter().all(|version| host.may_have(*version));
+        let suitable = self.hosts.iter().filter(|(_, host)| fits(host));
+        let best = suitable.max_by_key(|(address, host)| (*address == own, host.available_bytes));
+        best.map_or(own, |(address, _)| address)
     }
 
     fn choose_among(&self, compute: &str, now: Duration, fits: impl Fn(&Host) -> bool) -> Option<String> {

@@ -303,3 +303,41 @@ def test_a_lone_control_plane_claims_no_term(make_servers: Callable[..., Servers
     names = [path.name for path in (servers.dir / "remote/control/main").iterdir()]
     assert names
     assert not [name for name in names if name.startswith("lead")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "step"), [("control-plane", "switch"), ("host", "stop"), ("host", "upgrade")])
+def test_a_major_upgrade_survives_a_handover(make_servers: Callable[..., Servers], kind: str, step: str) -> None:
+    servers = paired(make_servers, hosts=2).start()
+    active, standby = until_agreed(servers)
+    wait_until(lambda: [host["state"] for host in hosts(servers, active)] == ["answers"] * 2, "both hosts respond")
+    created = servers.ogel("project", "create", "shop", "--pg-version", "17", plane=active)
+    url, project = created["connection_string"], f"/ogel/v1/projects/{created['project']['id']}"
+    servers.sql("CREATE TABLE t AS SELECT 42 AS i", url)
+    [(address,)] = servers.sql("SELECT host(inet_server_addr())", url)
+    victim = next(name for name in servers.names if servers.ip(name) == address) if kind == "host" else active
+
+    def upgrade(plane: str) -> Any:
+        return servers.http(plane, f"{project}/upgrades")["upgrades"][0]
+
+    failpoint = servers.dir / active / "upgrades.failpoint"
+    failpoint.write_text(step)
+    servers.http(active, f"{project}/branches/main/upgrades", "POST", {})
+    wait_until(lambda: step in [one["step"] for one in upgrade(active)["steps"]], f"the upgrade is at {step}")
+    if step == "upgrade":
+        failpoint.unlink()
+        wait_until(lambda: any((servers.dir / victim).glob("upgrades/*")), "the host works on it")
+    servers.processes[victim].terminate()
+    if step == "stop":
+        failpoint.write_text("upgrade")
+    elif step == "switch":
+        with pytest.raises(subprocess.TimeoutExpired):
+            servers.processes[victim].wait(1)
+        failpoint.unlink()
+    assert servers.processes[victim].wait(60) == 0
+    failpoint.unlink(missing_ok=True)
+    plane = standby if victim == active else active
+    until_role(servers, plane, "active")
+    wait_until(lambda: upgrade(plane)["state"] != "running", "the upgrade ends")
+    assert upgrade(plane)["state"] == "done", upgrade(plane)
+    assert servers.sql("SELECT i, current_setting('server_version_num')::int / 10000 FROM t", url) == [(42, 18)]

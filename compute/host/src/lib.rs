@@ -183,7 +183,7 @@ fn start_jobs(host: &Arc<Host>, shutdown: &Shutdown) {
     shutdown.hand_over_first(async move {
         let can_move =
             |entry: &Arc<entry::Entry>| entry.direct.is_none() && !entry.spec.settings.contains_key(DISPOSABLE);
-        host.handover.leave(HANDOVER_LIMIT, || host.all().iter().any(can_move)).await;
+        host.handover.leave(HANDOVER_LIMIT, || host.all().iter().any(can_move) || host.upgrades.is_any_running()).await;
     });
 }
 

@@ -6,7 +6,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Stdio,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -38,6 +41,7 @@ pub struct Upgrades {
     folder: PathBuf,
     /// By the timeline that each makes.
     running: Mutex<BTreeMap<TimelineId, Running>>,
+    is_host_stopping: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -60,7 +64,7 @@ impl Drop for CancelOnDrop {
 impl Upgrades {
     /// In the host's folder.
     pub fn new(data_dir: &Path) -> Self {
-        Self { folder: data_dir.join("upgrades"), running: Mutex::default() }
+        Self { folder: data_dir.join("upgrades"), running: Mutex::default(), is_host_stopping: AtomicBool::new(false) }
     }
 
     /// Ends and deletes what the upgrades of a killed host have left.
@@ -77,6 +81,10 @@ impl Upgrades {
         self.running.lock().values().map(|running| running.uid).collect()
     }
 
+    pub fn is_any_running(&self) -> bool {
+        !self.running.lock().is_empty()
+    }
+
     /// Answers when nothing of it is left, and tells whether it was under way.
     pub async fn cancel(&self, timeline: TimelineId) -> bool {
         let Some(running) = self.running.lock().get(&timeline).cloned() else { return false };
@@ -86,6 +94,7 @@ impl Upgrades {
     }
 
     pub async fn cancel_all(&self) {
+        self.is_host_stopping.store(true, Ordering::Relaxed);
         let all: Vec<TimelineId> = self.running.lock().keys().copied().collect();
         join_all(all.into_iter().map(|timeline| self.cancel(timeline))).await;
     }
@@ -123,7 +132,10 @@ pub async fn run(host: Arc<Host>, timeline: TimelineId, spec: UpgradeSpec) -> an
     // A task of its own, which tidies up after the caller has gone.
     let task = tokio::spawn(async move {
         let group = format!("upgrade-{timeline}");
-        let outcome = run_child(&job, host.bounds.group(&group), &running.cancel).await;
+        let mut outcome = run_child(&job, host.bounds.group(&group), &running.cancel).await;
+        if host.upgrades.is_host_stopping.load(Ordering::Relaxed) {
+            outcome = outcome.context("the compute host is shutting down");
+        }
         if let Err(error) = folder::remove(&job.folder).await {
             tracing::warn!(error = format!("{error:#}"), "could not remove the temporary files of an upgrade");
         }

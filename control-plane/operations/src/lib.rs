@@ -9,6 +9,6 @@ mod masked;
 mod restore_tests;
 pub mod series;
 pub mod sql;
-mod upgrades;
+pub mod upgrades;
 
 pub use self::assembly::Parts;

@@ -105,7 +105,7 @@ impl Hosts {
     }
 
     fn is_registered(&self, host: &str) -> bool {
-        self.known().iter().any(|known| known.address == host)
+        self.placement.lock().health(host, self.now()).is_some()
     }
 
     /// Whether a host has listed this compute, or there is no choice of hosts.

@@ -41,6 +41,10 @@ impl Hosts {
         self.answer(&host, self.http.get(&host, &upgrade::findings_path(&name, to.0))).await
     }
 
+    pub fn choose_for_upgrade(&self, own: &str, from: PgMajor, to: PgMajor) -> String {
+        self.placement.lock().choose_for_upgrade(own, [from.0, to.0]).to_owned()
+    }
+
     /// Has a host make the timeline `new`. The host gives up when this is dropped.
     pub async fn upgrade(&self, host: &str, new: TimelineId, spec: UpgradeSpec) -> Result<Upgraded, Problem> {
         let exp = u64::try_from(Timestamp::now().as_second()).unwrap_or_default() + LONGEST_UPGRADE.as_secs();

@@ -199,6 +199,7 @@ impl Upgrades {
             time_limit_s: None,
             pageserver: lease.page_address.clone(),
         };
+        let host = &self.hosts.choose_for_upgrade(host, plan.branch.pg_version, plan.to);
         let upgraded = run.unless_cancelled(lease.unless_lost(self.hosts.upgrade(host, new, spec))).await?;
         let told = &mut run.stored.told;
         (told.report, told.files, told.host_steps) = (upgraded.report, upgraded.files, upgraded.steps);

@@ -91,6 +91,13 @@ impl UnderWay {
         Claim { all: self.clone(), id: id.to_owned(), cancelled }
     }
 
+    /// Ignores post-upgrade maintenance, which the next control plane continues.
+    pub async fn until_none(&self) {
+        while self.0.lock().values().any(|claimed| claimed.running.is_some()) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
     pub fn cancel(&self, id: &str) {
         if let Some(claimed) = self.0.lock().get(id) {
             claimed.cancelled.send_replace(true);
