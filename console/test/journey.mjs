@@ -6,7 +6,7 @@ import { parseArgs, promisify } from "node:util";
 import { COLOUR_RULES, faults, launch, visit } from "../browser.mjs";
 import { copied } from "./console.mjs";
 
-const { values: options } = parseArgs({ options: { console: { type: "string" }, psql: { type: "string", default: "psql" } } });
+const { values: options } = parseArgs({ options: { console: { type: "string" }, psql: { type: "string", default: "psql" }, accessibility: { type: "boolean" } } });
 const home = new URL(options.console);
 const SLOW = { timeout: 60_000 };
 
@@ -162,7 +162,7 @@ async function importFile() {
   await page.getByRole("gridcell", { name: "20.00" }).waitFor();
 }
 
-/** Opens all that the menu has, or those whose paths begin so, in both colours. */
+/** Opens all that the menu has, or those whose paths begin so. `--accessibility` checks each in both colours. */
 async function lookAtAll(beginning = "/") {
   const links = await page.getByRole("navigation").getByRole("link").all();
   const paths = (await Promise.all(links.map((link) => link.getAttribute("href")))).filter((path) => path.startsWith(beginning));
@@ -170,6 +170,7 @@ async function lookAtAll(beginning = "/") {
   assert.ok(paths.length > 10, paths.join(" "));
   for (const path of paths) {
     await visit(page, new URL(path, home).href);
+    if (!options.accessibility) continue;
     for (const [colorScheme, rules] of [["light"], ["dark", COLOUR_RULES]]) {
       await page.emulateMedia({ colorScheme });
       errors.push(...(await faults(page, rules)).map((fault) => `${path}, ${colorScheme}: ${fault}`));
@@ -182,8 +183,10 @@ try {
   step("main has a table, and a branch");
   await connectPooled();
   step("the branch is reached through the proxy");
-  await lookAtAll("/projects/");
-  step("all screens of main were open");
+  if (options.accessibility) {
+    await lookAtAll("/projects/");
+    step("all screens of main were open");
+  }
   const connection = await createProject();
   step("a project is there");
   await psql(connection, "CREATE TABLE goods AS SELECT id, 'tea ' || id AS name FROM generate_series(1, 3) AS id");

@@ -14,9 +14,12 @@ from harness.project import Project
 
 @pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
 @pytest.mark.timeout(600)
-def test_a_user_gets_deleted_rows_back_and_finds_no_fault_on_any_screen(make_cluster):
+@pytest.mark.parametrize(
+    "options", [[], pytest.param(["--accessibility"], marks=pytest.mark.slow)], ids=["plain", "axe"]
+)
+def test_a_user_gets_deleted_rows_back_and_finds_no_fault_on_any_screen(make_cluster, options: list[str]):
     console = make_cluster().up().ogel("console", "--print")["console"]
-    command = ["node", "test/journey.mjs", "--console", console, "--psql", pg_bin("psql")]
+    command = ["node", "test/journey.mjs", "--console", console, "--psql", pg_bin("psql"), *options]
     done = subprocess.run(command, cwd=CONSOLE, capture_output=True, text=True, timeout=540, stdin=subprocess.DEVNULL)
     assert done.returncode == 0, done.stdout + done.stderr
 

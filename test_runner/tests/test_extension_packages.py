@@ -62,6 +62,7 @@ def test_a_package_serves_branches_and_restores(
     assert not [*cluster.dir.glob("remote/extensions/*/*"), *cluster.dir.glob("**/*answer.so*")]
 
 
+@pytest.mark.slow
 def test_unusable_packages_change_nothing(make_cluster: Callable[..., Cluster], repository: Repository) -> None:
     cluster = make_cluster().up("--no-compute")
     release = repository.directory / "InRelease"

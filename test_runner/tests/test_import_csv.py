@@ -173,6 +173,7 @@ def test_an_upload_that_would_fill_the_disk_or_has_a_gap_is_refused(shop: Shop):
 
 @pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
 @pytest.mark.timeout(600)
+@pytest.mark.slow
 def test_the_console_asks_the_same_questions_and_stores_the_same_rows(shop: Shop, tmp_path: Path):
     shop.sql("CREATE TABLE people (name text NOT NULL, city text)")
     (tmp_path / "Ambiguous.csv").write_bytes(AMBIGUOUS)

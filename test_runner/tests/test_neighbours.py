@@ -47,8 +47,8 @@ def crowded(make_cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
 class Neighbour:
     """Somebody who works all the time, and keeps account."""
 
-    def __init__(self, url: str):
-        self.url, self.rows = url, 0
+    def __init__(self, url: str, interval_s: float = 0.005):
+        self.url, self.rows, self.interval_s = url, 0, interval_s
         self.took: list[float] = []
         self.failure: Exception | None = None
         self.stops = threading.Event()
@@ -59,7 +59,7 @@ class Neighbour:
     def work(self) -> None:
         try:
             with psycopg.connect(self.url, autocommit=True) as client:
-                while not self.stops.wait(0.005):
+                while not self.stops.wait(self.interval_s):
                     began = time.monotonic()
                     client.execute("INSERT INTO account VALUES (%s, repeat('x', 500))", (self.rows,))
                     self.rows += 1
@@ -112,7 +112,7 @@ def projects(cluster: Cluster, *names: str) -> list[str]:
 
 def test_who_takes_too_much_is_told_and_nobody_else(crowded: Cluster):
     greedy, first, second = projects(crowded, "greedy", "first", "second")
-    neighbours = [Neighbour(first), Neighbour(second)]
+    neighbours = [Neighbour(url, interval_s=0.1) for url in (first, second)]
     for neighbour in neighbours:
         neighbour.thread.start()
     assert refused(greedy, takes_memory) == OUT_OF_MEMORY

@@ -283,6 +283,7 @@ def first_seed() -> int:
     return int(os.environ.get("SEED") or random.randrange(1 << 30))
 
 
+@pytest.mark.slow
 def test_a_few_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
     seed = first_seed()
     run_seeds(make_cluster(), range(seed, seed + 1), diffs=4, undos=2, merges=1)

@@ -391,6 +391,7 @@ def test_a_slot_that_is_made_after_the_last_check_refuses_the_upgrade(cluster: C
     assert ask(late.url, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'") == "just_made"
 
 
+@pytest.mark.slow
 def test_an_upgrade_keeps_slots_and_rebuilds_exclusion_indexes(cluster: Cluster) -> None:
     shop = Branch(cluster, "publisher", is_local=False)
     cluster.ogel("project", "publish", "publisher")
