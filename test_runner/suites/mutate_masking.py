@@ -14,8 +14,8 @@ from pathlib import Path
 from harness.cluster import ROOT
 from suites.mutation import Mutation, choose, report, rewritten, with_switches
 
-CORE = "compute/masking/src"
-JOB = "compute/import/src/mask"
+CORE = "masking/src"
+JOB = "import/src/mask"
 PLANE = "control-plane/operations/src/masked"
 MARKERS, UPDATE, CHANGES = "no_marker_reaches", "an_update_equals", "changed_columns_and_rules"
 TEST_FAILED = 1
