@@ -1,0 +1,4 @@
+//! The crate's integration tests. One executable compiles faster than one for each file.
+
+mod duel;
+mod start_from_checkpoint;

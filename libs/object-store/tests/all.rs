@@ -1,0 +1,5 @@
+//! The crate's integration tests. One executable compiles faster than one for each file.
+
+mod behind;
+mod conformance;
+mod hostile_server;
