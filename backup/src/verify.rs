@@ -120,7 +120,7 @@ impl Expected<'_> {
         };
         let checked = match bytes.len() {
             ..=INLINE_BYTES => check(),
-            _ => tokio::task::spawn_blocking(check).await.unwrap_or_else(|panic| Err(panic.to_string())),
+            _ => ogel_service::task::spawn_blocking(check).await.unwrap_or_else(|panic| Err(panic.to_string())),
         };
         match checked {
             Ok(()) => Content::Intact(bytes),

@@ -55,7 +55,7 @@ async fn campaign(
 ) -> anyhow::Result<(Reign, tokio::task::JoinHandle<anyhow::Result<Option<Term>>>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
-    let safekeeper = tokio::spawn(greet_once(listener));
+    let safekeeper = ogel_service::task::spawn(greet_once(listener));
     let reign = Reign::start(ReignSpec {
         pg_major_version: 17,
         tenant: TenantId::from_bytes([1; 16]),

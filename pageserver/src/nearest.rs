@@ -45,7 +45,7 @@ mod tests {
         let well = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let safekeepers =
             [&well, &silent].map(|one| Endpoint::from(Address::Tcp(one.local_addr().expect("bound").to_string())));
-        let _welcomed = tokio::spawn(async move {
+        let _welcomed = ogel_service::task::spawn(async move {
             let (mut stream, _) = well.accept().await.expect("somebody comes");
             stream.write_all(WELCOME).await.expect("written");
             stream

@@ -297,7 +297,7 @@ impl Pageserver {
         self.page_cache().set_budget(tenant, page_cache_mb.map(|mb| u64::from(mb) << 20))?;
         let folder = self.tenant_folder(tenant);
         let config = TenantConfig::new(page_cache_mb);
-        tokio::task::spawn_blocking(move || config.store(&folder)).await?
+        ogel_service::task::spawn_blocking(move || config.store(&folder)).await?
     }
 
     /// Applies a tenant's stored settings. What cannot be applied is said and left out: a cache is no reason not to
@@ -406,7 +406,7 @@ impl Pageserver {
     /// Gives up the cached blocks of closed and replaced layers. For once in a while: it takes milliseconds.
     async fn forget_closed_files(&self) {
         let environment = self.environment.clone();
-        let _ = tokio::task::spawn_blocking(move || environment.block_cache.forget_closed_files()).await;
+        let _ = ogel_service::task::spawn_blocking(move || environment.block_cache.forget_closed_files()).await;
     }
 
     /// Takes a timeline out of the table, so that nobody finds it any more. One that a later claim has opened stays.
@@ -439,7 +439,7 @@ impl Pageserver {
 /// Writes what is in memory to files and uploads those.
 async fn close(timeline: InUse) {
     let (tenant, id, store) = (timeline.tenant, timeline.id, timeline.store().clone());
-    let flushed = tokio::task::spawn_blocking(move || timeline.flush_all()).await;
+    let flushed = ogel_service::task::spawn_blocking(move || timeline.flush_all()).await;
     let lsn = match flushed.map_err(anyhow::Error::from).and_then(|result| result) {
         Ok(lsn) => lsn,
         Err(error) => {

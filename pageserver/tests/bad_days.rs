@@ -283,7 +283,7 @@ async fn absurd_requests_are_answered_and_the_next_good_one_too() {
     timeline.checkpoint(Duration::from_secs(60), &Shutdown::new()).await.unwrap();
     let kept = Retention { window: Duration::ZERO, wal_bytes: 0 };
     let collected = timeline.clone();
-    let report = tokio::task::spawn_blocking(move || collected.collect_garbage(&kept, Moment::now()));
+    let report = ogel_service::task::spawn_blocking(move || collected.collect_garbage(&kept, Moment::now()));
     assert_eq!(report.await.unwrap().unwrap().cutoff, now);
     let (code, text) = pages.block_count(rel(60_000), (ends[0], ends[0])).await.error();
     assert!(code == 3 && text.contains(&now.to_string()), "{text}");

@@ -108,7 +108,7 @@ async fn requests_wait_for_wal_and_restarts_lose_nothing() {
     let record = writer.create(rel(20_000));
     let end = writer.at.end;
     pages.ask(2, 5, (NEWEST, end), |out| support::put_rel(rel(20_000), out));
-    let waiting = tokio::spawn(async move { pages.answer().await });
+    let waiting = ogel_service::task::spawn(async move { pages.answer().await });
     safekeeper.change(|wal| wal.bytes.extend(record));
     let answer = waiting.await.unwrap();
     assert_eq!((answer.tag, answer.id, answer.lsn), (102, 5, end));
@@ -162,7 +162,7 @@ async fn a_deposed_compute_is_fenced() {
     let mut old = server.pagestream(1).await;
     // It waits for WAL that it believes it has written.
     old.ask(2, 1, (NEWEST, Lsn(switch.0 + 4096)), |out| support::put_rel(rel(30_000), out));
-    let waiting = tokio::spawn(async move { (old.answer().await, old) });
+    let waiting = ogel_service::task::spawn(async move { (old.answer().await, old) });
     let record = writer.create(rel(30_001));
     safekeeper.change(|wal| {
         wal.terms.push((2, switch));

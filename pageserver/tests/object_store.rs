@@ -122,7 +122,7 @@ async fn evicted(store: &ObjectStore, folder: &Path, template: &str) -> (Server,
     write(&server, &safekeeper, &mut writer, 0..4).await;
     settled(&server).await;
     let pageserver = server.pageserver.clone();
-    let freed = tokio::task::spawn_blocking(move || pageserver.evict_now()).await.unwrap();
+    let freed = ogel_service::task::spawn_blocking(move || pageserver.evict_now()).await.unwrap();
     assert!(freed > 1 << 20, "{freed} bytes were freed");
     (server, safekeeper, writer)
 }
@@ -368,7 +368,7 @@ async fn a_timeline_at_rest_is_closed_and_comes_back_when_it_is_asked_for() {
     let local = || std::fs::read_dir(&layers).unwrap().count();
     assert!(local() > 0);
     let archiving = server.pageserver.clone();
-    assert!(tokio::task::spawn_blocking(move || archiving.archive_now()).await.unwrap() > 0);
+    assert!(ogel_service::task::spawn_blocking(move || archiving.archive_now()).await.unwrap() > 0);
     assert_eq!(local(), 0, "it is in the object store only");
 
     // A page service connection keeps it open, and finds everything.

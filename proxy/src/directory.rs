@@ -182,7 +182,7 @@ impl Directory {
         };
         let wake = wake.boxed().shared();
         // It goes on when the one who asked first has gone.
-        tokio::spawn(wake.clone());
+        ogel_service::task::spawn(wake.clone());
         waking.insert(endpoint.to_owned(), wake.clone());
         wake
     }

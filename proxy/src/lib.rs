@@ -202,7 +202,7 @@ async fn accept(listener: TcpListener, proxy: Arc<Proxy>, places: Arc<Semaphore>
             }
         };
         let (proxy, place) = (proxy.clone(), places.clone().try_acquire_owned().ok());
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             connection::serve(&proxy, stream, peer, place.is_some()).await;
             drop(place);
         });

@@ -94,7 +94,7 @@ async fn open_archive(config: &Config, registry: &mut MetricsRegistry) -> anyhow
     }
     let store = ObjectStore::open(&config.remote, &config.data_dir, StoreMetrics::register(registry))?;
     let (data_dir, limit) = (config.data_dir.clone(), ogel_object_store::START_LIMIT);
-    let home = tokio::task::spawn_blocking(move || Home::open(&data_dir)).await??;
+    let home = ogel_service::task::spawn_blocking(move || Home::open(&data_dir)).await??;
     let (probed, confirmed) = tokio::join!(store.probe_at_start(), timeout(limit, home.confirm(&store)));
     probed?;
     match confirmed {
@@ -181,7 +181,7 @@ impl Safekeeper {
             Ok(folder)
         };
         let verifier = config.auth.verifier()?;
-        let folder = tokio::task::spawn_blocking(open).await.context("could not open the data directory")??;
+        let folder = ogel_service::task::spawn_blocking(open).await.context("could not open the data directory")??;
         let me = Member { node_id, store_uuid: folder.store_uuid() };
         tracing::info!(node_id = %me.node_id, store_uuid = %me.store_uuid, "data directory opened");
         if config.no_sync {
@@ -273,7 +273,7 @@ impl Safekeeper {
             tracing::warn!("timed out shutting down timelines; the next start will scan the end of their WAL");
         } else if self.shutdown.result().is_ok() {
             let registry = self.registry.clone();
-            let unpacked = tokio::task::spawn_blocking(move || registry.unpack_beginnings()).await;
+            let unpacked = ogel_service::task::spawn_blocking(move || registry.unpack_beginnings()).await;
             if let Ok(Err(error)) = unpacked {
                 tracing::warn!(%error, "could not decompress the WAL of branches that were never written to; earlier releases cannot \
                      open them");

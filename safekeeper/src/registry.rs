@@ -150,7 +150,7 @@ impl Registry {
     async fn open(&self, key: TimelineKey, checks: Checks) -> Slot {
         let path = self.folder.timeline_path(key.tenant, key.timeline);
         let shared = self.shared.clone();
-        let opened = tokio::task::spawn_blocking(move || Timeline::open(&path, key, shared, checks)).await;
+        let opened = ogel_service::task::spawn_blocking(move || Timeline::open(&path, key, shared, checks)).await;
         let opened = opened.unwrap_or_else(|error| {
             Err(OpenError::from(crate::disk::recovery::RecoveryError::Io(io::Error::other(error))))
         });
@@ -248,7 +248,7 @@ impl Registry {
         let creating = self.creating.lock().await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let folder = self.folder.clone();
-        let time = tokio::task::spawn_blocking(move || folder.tombstones().bury(tenant, timeline, now))
+        let time = ogel_service::task::spawn_blocking(move || folder.tombstones().bury(tenant, timeline, now))
             .await
             .map_err(io::Error::other)??;
         drop(creating);
@@ -256,7 +256,7 @@ impl Registry {
             Some(timeline) => vec![TimelineKey { tenant, timeline }],
             None => {
                 let folder = self.folder.clone();
-                let found = tokio::task::spawn_blocking(move || folder.timelines_of(tenant)).await;
+                let found = ogel_service::task::spawn_blocking(move || folder.timelines_of(tenant)).await;
                 found.map_err(io::Error::other)??
             }
         };
@@ -264,7 +264,7 @@ impl Registry {
             let _deleting = self.deleting.lock().await;
             self.end(key, time).await;
             let folder = self.folder.clone();
-            if tokio::task::spawn_blocking(move || folder.remove(key)).await.map_err(io::Error::other)?? {
+            if ogel_service::task::spawn_blocking(move || folder.remove(key)).await.map_err(io::Error::other)?? {
                 tracing::info!(timeline = %key, "timeline deleted");
             }
         }
@@ -301,10 +301,11 @@ impl Registry {
     /// Those whose WAL is there already stay closed.
     pub async fn open_unarchived(&self) -> io::Result<()> {
         let folder = self.folder.clone();
-        let found = tokio::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
+        let found =
+            ogel_service::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
         for (tenant, timeline) in found {
             let path = self.folder.timeline_path(tenant, timeline);
-            let state = tokio::task::spawn_blocking(move || control_file::read(&path)).await;
+            let state = ogel_service::task::spawn_blocking(move || control_file::read(&path)).await;
             if !matches!(state, Ok(Ok(state)) if state.archived_tail.is_some()) {
                 let _refused_with_a_reason = self.get(TimelineKey { tenant, timeline }).await;
             }
@@ -336,7 +337,9 @@ impl Registry {
             return false;
         }
         let path = self.folder.timeline_path(key.tenant, key.timeline);
-        let Ok(Ok(state)) = tokio::task::spawn_blocking(move || control_file::read(&path)).await else { return false };
+        let Ok(Ok(state)) = ogel_service::task::spawn_blocking(move || control_file::read(&path)).await else {
+            return false;
+        };
         state.archived_tail.is_some_and(|tail| tail.end == peer.flush_lsn)
             && (state.term, state.membership.generation(), state.commit_lsn)
                 == (peer.term, peer.generation, peer.commit_lsn)
@@ -359,7 +362,7 @@ impl Registry {
                 std::fs::rename(built, &path)?;
                 ogel_service::durable_file::sync_parent(&path)
             };
-            tokio::task::spawn_blocking(rename).await.map_err(io::Error::other)??;
+            ogel_service::task::spawn_blocking(rename).await.map_err(io::Error::other)??;
         }
         self.get(key).await.map_err(|refused| InstallError::Refused(refused.text))
     }
@@ -398,14 +401,16 @@ impl Registry {
     /// All that have a folder.
     pub async fn keys(&self) -> io::Result<Vec<TimelineKey>> {
         let folder = self.folder.clone();
-        let found = tokio::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
+        let found =
+            ogel_service::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
         Ok(found.into_iter().map(|(tenant, timeline)| TimelineKey { tenant, timeline }).collect())
     }
 
     /// All that have a folder, with the state of those that were asked for: `open`, `idle` (not opened yet) or the refusal.
     pub async fn list(&self) -> io::Result<Vec<(TimelineKey, String)>> {
         let folder = self.folder.clone();
-        let found = tokio::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
+        let found =
+            ogel_service::task::spawn_blocking(move || folder.timelines()).await.map_err(io::Error::other)??;
         let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(found
             .into_iter()
@@ -436,7 +441,7 @@ impl Registry {
         let path = self.folder.timeline_path(key.tenant, key.timeline);
         if !path.is_dir() {
             let sync = self.shared.sync;
-            tokio::task::spawn_blocking(move || creation::make(&path, &state, &prefix, sync))
+            ogel_service::task::spawn_blocking(move || creation::make(&path, &state, &prefix, sync))
                 .await
                 .map_err(io::Error::other)??;
             tracing::info!(timeline = %key, "timeline created");

@@ -246,7 +246,7 @@ fn finish(path: &Path, mut target: Target, end: Lsn, acked: Lsn, sync: bool) -> 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RepairError> + Send + 'static,
 ) -> Result<T, RepairError> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    ogel_service::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ impl WriteGate {
         // First, because a stop must hold although the disk is full.
         self.put_in_force(rule.clone());
         let (path, text) = (self.path.clone(), serde_json::to_vec(&rule).expect("numbers and texts are always JSON"));
-        let written = tokio::task::spawn_blocking(move || durable_file::replace(&path, &text)).await;
+        let written = ogel_service::task::spawn_blocking(move || durable_file::replace(&path, &text)).await;
         written
             .unwrap_or_else(|error| Err(io::Error::other(error)))
             .map_err(|error| ApiError::internal(error, "check the disk and the permissions, then try again"))?;

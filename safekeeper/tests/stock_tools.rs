@@ -117,7 +117,7 @@ async fn stock_tools_read_what_a_safekeeper_keeps() {
     }
     proposer.flushed(wal.end).await;
 
-    let output = tokio::task::spawn_blocking(move || receiver.wait_with_output().unwrap()).await.unwrap();
+    let output = ogel_service::task::spawn_blocking(move || receiver.wait_with_output().unwrap()).await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     compare_segments(&wal, &received);
 

@@ -34,7 +34,7 @@ async fn told_to_version_2(listener: TcpListener) -> Bytes {
 async fn an_older_safekeeper_is_told_the_news_in_its_version() {
     let older = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peers = [(2, older.local_addr().unwrap().to_string())];
-    let told = tokio::spawn(told_to_version_2(older));
+    let told = ogel_service::task::spawn(told_to_version_2(older));
     let node = Node::start_with(&node::folder("older_peer"), 1, Ports::take().await, &peers).await;
     let members = node::with_strangers(node.member);
     assert_eq!(node.create(timeline(1), &Wal::new(), &members).await.0, 201);

@@ -226,7 +226,7 @@ def test_no_service_starts_an_unreported_task() -> None:
     for path in (path for service in services for path in (ROOT / service).rglob("*.rs")):
         if not re.search(r"/(tests?|testing|store_model)[/.]", str(path.relative_to(ROOT))):
             product = re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", path.read_text())[0]
-            if count := len(re.findall(r"\b(tokio|runtime|thread)(::|\.|\(\)\.)spawn\(", product)):
+            if count := len(re.findall(r"\b(tokio|task|runtime|thread)(::|\.|\(\)\.)spawn\(", product)):
                 found[str(path.relative_to(ROOT))] = count
     lines = (ROOT / "test_runner/tasks-without-a-job.txt").read_text().splitlines()
     assert found == {line.split()[0]: int(line.split()[1]) for line in lines if not line.startswith("#")}

@@ -68,7 +68,7 @@ impl Sources {
 
     async fn read_local(&self, expected: Expected<'_>) -> Option<Bytes> {
         let path = self.data_dir.as_ref()?.join(expected.key);
-        let bytes = tokio::task::spawn_blocking(move || std::fs::read(path)).await.ok()?.ok()?;
+        let bytes = ogel_service::task::spawn_blocking(move || std::fs::read(path)).await.ok()?.ok()?;
         match expected.check(bytes.into()).await {
             Content::Intact(bytes) => Some(bytes),
             _ => None,

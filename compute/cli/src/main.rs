@@ -258,7 +258,7 @@ async fn serve(
                 timeline: (config.tenant, config.timeline),
             };
             let routes = http::routes(surface, Arc::new(registry), access);
-            Some(tokio::spawn(http::serve(listener, routes, shutdown.clone())))
+            Some(ogel_service::task::spawn(http::serve(listener, routes, shutdown.clone())))
         }
     };
     let supervisor = Supervisor {

@@ -26,7 +26,7 @@ impl Clients {
     /// At this moment.
     pub async fn now(&self) -> ByPort {
         let began = Instant::now();
-        let counted = tokio::task::spawn_blocking(by_port).await.unwrap_or_default();
+        let counted = ogel_service::task::spawn_blocking(by_port).await.unwrap_or_default();
         self.keep(counted, began, Instant::now())
     }
 

@@ -224,7 +224,7 @@ impl Host {
         }
         entry.cpu_share.set(percent);
         let entry = entry.clone();
-        let given = tokio::task::spawn_blocking(move || {
+        let given = ogel_service::task::spawn_blocking(move || {
             entry.node.state().pid.map(|pid| entry.cpu_share.give(pid, &LazyCell::new(Processes::now)))
         });
         let _ended_meanwhile = given.await;

@@ -70,7 +70,7 @@ impl Entry {
     pub async fn measure(&self) {
         if let Some(pid) = self.pid()
             && let Ok(Some(used)) =
-                tokio::task::spawn_blocking(move || ogel_process::used::by(&[pid]).remove(&pid)).await
+                ogel_service::task::spawn_blocking(move || ogel_process::used::by(&[pid]).remove(&pid)).await
         {
             self.counter.add(pid, used, Instant::now());
         }

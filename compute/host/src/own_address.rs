@@ -46,7 +46,7 @@ pub async fn wait_for(
     let router = base_routes(readiness, Arc::default()).into_router("OgelBase compute host").fallback(refuse);
     let same_socket = TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())?;
     let found = Shutdown::new();
-    let server = tokio::spawn(serve(same_socket, router, found.clone()));
+    let server = ogel_service::task::spawn(serve(same_socket, router, found.clone()));
     let own = loop {
         if timeout(RETRY_INTERVAL, shutdown.wait()).await.is_ok() {
             break None;

@@ -130,7 +130,7 @@ pub async fn run(host: Arc<Host>, timeline: TimelineId, spec: UpgradeSpec) -> an
     };
     let _while_the_caller_waits = CancelOnDrop(running.cancel.clone());
     // A task of its own, which tidies up after the caller has gone.
-    let task = tokio::spawn(async move {
+    let task = ogel_service::task::spawn(async move {
         let group = format!("upgrade-{timeline}");
         let mut outcome = run_child(&job, host.bounds.group(&group), &running.cancel).await;
         if host.upgrades.is_host_stopping.load(Ordering::Relaxed) {

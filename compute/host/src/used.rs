@@ -36,7 +36,7 @@ pub async fn watch(host: Arc<Host>) {
         let clients = if host.shares_by_priority() { host.clients.lately().await } else { ByPort::default() };
         let looker = host.clone();
         let look = move || look(&looker, &counters, &clients, contention);
-        contention = tokio::task::spawn_blocking(look).await.unwrap_or(contention);
+        contention = ogel_service::task::spawn_blocking(look).await.unwrap_or(contention);
         rest(host.shares_by_priority(), began.elapsed() * REST_TIMES).await;
     }
 }

@@ -79,7 +79,8 @@ pub async fn receive_until(
     let mut given_up = std::pin::pin!(given_up);
     let (pieces, received) = mpsc::channel(16);
     let folder = pgdata.to_owned();
-    let unpacking = tokio::task::spawn_blocking(move || unpack::unpack(PieceReader::new(received), &folder, owner));
+    let unpacking =
+        ogel_service::task::spawn_blocking(move || unpack::unpack(PieceReader::new(received), &folder, owner));
     // The unpacker's own error says more than the closed channel.
     let mut failure = None;
     loop {

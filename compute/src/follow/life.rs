@@ -218,7 +218,7 @@ impl Follower<'_> {
             gate.open(postmaster.pid())?;
         }
         board.update(|shown| shown.socket = Some(socket.clone()));
-        tokio::spawn(missing_extensions::look(socket, board.clone()));
+        ogel_service::task::spawn(missing_extensions::look(socket, board.clone()));
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ pub async fn if_needed(socket: &Path, auth: Auth, password: Option<&Password>, b
         return first_connection(socket, auth, password).await;
     }
     let socket = socket.to_owned();
-    tokio::spawn(async move {
+    ogel_service::task::spawn(async move {
         tokio::time::sleep(DELAY).await;
         if let Err(error) = first_connection(&socket, auth, None).await
             && board.shown().state == State::Running

@@ -154,7 +154,7 @@ impl Starter<'_> {
             let (pgdata, owner) = (self.life.pgdata.clone(), self.run_user);
             let version = ControlFile::parse(&plan.control_file)?.version;
             let restore = move || slots::restore_mappings(&pgdata, version, from, &limit, owner);
-            tokio::task::spawn_blocking(restore).await?.context("could not prepare the replication slots")?;
+            ogel_service::task::spawn_blocking(restore).await?.context("could not prepare the replication slots")?;
         }
         self.write_own_slot(&plan)?;
 
@@ -316,7 +316,7 @@ impl Starter<'_> {
             gate.open(postmaster)?;
         }
         self.board.update(|shown| shown.socket = Some(socket.clone()));
-        tokio::spawn(missing_extensions::look(socket, self.board.clone()));
+        ogel_service::task::spawn(missing_extensions::look(socket, self.board.clone()));
         Ok(())
     }
 

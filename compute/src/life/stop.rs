@@ -37,7 +37,7 @@ impl Stop {
         let mut terminate = signal(SignalKind::terminate()).context("could not install the SIGTERM handler")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("could not install the SIGINT handler")?;
         let asked = stop.clone();
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             for mode in [StopMode::Fast, StopMode::Immediate] {
                 let name = tokio::select! {
                     _ = terminate.recv() => "SIGTERM",

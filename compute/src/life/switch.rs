@@ -32,7 +32,7 @@ pub struct Switch {
 impl Switch {
     /// Passes each new address on, for ever.
     pub fn spawn(&self) {
-        tokio::spawn(self.clone().run(self.pageserver.attempt()));
+        ogel_service::task::spawn(self.clone().run(self.pageserver.attempt()));
     }
 
     async fn run(self, mut attempt: Attempt) {

@@ -89,7 +89,7 @@ impl<'a> Watch<'a> {
             return;
         }
         let (pgdata, user) = (self.pgdata.to_owned(), self.run_user);
-        let measured = tokio::task::spawn_blocking(move || user.with_its_rights(|| Files::of(&pgdata)));
+        let measured = ogel_service::task::spawn_blocking(move || user.with_its_rights(|| Files::of(&pgdata)));
         let Ok(files) = measured.await else { return };
         self.pace.measured(Instant::now(), began.elapsed(), free);
         if let Err(error) = self.conf_file.fit_file_cache(free + files.bytes, Some(self.postmaster)) {

@@ -155,7 +155,7 @@ mod tests {
         let found = in_folder(&path, RunUser::Same);
         assert_eq!(found.len(), 1);
         assert!(is_child(found[0]) && below(Pid::this()).contains(&found[0]));
-        let reaped = tokio::spawn(async move { child.wait().await });
+        let reaped = ogel_service::task::spawn(async move { child.wait().await });
         assert!(kill_all_in(&path, RunUser::Same).await);
         assert!(!reaped.await.expect("the task ends").expect("the child ends").success());
         assert!(!is_child(found[0]));

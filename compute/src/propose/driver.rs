@@ -326,7 +326,7 @@ impl Driver {
     fn attach(&mut self, socket: PathBuf, start: Lsn, failures: u32) {
         let (results, path) = (self.attachments.clone(), socket.clone());
         self.stream = Stream::Attaching { socket, failures };
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             pause(if failures == 0 { Duration::ZERO } else { ATTACH_RETRY }).await;
             let _driver_is_gone = results.send(Walsender::attach(Path::new(&path), start).await);
         });

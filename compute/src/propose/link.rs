@@ -124,7 +124,7 @@ impl Link {
             retry_after: RETRY.min,
             outgoing,
             held: Held::default(),
-            task: tokio::spawn(async {}),
+            task: ogel_service::task::spawn(async {}),
             last_error: None,
             without_space: None,
             blame: None,
@@ -202,7 +202,7 @@ impl Link {
         let tell = move |event| {
             let _driver_is_gone = events.send(FromLink { node, connection, event });
         };
-        self.task = tokio::spawn(async move {
+        self.task = ogel_service::task::spawn(async move {
             pause(after).await;
             if let Err(reason) = serve(options, queue, &tell).await {
                 tell(LinkEvent::Lost(reason));

@@ -176,7 +176,7 @@ impl Reign {
         let thread = self.thread.take();
         drop(self);
         if let Some(thread) = thread {
-            let _panic_was_logged = tokio::task::spawn_blocking(move || thread.join()).await;
+            let _panic_was_logged = ogel_service::task::spawn_blocking(move || thread.join()).await;
         }
     }
 

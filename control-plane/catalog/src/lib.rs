@@ -300,7 +300,7 @@ mod tests {
         let note = "INSERT INTO unfinished VALUES ('a', 'b', NULL)";
         store.with_late_copy(move |tx| Ok(tx.execute(note, [])?)).await.expect("noted");
         assert!(timeout(Duration::from_millis(100), store.until_copied()).await.is_err(), "nobody copies yet");
-        tokio::spawn(copies.run(changes));
+        ogel_service::task::spawn(copies.run(changes));
         for _ in 0..2 {
             store.until_copied().await.expect("copied");
             assert_eq!(objects.list_all("control/test").await.expect("listed").len(), 2, "the base and the change");
@@ -314,7 +314,7 @@ mod tests {
         let copies = Copies::open(objects.clone(), "test", &path).await.expect("copies");
         let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
         let store = Store::open(&path, Some(sender)).expect("opened");
-        tokio::spawn(copies.run(changes));
+        ogel_service::task::spawn(copies.run(changes));
         let insert = |number: u32| {
             move |tx: &Transaction<'_>| -> Result<(), Problem> {
                 Ok(tx.execute("INSERT INTO unfinished VALUES (?, 'b', NULL)", [number.to_string()]).map(drop)?)
@@ -457,7 +457,7 @@ mod tests {
         let path = folder.join("catalog.sqlite");
         let copies = Copies::open(objects.clone(), "test", &path).await.expect("copies");
         let (sender, changes) = tokio::sync::mpsc::unbounded_channel();
-        (Store::open(&path, Some(sender)).expect("opened"), tokio::spawn(copies.run(changes)))
+        (Store::open(&path, Some(sender)).expect("opened"), ogel_service::task::spawn(copies.run(changes)))
     }
 
     /// Computes fall asleep and wake by such changes.

@@ -262,7 +262,7 @@ async fn safekeeper(method: Method, uri: Uri) -> Result<Response, ApiError> {
 async fn served(routes: Router) -> String {
     let port = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = port.local_addr().expect("bound").to_string();
-    tokio::spawn(serve(port, routes, Shutdown::new()));
+    ogel_service::task::spawn(serve(port, routes, Shutdown::new()));
     address
 }
 

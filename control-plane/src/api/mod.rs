@@ -140,5 +140,7 @@ async fn run_to_completion<T: Send + 'static>(
 ) -> Result<T, Problem> {
     // Boxed, so that Tokio's task code is compiled once for each result type, not for each caller.
     let work = work.boxed();
-    tokio::spawn(CALLER.scope(caller::key(), work)).await.unwrap_or_else(|error| Err(Problem::internal(error)))
+    ogel_service::task::spawn(CALLER.scope(caller::key(), work))
+        .await
+        .unwrap_or_else(|error| Err(Problem::internal(error)))
 }

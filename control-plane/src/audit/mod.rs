@@ -149,7 +149,11 @@ pub async fn record(State(parts): State<Arc<Parts>>, mut request: Request, next:
         Ok(response)
     });
     // A change continues when its client disconnects, and must still get its outcome.
-    if kind == Kind::Change { tokio::spawn(recorded).await.map_err(Problem::internal)? } else { recorded.await }
+    if kind == Kind::Change {
+        ogel_service::task::spawn(recorded).await.map_err(Problem::internal)?
+    } else {
+        recorded.await
+    }
 }
 
 /// Names the key of the current request. A console without a login has none.

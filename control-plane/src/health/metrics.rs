@@ -62,7 +62,8 @@ impl HealthMetrics {
 /// Assesses the cluster before a request for `/metrics` is answered.
 pub async fn refresh_before(State(metrics): State<Arc<HealthMetrics>>, request: Request, next: Next) -> Response {
     if request.uri().path() == "/metrics" && metrics.take_due() {
-        let _continues_after_the_timeout = tokio::time::timeout(WAIT, tokio::spawn(metrics.refresh())).await;
+        let _continues_after_the_timeout =
+            tokio::time::timeout(WAIT, ogel_service::task::spawn(metrics.refresh())).await;
     }
     next.run(request).await
 }

@@ -111,7 +111,8 @@ impl Standby {
         let routes = base_routes(Readiness::starting(), Arc::new(registry)).merge(self.status_route());
         let routes = routes.merge(self.rollout_route());
         let (router, leave) = (self.guard(routes.into_router("OgelBase control plane")), self.shutdown.child());
-        let served = tokio::spawn(serve(TcpListener::from_std(listener.try_clone()?)?, router, leave.clone()));
+        let served =
+            ogel_service::task::spawn(serve(TcpListener::from_std(listener.try_clone()?)?, router, leave.clone()));
         Ok((StandbyServer { leave, served }, TcpListener::from_std(listener)?))
     }
 
@@ -123,9 +124,9 @@ impl Standby {
         tracing::info!(term = self.pair.state.term(), after_s = fence.as_secs(), "this control plane is taking over");
         let this = self.clone();
         // It outlasts the beginning of a shutdown, which still gives orders.
-        let held = tokio::spawn(async move { leader::until_replaced(&this.pair).await });
+        let held = ogel_service::task::spawn(async move { leader::until_replaced(&this.pair).await });
         let this = self.clone();
-        tokio::spawn(async move { this.step_down(&held.await.unwrap_or_else(|panic| panic.to_string())) });
+        ogel_service::task::spawn(async move { this.step_down(&held.await.unwrap_or_else(|panic| panic.to_string())) });
         sleep(fence).await;
         self.pair.state.until_sure().await;
         Ok(!fence.is_zero())

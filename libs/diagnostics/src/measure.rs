@@ -92,7 +92,7 @@ impl Targets {
         let mut measurements = Measurements::default();
         if let Some(volume) = self.volume {
             let target = volume.display().to_string();
-            let samples = tokio::task::spawn_blocking(move || flush_times(&volume)).await;
+            let samples = ogel_service::task::spawn_blocking(move || flush_times(&volume)).await;
             measurements.flush = Some(Latency::new(target, samples.unwrap_or_else(|error| Err(error.into()))));
         }
         for peer in self.peers {

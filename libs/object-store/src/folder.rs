@@ -46,7 +46,7 @@ impl Folder {
             file.read_exact_at(&mut bytes, range.start).ok()?;
             Some(bytes.into())
         };
-        tokio::task::spawn_blocking(read).await.ok()?
+        ogel_service::task::spawn_blocking(read).await.ok()?
     }
 
     /// Creates an object of a file, durably. The library needs all of the file in new memory first, which costs as much as
@@ -69,14 +69,14 @@ impl Folder {
                 linked => linked.and_then(|()| durable_file::sync_parent(&object)).map(|()| true),
             }
         };
-        tokio::task::spawn_blocking(create).await?
+        ogel_service::task::spawn_blocking(create).await?
     }
 
     /// Call this before the objects are deleted, and drop the result afterwards.
     pub(crate) async fn prepare_removals(&self, keys: impl Iterator<Item = &str>) -> Vec<Removal> {
         let paths: Vec<PathBuf> = keys.map(|key| self.0.join(key)).collect();
         let prepare = move || paths.iter().filter_map(|path| Removal::prepare(path)).take(MAX_WAITING_FILES).collect();
-        tokio::task::spawn_blocking(prepare).await.unwrap_or_default()
+        ogel_service::task::spawn_blocking(prepare).await.unwrap_or_default()
     }
 
     /// Makes the names that lead to an object durable. Its content is, before it gets its name. Blocks.
@@ -162,10 +162,10 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         runtime.block_on(async {
             let (release, released) = std::sync::mpsc::channel::<()>();
-            let _occupies_the_thread = tokio::task::spawn_blocking(move || released.recv());
+            let _occupies_the_thread = ogel_service::task::spawn_blocking(move || released.recv());
             assert!(Folder::new(temp.path()).copy_new("late", file, 7).now_or_never().is_none());
             drop(release);
-            tokio::task::spawn_blocking(|| ()).await.unwrap();
+            ogel_service::task::spawn_blocking(|| ()).await.unwrap();
         });
         assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0);
     }

@@ -112,7 +112,7 @@ impl ObjectStore {
     /// In the background: nobody waits for that.
     fn remove_abandoned(&self) {
         let Some(folder) = self.inner.backend.folder.clone() else { return };
-        tokio::task::spawn_blocking(move || match folder.remove_abandoned(SystemTime::now()) {
+        ogel_service::task::spawn_blocking(move || match folder.remove_abandoned(SystemTime::now()) {
             Ok(0) => {}
             Ok(count) => {
                 tracing::info!(count, "removed incomplete files from the object store directory")

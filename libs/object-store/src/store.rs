@@ -167,7 +167,7 @@ impl ObjectStore {
     pub(crate) async fn sync_names(&self, path: &Path) -> Result<(), Failure> {
         let Some(folder) = self.inner.backend.folder.clone() else { return Ok(()) };
         let key = path.to_string();
-        let synced = tokio::task::spawn_blocking(move || folder.sync_names(&key)).await;
+        let synced = ogel_service::task::spawn_blocking(move || folder.sync_names(&key)).await;
         synced.map_err(Failure::transient)?.map_err(Failure::transient)
     }
 

@@ -172,7 +172,7 @@ impl ObjectStore {
     /// Writes an object of a known length to a new file, piece by piece. Not fsynced: what is downloaded can be downloaded again.
     pub async fn download(&self, key: &str, size_bytes: u64, file: &FilePath) -> Result<(), StoreError> {
         let (path, key_text) = (file.to_owned(), key);
-        let file_handle = tokio::task::spawn_blocking(move || File::create(path))
+        let file_handle = ogel_service::task::spawn_blocking(move || File::create(path))
             .await
             .unwrap_or_else(|join| Err(io::Error::other(join)))
             .map_err(|error| self.local_error(key, file, &error))?;
@@ -180,7 +180,7 @@ impl ObjectStore {
         let part = |start: u64| async move {
             let content = self.get_range(key_text, start..size_bytes.min(start + PART_BYTES)).await?;
             let handle = file_handle.clone();
-            tokio::task::spawn_blocking(move || handle.write_all_at(&content, start))
+            ogel_service::task::spawn_blocking(move || handle.write_all_at(&content, start))
                 .await
                 .unwrap_or_else(|join| Err(io::Error::other(join)))
                 .map_err(|error| self.local_error(key, file, &error))
@@ -205,7 +205,7 @@ fn head() -> object_store::GetOptions {
 
 async fn open(path: &FilePath) -> io::Result<(Arc<File>, u64)> {
     let path = path.to_owned();
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = ogel_service::task::spawn_blocking(move || {
         let file = File::open(path)?;
         let size = file.metadata()?.len();
         Ok((Arc::new(file), size))
@@ -215,7 +215,7 @@ async fn open(path: &FilePath) -> io::Result<(Arc<File>, u64)> {
 
 pub(crate) async fn read(file: &Arc<File>, start: u64, length: u64) -> io::Result<Bytes> {
     let file = file.clone();
-    let read = tokio::task::spawn_blocking(move || {
+    let read = ogel_service::task::spawn_blocking(move || {
         let mut content = vec![0; length as usize];
         file.read_exact_at(&mut content, start)?;
         Ok(content.into())

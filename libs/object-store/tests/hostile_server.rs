@@ -31,7 +31,7 @@ async fn store_by_request(answer: impl Fn(&Parts, usize) -> Response<Body> + Sen
             answer(&head, count.fetch_add(1, Ordering::Relaxed))
         }
     });
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    ogel_service::task::spawn(async move { axum::serve(listener, router).await });
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "not a real one\n").unwrap();

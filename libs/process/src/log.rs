@@ -77,7 +77,7 @@ pub async fn rotate_or_report(log: &Path) {
         return ROTATION.succeed(log.display());
     }
     let path = log.to_owned();
-    let Ok(result) = tokio::task::spawn_blocking(move || rotate(&path)).await else { return };
+    let Ok(result) = ogel_service::task::spawn_blocking(move || rotate(&path)).await else { return };
     ROTATION.report(log.display(), &result);
     if let Err(error) = result {
         // `eprintln!` would panic if standard error is on the same full disk.

@@ -131,7 +131,7 @@ impl Node {
             pause: RESTART_PAUSE.min,
             publish,
         };
-        tokio::spawn(task.run(inbox));
+        ogel_service::task::spawn(task.run(inbox));
         Node { spec, orders, state, clients }
     }
 

@@ -6,6 +6,7 @@
 //! - [`http`]: `/healthz`, `/readyz`, `/metrics`, the JSON error type, serving until shutdown.
 //! - [`health`]: the results of background jobs, and the expiry of credentials.
 //! - [`Shutdown`]: SIGTERM and SIGINT as a token that every task can wait for.
+//! - [`task`]: asynchronous and blocking tasks that compile quickly.
 //! - [`listen`]: listening on `[::]` or a given address.
 //! - [`names`]: whether the other machines' names are known.
 //! - [`auth`]: tokens: who may do what.
@@ -52,6 +53,7 @@ mod run;
 mod run_as;
 pub mod shared_memory;
 mod shutdown;
+pub mod task;
 pub mod tls;
 mod wake_up;
 

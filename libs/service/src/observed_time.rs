@@ -178,7 +178,7 @@ impl ObservedClock {
         let bytes = serde_json::to_vec(&Stored { version: VERSION, periods: time.periods.clone() })?;
         let (file, temporary) = (self.file.clone(), self.file.with_extension("new"));
         let write = move || fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, file));
-        tokio::task::spawn_blocking(write).await?
+        crate::task::spawn_blocking(write).await?
     }
 }
 

@@ -38,7 +38,7 @@ impl Shutdown {
         let shutdown = Self::new();
         let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
         let token = shutdown.clone();
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             for first in [true, false] {
                 let name = tokio::select! {
                     _ = terminate.recv() => "SIGTERM",
@@ -50,7 +50,7 @@ impl Shutdown {
                 }
                 tracing::info!(signal = name, "shutting down");
                 let token = token.clone();
-                tokio::spawn(async move {
+                crate::task::spawn(async move {
                     if name == "SIGTERM" {
                         token.terminating.cancel();
                         token.handovers.close();
@@ -96,8 +96,8 @@ impl Shutdown {
     /// it stops, and [`Shutdown::result`] is a failure. Whoever supervises the process starts it again.
     pub fn spawn_lasting(&self, job: Job, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         job.register();
-        let (name, shutdown, task) = (job.name(), self.clone(), tokio::spawn(task));
-        tokio::spawn(async move {
+        let (name, shutdown, task) = (job.name(), self.clone(), crate::task::spawn(task));
+        crate::task::spawn(async move {
             let ended = task.await;
             if shutdown.has_begun() {
                 return;
@@ -110,7 +110,7 @@ impl Shutdown {
             );
             let _the_first_one_counts = shutdown.fault.set(name);
             shutdown.begin();
-            tokio::spawn(async {
+            crate::task::spawn(async {
                 tokio::time::sleep(FAULT_TIMEOUT).await;
                 std::process::exit(1);
             });

@@ -57,7 +57,7 @@ pub async fn secret(question: &str) -> anyhow::Result<String> {
     eprint!("{question}");
     io::stderr().flush()?;
     let answer = tokio::select! {
-        answer = tokio::task::spawn_blocking(read_line) => answer??,
+        answer = ogel_service::task::spawn_blocking(read_line) => answer??,
         // Whoever gives up gets the terminal back as it was. The one that reads would still be waited for.
         _ = tokio::signal::ctrl_c() => {
             drop(hidden);

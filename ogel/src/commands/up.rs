@@ -104,7 +104,7 @@ struct EndsWhenInterrupted(JoinHandle<()>);
 
 impl EndsWhenInterrupted {
     fn new() -> Self {
-        Self(tokio::spawn(async {
+        Self(ogel_service::task::spawn(async {
             if tokio::signal::ctrl_c().await.is_ok() {
                 say("interrupted before the cluster was started; hint: start it with `ogel up`");
                 tokio::time::sleep(LAST_WORDS).await;

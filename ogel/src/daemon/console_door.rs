@@ -24,7 +24,9 @@ impl Daemon {
             return;
         }
         match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
-            Ok(listener) => drop(tokio::spawn(accept(listener, self.cluster.lock().await.platform.control_plane_port))),
+            Ok(listener) => {
+                drop(ogel_service::task::spawn(accept(listener, self.cluster.lock().await.platform.control_plane_port)))
+            }
             Err(error) => {
                 self.console_is_open.store(false, Ordering::Release);
                 say(&format!("the console is unavailable: could not listen on port {port} of 127.0.0.1: {error}"));
@@ -39,7 +41,7 @@ async fn accept(listener: TcpListener, control_plane_port: u16) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             if !matches!(timeout(FIRST_WORD_TIMEOUT, browser.peek(&mut [0])).await, Ok(Ok(1))) {
                 return;
             }

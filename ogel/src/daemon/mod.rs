@@ -150,7 +150,7 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
         tokio::select! {
             connection = listener.accept() => {
                 let (stream, _) = connection.context("could not accept a connection on ogel.sock")?;
-                tokio::spawn(Arc::clone(&daemon).serve(stream));
+                ogel_service::task::spawn(Arc::clone(&daemon).serve(stream));
                 continue;
             }
             _ = terminate.recv() => {}
@@ -175,7 +175,7 @@ impl Daemon {
             let daemon = Arc::clone(&self);
             let request = serde_json::from_str(&line).context(UNKNOWN_REQUEST);
             let (up, down) = (matches!(request, Ok(Request::Up { .. })), matches!(request, Ok(Request::Down { .. })));
-            let mut answer = tokio::spawn(async move { daemon.carry_out(request?, &progress).await });
+            let mut answer = ogel_service::task::spawn(async move { daemon.carry_out(request?, &progress).await });
             // The request is carried out even when the one who asked goes away: nothing is left half-made.
             let reply = loop {
                 tokio::select! {

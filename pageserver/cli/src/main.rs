@@ -77,7 +77,7 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
     }
     open_files::raise_limit();
     let shutdown = Shutdown::on_signals().context("could not install signal handlers")?;
-    tokio::spawn(warn_of_unknown_names(config.safekeepers.clone()));
+    ogel_service::task::spawn(warn_of_unknown_names(config.safekeepers.clone()));
     let (pg, http) = config.listen_addresses()?;
     let (pg_listener, http_listener) = (listen::bind(&pg).await?, listen::bind(&http).await?);
     let (metrics, registry) = Metrics::registered();
@@ -101,7 +101,7 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
         shutdown.spawn_lasting(SCRUB, scrub_until_shutdown(scrub, shutdown.clone()));
     }
     let warm_up = pageserver.clone();
-    tokio::spawn(async move { warm_up.warm_up().await });
+    ogel_service::task::spawn(async move { warm_up.warm_up().await });
     tracing::info!(
         node_id = config.node_id,
         pg,

@@ -205,7 +205,7 @@ async fn nothing_acknowledged_is_lost_at_any_step() {
     let names = failpoints::ALL.iter().map(|name| (*name).to_owned()).chain(merges);
     let deaths = names.filter(|name| name.contains(&only)).map(|name| {
         let template = template.clone();
-        async move { tokio::spawn(async move { die_at(&name, template).await }).await }
+        async move { ogel_service::task::spawn(async move { die_at(&name, template).await }).await }
     });
     stream::iter(deaths).buffer_unordered(AT_ONCE).try_collect::<Vec<()>>().await.unwrap();
 }

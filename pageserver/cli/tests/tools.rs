@@ -129,7 +129,7 @@ async fn a_store_in_use_is_not_blamed_for_what_was_replaced_meanwhile() {
         timeline.checkpoint(Duration::from_secs(60), &Shutdown::new()).await.unwrap();
     }
     let worked_on = timeline.clone();
-    tokio::task::spawn_blocking(move || worked_on.compact_fully(&|| false)).await.unwrap().unwrap();
+    ogel_service::task::spawn_blocking(move || worked_on.compact_fully(&|| false)).await.unwrap().unwrap();
     timeline.store().drained().durable().await.unwrap();
     let named: BTreeSet<String> = timeline.manifest().layers.keys().map(ToString::to_string).collect();
     drop(timeline);

@@ -93,7 +93,7 @@ impl Pageserver {
     async fn record_branch(&self, id: TimelineId, origin: &Origin) -> anyhow::Result<InUse> {
         let (parent, lsn) = (&origin.timeline, origin.lsn);
         let sized = origin.clone();
-        let manifest = tokio::task::spawn_blocking(move || first_manifest(id, &sized)).await??;
+        let manifest = ogel_service::task::spawn_blocking(move || first_manifest(id, &sized)).await??;
         parent.record_child(id, lsn).await?;
         failpoints::reach(failpoints::BRANCH_RECORDED);
         let ancestor = Ancestor { timeline: parent.clone(), lsn };

@@ -105,7 +105,7 @@ impl Pageserver {
         let _ingest_has_ended = timeline.ingest_running.lock().await;
         let _no_floor_comes_after = timeline.gc.wal_trim.lock().await;
         let flushes = timeline.clone();
-        tokio::task::spawn_blocking(move || flushes.end_flushes()).await?;
+        ogel_service::task::spawn_blocking(move || flushes.end_flushes()).await?;
         timeline.store().drained().durable().await?;
         delete_bases(timeline.store().store(), tenant, id, timeline.store().last_queued()).await?;
         failpoints::reach(failpoints::DELETION_BASES_GONE);

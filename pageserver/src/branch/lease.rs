@@ -51,7 +51,7 @@ async fn held(timeline: &InUse, id: &str) -> anyhow::Result<Option<Origin>> {
     let found = timeline.and_ancestors().find_map(|timeline| Some((timeline.clone(), timeline.leases().get(id)?.lsn)));
     let Some((timeline, lsn)) = found else { return Ok(None) };
     let owner = timeline.clone();
-    let state = tokio::task::spawn_blocking(move || owner.state_at(lsn)).await??;
+    let state = ogel_service::task::spawn_blocking(move || owner.state_at(lsn)).await??;
     Ok(Some(Origin { timeline, lsn, state }))
 }
 

@@ -200,5 +200,5 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PointError> + Send + 'static,
 ) -> Result<T, PointError> {
     let failed = |error: tokio::task::JoinError| Err(PointError::Storage(error.into()));
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(failed)
+    ogel_service::task::spawn_blocking(work).await.unwrap_or_else(failed)
 }

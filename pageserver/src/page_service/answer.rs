@@ -42,7 +42,7 @@ pub(super) async fn send_tar(
     make: impl FnOnce(&mut dyn Write) -> anyhow::Result<()> + Send + 'static,
 ) -> Result<(), Failure> {
     let (sender, mut pieces) = mpsc::channel(TAR_PIECES_WAITING);
-    let maker = tokio::task::spawn_blocking(move || {
+    let maker = ogel_service::task::spawn_blocking(move || {
         let mut out = PieceWriter { sender, piece: BytesMut::with_capacity(TAR_PIECE_BYTES) };
         make(&mut out)?;
         out.flush().context("the client disconnected")

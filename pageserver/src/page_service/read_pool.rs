@@ -61,7 +61,7 @@ impl ReadPool {
     }
 
     async fn on_thread<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> T {
-        match tokio::task::spawn_blocking(read).await {
+        match ogel_service::task::spawn_blocking(read).await {
             Ok(result) => result,
             Err(failed) => match failed.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic), // this connection's failure, as if it had run here

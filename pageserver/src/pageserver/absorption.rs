@@ -101,7 +101,7 @@ impl Pageserver {
             ensure!(!heir.closing.has_begun(), "the timeline is being closed or deleted");
             Ok(())
         };
-        tokio::task::spawn_blocking(work).await?
+        ogel_service::task::spawn_blocking(work).await?
     }
 
     /// Gives a branch the `pg_control` and the WAL prefix that it has read from its ancestors so far.
@@ -112,7 +112,9 @@ impl Pageserver {
             durable_file::replace(&target.join(CONTROL_FILE), &timeline.original_control_file()?)?;
             anyhow::Ok(durable_file::replace(&target.join(WAL_PREFIX_FILE), &prefix)?)
         };
-        tokio::task::spawn_blocking(write).await?.context("could not copy the ancestor's control file and WAL")?;
+        ogel_service::task::spawn_blocking(write)
+            .await?
+            .context("could not copy the ancestor's control file and WAL")?;
         // A successor may already rely on these objects, which the upload deletes first.
         heir.store().tenant().confirm().await.map_err(AttachError::from)?;
         let without_layers = Manifest { layers: BTreeMap::new(), ..heir.manifest() };

@@ -194,7 +194,7 @@ impl Pageserver {
         timeline.closing.begin();
         drop(timeline.ingest_running.lock().await);
         let closed = timeline.clone();
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || closed.keep_manifest()).await {
+        if let Ok(Err(error)) = ogel_service::task::spawn_blocking(move || closed.keep_manifest()).await {
             tracing::warn!(%tenant, timeline = %id, %error, "could not cache the timeline's state locally; reopening it will require the object store");
         }
         self.note_closed(tenant, id);

@@ -172,7 +172,8 @@ impl Pageserver {
         }
         let tenant_store = self.claim_if_ours(entry, tenant).await?;
         let (folder, closer) = (self.timelines_folder(tenant).join(id.to_string()), tenant_store.clone());
-        match tokio::task::spawn_blocking(move || at_rest::take(&folder, &closer, id)).await.unwrap_or_default() {
+        match ogel_service::task::spawn_blocking(move || at_rest::take(&folder, &closer, id)).await.unwrap_or_default()
+        {
             Some((last, manifest)) => Ok((TimelineStore::reopen(&tenant_store, last, &manifest), manifest)),
             None => TimelineStore::open(&tenant_store, id).await?.ok_or(Trouble::Unknown),
         }
@@ -218,14 +219,15 @@ impl Pageserver {
             std::fs::create_dir_all(checked.join(LAYERS_FOLDER))?;
             remove_leftovers(&checked, &known)
         };
-        tokio::task::spawn_blocking(prepare)
+        ogel_service::task::spawn_blocking(prepare)
             .await
             .map_err(anyhow::Error::from)
             .and_then(|result| result)
             .map_err(|error| Trouble::Passing(format!("{error:#}")))?;
         let environment = self.environment.clone();
         let opened =
-            tokio::task::spawn_blocking(move || Timeline::open(&folder, manifest, store, ancestor, environment)).await;
+            ogel_service::task::spawn_blocking(move || Timeline::open(&folder, manifest, store, ancestor, environment))
+                .await;
         let timeline =
             opened.map_err(anyhow::Error::from).and_then(|result| result).map_err(|error| {
                 match is_passing(&error) {
@@ -261,7 +263,7 @@ impl Pageserver {
         let folder = self.timelines_folder(tenant).join(id.to_string());
         let layer = tenant_store.name_layer(template.start_lsn());
         let (target, encryptor) = (folder.clone(), tenant_store.encryptor(id, layer)?);
-        let (manifest, layer_checksum) = tokio::task::spawn_blocking(move || {
+        let (manifest, layer_checksum) = ogel_service::task::spawn_blocking(move || {
             if target.exists() {
                 std::fs::remove_dir_all(&target)
                     .context("could not remove the files of an interrupted timeline creation")?;

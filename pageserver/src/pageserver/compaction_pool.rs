@@ -48,7 +48,7 @@ impl Pool {
                 let _counted = count;
                 loop {
                     let _permits = (places.acquire().await, threads.acquire().await);
-                    let running = tokio::task::spawn_blocking(job.clone());
+                    let running = ogel_service::task::spawn_blocking(job.clone());
                     match running.await {
                         Ok(true) => {}
                         Ok(false) => return,

@@ -159,7 +159,7 @@ impl Pageserver {
         }
         if survey.outdated.iter().all(|one| one.key_number > 0) {
             let directory = self.timelines_folder(tenant);
-            tokio::task::spawn_blocking(move || remove_unencrypted(&directory)).await??;
+            ogel_service::task::spawn_blocking(move || remove_unencrypted(&directory)).await??;
         }
         let bytes = survey.outdated.iter().map(|one| one.object.size_bytes).sum();
         match survey.outdated.len() {
@@ -225,7 +225,7 @@ impl Pageserver {
                 return outcome;
             }
             let used = timeline.clone();
-            let rewritten = tokio::task::spawn_blocking(move || used.reencrypt_layer(&desc, &must_stop)).await?;
+            let rewritten = ogel_service::task::spawn_blocking(move || used.reencrypt_layer(&desc, &must_stop)).await?;
             outcome = outcome.and(rewritten.map(|()| self.note_rewritten(size_bytes)));
             // While the store is unavailable, copies would otherwise fill the disk.
             tokio::select! {

@@ -152,7 +152,7 @@ impl Pageserver {
                 archived = Instant::now();
             }
             let _attempt = super::health::EVICTION.begin("");
-            let result = tokio::task::spawn_blocking(work).await;
+            let result = ogel_service::task::spawn_blocking(work).await;
             super::health::EVICTION.report("", &result);
             if let Err(error) = result {
                 tracing::error!(%error, "layer eviction failed; report this as a bug");

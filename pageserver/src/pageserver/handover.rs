@@ -85,7 +85,7 @@ impl Pageserver {
                 unopened.insert(*timeline, error.to_string());
             }
         }
-        tokio::spawn(self.clone().take_up_the_rest(id));
+        ogel_service::task::spawn(self.clone().take_up_the_rest(id));
         Ok(ClaimAnswer { is_granted, owner, unopened })
     }
 
@@ -261,7 +261,7 @@ impl Pageserver {
         for timeline in timelines {
             drop(timeline.ingest_running.lock().await);
             self.note_closed(id, timeline.id);
-            let _ = tokio::task::spawn_blocking(move || timeline.end_flushes()).await;
+            let _ = ogel_service::task::spawn_blocking(move || timeline.end_flushes()).await;
         }
         if let Some(claim) = held.filter(|_| is_leaving) {
             let _others_share_it = self.page_cache().set_budget(id, None);

@@ -39,7 +39,7 @@ impl Pageserver {
         self.close_tenant(&tenant, id, Ownership::Unknown).await;
         drop(attaching);
         let this = self.clone();
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             for timeline in open {
                 // A failure is logged, and the next request for the timeline opens it.
                 _ = this.attached(id, timeline).await;

@@ -155,7 +155,7 @@ impl Pageserver {
             self.worth_fetching(id, &layers)
         });
         for _ in 0..tenant.warming.ask_for(wanted) {
-            tokio::spawn(self.clone().fetch_waiting(tenant.clone(), id));
+            ogel_service::task::spawn(self.clone().fetch_waiting(tenant.clone(), id));
         }
         let _it_goes_on = tokio::time::timeout(ANSWER_AFTER, tenant.warming.until_idle()).await;
         let (missing, error) = tenant.warming.missing();

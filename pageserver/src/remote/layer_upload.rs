@@ -45,7 +45,7 @@ pub(super) async fn upload_layer(store: &ObjectStore, key: &str, layer: &StoredL
 
 async fn verify(path: &Path, checksum: u32) -> Result<(), LayerUploadError> {
     let file = path.to_owned();
-    let verified = tokio::task::spawn_blocking(move || has_checksum(&file, checksum)).await;
+    let verified = ogel_service::task::spawn_blocking(move || has_checksum(&file, checksum)).await;
     let verified = verified.map_err(|error| LayerUploadError::Unverified(error.to_string()))?;
     match verified.map_err(|error: LayerError| LayerUploadError::Unverified(error.to_string()))? {
         true => Ok(()),

@@ -198,7 +198,7 @@ impl TimelineStore {
         if tenant.is_movable() {
             // After the loss of a pageserver many computes wait for this at once.
             let this = this.clone();
-            tokio::spawn(async move {
+            ogel_service::task::spawn(async move {
                 this.store().rush().give_way().await;
                 this.clear_log(place).await;
             });
@@ -208,7 +208,7 @@ impl TimelineStore {
         let (tenant, first_base) = (tenant.clone(), manifest.clone());
         let searching = this.0.orphan_search.clone().lock_owned().await;
         // Whoever wakes the timeline does not wait for it.
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             let _searching = searching;
             tenant.store.rush().give_way().await;
             deletion::retry(&tenant, timeline, || orphans::clear(&tenant, &first_base)).await;

@@ -3,7 +3,8 @@
 use std::{path::PathBuf, sync::Arc};
 
 use anyhow::{Context, bail, ensure};
-use tokio::{sync::OnceCell, task::spawn_blocking};
+use ogel_service::task::spawn_blocking;
+use tokio::sync::OnceCell;
 
 use super::{Template, archive};
 use crate::allocator::release_freed_memory;

@@ -90,7 +90,7 @@ impl Pageserver {
             std::fs::remove_file(&spool).context("could not remove the archive")?;
             Ok::<_, UpgradeError>((staging, written))
         };
-        let (staging, written) = tokio::task::spawn_blocking(write).await.map_err(anyhow::Error::from)??;
+        let (staging, written) = ogel_service::task::spawn_blocking(write).await.map_err(anyhow::Error::from)??;
 
         let entry = self.tenants.get(upgrade.ancestor.timeline.tenant);
         let _one_at_a_time = entry.branching.lock().await;

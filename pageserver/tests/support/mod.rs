@@ -88,7 +88,7 @@ impl Server {
     async fn serve(pageserver: Arc<Pageserver>) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let pages = tokio::spawn(page_service::serve(listener, pageserver.clone()));
+        let pages = ogel_service::task::spawn(page_service::serve(listener, pageserver.clone()));
         // Tests look at a timeline that is open; when it does not exist yet, they make it.
         let _ = pageserver.attached(TENANT, TIMELINE).await;
         Server { pageserver, address, pages }
@@ -271,7 +271,7 @@ impl FakeSafekeeper {
         let address = listener.local_addr().unwrap().to_string();
         let changed = watch::Sender::new(());
         let (shared, signal) = (wal.clone(), changed.clone());
-        let server = tokio::spawn(async move {
+        let server = ogel_service::task::spawn(async move {
             let mut sessions = tokio::task::JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let (wal, signal) = (shared.clone(), signal.subscribe());

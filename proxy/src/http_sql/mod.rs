@@ -151,7 +151,7 @@ struct UnderWay(Option<(String, Bytes)>);
 impl Drop for UnderWay {
     fn drop(&mut self) {
         if let Some((address, key)) = self.0.take() {
-            tokio::spawn(async move { cancel(&address, &key).await });
+            ogel_service::task::spawn(async move { cancel(&address, &key).await });
         }
     }
 }

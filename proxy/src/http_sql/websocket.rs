@@ -64,7 +64,7 @@ pub async fn open(State(caller): State<Caller>, Query(asked): Query<Asked>, mut 
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let place = asked.address.or_else(|| host.map(str::to_owned));
     let name = place.map(|place| place.rsplit_once(':').map_or(place.as_str(), |(host, _)| host).to_owned());
-    tokio::spawn(async move {
+    ogel_service::task::spawn(async move {
         let Ok(upgraded) = upgrade.await else { return };
         let Ok(Parts { io, read_buf, .. }) = upgraded.downcast::<TokioIo<Stream>>() else { return };
         let stream = io.into_inner();

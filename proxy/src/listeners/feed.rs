@@ -127,7 +127,7 @@ impl Feeds {
             feeds: self.clone(),
             compute_bytes,
         });
-        let task = tokio::spawn(feed.clone().run(states.follow(&key.0))).abort_handle();
+        let task = ogel_service::task::spawn(feed.clone().run(states.follow(&key.0))).abort_handle();
         let running = Arc::new(Running { feed, task });
         all.retain(|_, one| one.strong_count() > 0);
         all.insert(key, Arc::downgrade(&running));

@@ -5,7 +5,7 @@ use std::{io, ops::Range};
 use bytes::Bytes;
 use ogel_ids::{Lsn, Term};
 use ogel_object_store::{ObjectStore, StoreError};
-use tokio::task::spawn_blocking;
+use ogel_service::task::spawn_blocking;
 
 use super::{
     ArchiveError,

@@ -70,7 +70,7 @@ impl Offload {
         drop(running);
         self.archive.metrics().busy_timelines.inc();
         let (offload, timeline) = (self.clone(), timeline.clone());
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             let work = async {
                 // After a panic, which has been logged, another worker begins: without one, WAL would stay here until the disk is full.
                 while AssertUnwindSafe(Worker::new(&offload, &timeline, &job).work()).catch_unwind().await.is_err() {
@@ -230,7 +230,8 @@ impl<'a> Worker<'a> {
     /// How things are, and for how long nobody has been connected, if nobody is.
     async fn view(&self) -> io::Result<(View, Option<Duration>)> {
         let folder = self.timeline.folder().clone();
-        let numbers = tokio::task::spawn_blocking(move || folder.numbers()).await.map_err(io::Error::other)??;
+        let numbers =
+            ogel_service::task::spawn_blocking(move || folder.numbers()).await.map_err(io::Error::other)??;
         let segment_size_bytes = self.timeline.folder().segment_size_bytes();
         Ok(self.timeline.look(|acceptor, is_connected, quiet| {
             let state = acceptor.state();
@@ -309,7 +310,7 @@ impl<'a> Worker<'a> {
         if let Some(packed) = packed {
             // With it the timeline goes on while the object store is away. Without it that is asked.
             let segment = local.folder.segment_path(tail.end.segment_number(view.segment_size_bytes));
-            let kept = tokio::task::spawn_blocking(move || beginning::keep_packed(&segment, &packed)).await;
+            let kept = ogel_service::task::spawn_blocking(move || beginning::keep_packed(&segment, &packed)).await;
             if let Err(error) = kept.map_err(io::Error::other).flatten()
                 && error.kind() != io::ErrorKind::NotFound
             {

@@ -140,7 +140,7 @@ impl Peers {
         range: Range<Lsn>,
     ) -> AbortHandle {
         let address = self.links.get(&peer).map(|link| link.address.clone());
-        let task = tokio::spawn(async move {
+        let task = ogel_service::task::spawn(async move {
             let result = match address {
                 Some(address) => fetch::fetch(&timeline, fetch, address, peer_term, range.clone()).await,
                 None => Err(wal_stream::FetchError::UnknownPeer(peer)),

@@ -46,6 +46,6 @@ impl Registry {
             ogel_service::durable_file::sync_parent(&path)?;
             std::fs::remove_dir_all(built)
         };
-        Ok(tokio::task::spawn_blocking(exchange).await.map_err(io::Error::other)??)
+        Ok(ogel_service::task::spawn_blocking(exchange).await.map_err(io::Error::other)??)
     }
 }

@@ -64,7 +64,7 @@ impl Rejoin {
             *progress = Progress { running: true, ..Progress::default() };
         }
         let rejoin = self.clone();
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             let ended = tokio::select! {
                 ended = AssertUnwindSafe(rejoin.run()).catch_unwind() => ended,
                 () = rejoin.shutdown.wait() => Ok(()),

@@ -111,5 +111,5 @@ fn write(mut writer: SegmentWriter, size: u64, begin: Lsn, wal: &Bytes) -> Resul
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PullError> + Send + 'static,
 ) -> Result<T, PullError> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    ogel_service::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }

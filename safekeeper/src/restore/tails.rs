@@ -80,7 +80,7 @@ async fn stopped_at(registry: &Registry, key: TimelineKey) -> Option<Lsn> {
 /// Of a timeline whose WAL is all in the object store. It is not opened for this.
 async fn end_at_rest(registry: &Registry, key: TimelineKey) -> Option<Lsn> {
     let path = registry.path(key);
-    let state = tokio::task::spawn_blocking(move || control_file::read(&path)).await.ok()?.ok()?;
+    let state = ogel_service::task::spawn_blocking(move || control_file::read(&path)).await.ok()?.ok()?;
     Some(state.archived_tail?.end)
 }
 

@@ -239,7 +239,7 @@ impl Disk {
         }
         let folder = self.folder.clone();
         let filling = if self.current.is_stream(end, size) { Filling::Reserved } else { Filling::Zeros };
-        tokio::task::spawn_blocking(move || match folder.make(number + 1, &[], filling) {
+        ogel_service::task::spawn_blocking(move || match folder.make(number + 1, &[], filling) {
             Ok(()) => {}
             Err(error @ SegmentError::NoSpace { .. }) => {
                 tracing::warn!(%error, "could not preallocate the next WAL segment; commits will block when the current one is full")
@@ -257,9 +257,9 @@ impl Disk {
             return;
         }
         let folder = self.folder.clone();
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             tokio::time::sleep(UNPACK_AFTER).await;
-            tokio::task::spawn_blocking(move || match folder.unpack(number) {
+            ogel_service::task::spawn_blocking(move || match folder.unpack(number) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData || open_files::are_used_up(&error) => {
                     tracing::warn!(%error, "could not decompress the initial part of a WAL segment; if it is corrupt, the next start \
                          repairs it from a peer")
@@ -368,10 +368,10 @@ impl Disk {
             return Ok(());
         }
         let (file, planned) = (self.acked.handle()?, self.acked_sync_planned.clone());
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             tokio::time::sleep(acked_file::SYNC_INTERVAL).await;
             planned.store(false, Ordering::SeqCst);
-            tokio::task::spawn_blocking(move || file.sync_data().unwrap_or_else(|error| crash(&error)));
+            ogel_service::task::spawn_blocking(move || file.sync_data().unwrap_or_else(|error| crash(&error)));
         });
         Ok(())
     }

@@ -483,7 +483,7 @@ impl Timeline {
         let horizon = self.lock().acceptor.removal_horizon().segment_number(self.folder.segment_size_bytes());
         let folder = self.folder.clone();
         let remove = move || folder.remove_below(number.min(horizon));
-        tokio::task::spawn_blocking(remove).await.map_err(io::Error::other)?
+        ogel_service::task::spawn_blocking(remove).await.map_err(io::Error::other)?
     }
 
     /// First byte that it ever had; see [`Timeline::floor`] for what has gone since.

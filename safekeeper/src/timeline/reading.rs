@@ -29,7 +29,7 @@ impl Timeline {
             Some(bytes) => Ok(bytes),
             None => {
                 let folder = self.folder.clone();
-                let read = tokio::task::spawn_blocking(move || read_file(&folder, from, to)).await;
+                let read = ogel_service::task::spawn_blocking(move || read_file(&folder, from, to)).await;
                 match read.map_err(io::Error::other)? {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => self.read_archived(from, to).await,
                     read => read,

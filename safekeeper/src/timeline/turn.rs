@@ -39,7 +39,7 @@ impl Timeline {
     pub(super) fn start_turn(self: &Arc<Self>, inner: &mut Inner) {
         if let Some(disk) = inner.begin_turn() {
             let timeline = self.clone();
-            tokio::task::spawn_blocking(move || timeline.turn(disk));
+            ogel_service::task::spawn_blocking(move || timeline.turn(disk));
         }
     }
 
@@ -197,7 +197,7 @@ impl Timeline {
         inner.answering.extend(outboxes);
         self.room.notify_waiters();
         let timeline = self.clone();
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             tokio::time::sleep(SPACE_RETRY).await;
             let mut inner = timeline.lock();
             let present = inner.acceptor.token();

@@ -122,7 +122,7 @@ impl Node {
         let safekeeper = Safekeeper::start(&config, ports.pg, ports.http, shutdown.clone()).await;
         let safekeeper = safekeeper.map_err(|error| format!("{error:#}"))?;
         let member = safekeeper.member();
-        let task = tokio::spawn(safekeeper.run_to_end());
+        let task = ogel_service::task::spawn(safekeeper.run_to_end());
         Ok(Self { member, pg, http, shutdown, task })
     }
 

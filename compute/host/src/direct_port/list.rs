@@ -127,7 +127,7 @@ impl Host {
             return;
         }
         let (host, mut is_reported) = (self.clone(), false);
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             while let Some(port) = entry.direct.as_ref().filter(|port| !port.is_closed()) {
                 let lock = host.lock(&entry.id).await;
                 let runs = port.does() == Does::Run && !port.is_paused();

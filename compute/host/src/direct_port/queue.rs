@@ -177,7 +177,7 @@ impl Host {
             })?));
         }
         entry.node.serve_clients_of(state.socket.clone());
-        state.watcher.get_or_insert_with(|| tokio::spawn(watch(self.clone(), entry.clone())));
+        state.watcher.get_or_insert_with(|| ogel_service::task::spawn(watch(self.clone(), entry.clone())));
         Ok(())
     }
 
@@ -247,7 +247,7 @@ fn has_ended(name: &str, State { last_exit, last_words, .. }: &State) -> String 
 
 /// Tells a client why it is not served, or brings it to the compute after all.
 fn answer(client: StdStream, why: Option<String>, port: u16) {
-    tokio::spawn(async move {
+    ogel_service::task::spawn(async move {
         let client = client.set_nonblocking(true).and_then(|()| TcpStream::from_std(client));
         let _it_may_have_gone = match (client, why) {
             (Ok(client), Some(why)) => timeout(REFUSAL_TIMEOUT, refuse(client, &why)).await.map(drop).ok(),

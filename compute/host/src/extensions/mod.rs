@@ -47,8 +47,9 @@ async fn read(body: Body) -> Result<Bytes, ApiError> {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> anyhow::Result<T> + Send + 'static) -> Result<T, ApiError> {
-    let done =
-        tokio::task::spawn_blocking(work).await.map_err(|error| ApiError::internal(error, "see the host's log"))?;
+    let done = ogel_service::task::spawn_blocking(work)
+        .await
+        .map_err(|error| ApiError::internal(error, "see the host's log"))?;
     done.map_err(|error| ApiError::conflict(format!("{error:#}"), ""))
 }
 

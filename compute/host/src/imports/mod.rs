@@ -28,8 +28,9 @@ use ogel_service::{
         described::{Routes, put},
     },
     privacy::{self, Others},
+    task::spawn_blocking,
 };
-use tokio::{sync::Mutex, task::spawn_blocking};
+use tokio::sync::Mutex;
 
 use super::{computes::Host, socket::Socket};
 use process::Process;

@@ -51,7 +51,7 @@ impl Process {
         let (line, can_resume) = (serde_json::to_string(job)? + "\n", job.order.source.is_some());
         let observed = Arc::new(Mutex::new(Observed { status, exited_at: None }));
         let ((stop, stopped), shared) = (oneshot::channel(), observed.clone());
-        let task = tokio::spawn(async move {
+        let task = ogel_service::task::spawn(async move {
             let mut last = None;
             tokio::select! {
                 _ = follow(&mut child, &line, &shared, &mut last) => {}

@@ -52,7 +52,7 @@ async fn read(
         return Err(ApiError::bad_request(format!("invalid compute ID {id:?}"), "use the ID of an endpoint"));
     }
     let files = files(&host, &id);
-    let read = tokio::task::spawn_blocking(move || {
+    let read = ogel_service::task::spawn_blocking(move || {
         let text = tail(&files, SEARCHED_BYTES)?;
         io::Result::Ok(parse::entries(&String::from_utf8_lossy(&text), filter.unwrap_or_default(), limit as usize))
     });
@@ -102,7 +102,7 @@ pub async fn prune(host: Arc<Host>) {
     loop {
         let host = host.clone();
         let delete = move || delete_expired(&host.config.data_dir.join("logs"), |id| host.find(id).is_some());
-        let _retried_later = tokio::task::spawn_blocking(delete).await;
+        let _retried_later = ogel_service::task::spawn_blocking(delete).await;
         tokio::time::sleep(PRUNE_INTERVAL).await;
     }
 }

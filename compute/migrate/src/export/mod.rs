@@ -106,7 +106,7 @@ async fn fill(config: &Config, source: &Arc<Source>, folder: &Folder) -> anyhow:
             .with_context(|| format!("could not write {name}"))?;
     }
     let flushed = folder.clone();
-    let needs = tokio::task::spawn_blocking(move || {
+    let needs = ogel_service::task::spawn_blocking(move || {
         let needs = needs::read(flushed.path(), pg_version);
         flushed.flush().map(|()| needs)
     });

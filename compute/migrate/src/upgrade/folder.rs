@@ -115,7 +115,7 @@ pub async fn end_processes(root: &Path) -> anyhow::Result<()> {
 pub async fn remove(root: &Path) -> anyhow::Result<()> {
     end_processes(root).await?;
     let root = root.to_owned();
-    match tokio::task::spawn_blocking(move || fs::remove_dir_all(root)).await? {
+    match ogel_service::task::spawn_blocking(move || fs::remove_dir_all(root)).await? {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).context("could not delete the upgrade's working directory")
         }

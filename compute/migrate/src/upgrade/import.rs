@@ -32,7 +32,7 @@ pub async fn send(
     let (mut reader, mut writer) = client.copy_both(&import.command()).await.map_err(not_imported)?;
     let (pieces, mut packed) = mpsc::channel::<Vec<u8>>(PIECES_UNDER_WAY);
     let (user, pgdata, description) = (folder.user, folder.work().join(NEW), serde_json::to_vec(description)?);
-    let packing = tokio::task::spawn_blocking(move || {
+    let packing = ogel_service::task::spawn_blocking(move || {
         let out = BufWriter::with_capacity(MAX_PIECE_BYTES, Pieces(pieces));
         user.with_its_rights(|| pack(&pgdata, &description, out))
     });

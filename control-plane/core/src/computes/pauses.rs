@@ -275,7 +275,7 @@ mod tests {
         core.runs.end("ep").await.expect("stopped");
 
         let waker = core.waker.clone();
-        let client = tokio::spawn(async move { waker.wake("ep").await });
+        let client = ogel_service::task::spawn(async move { waker.wake("ep").await });
         world.settle().await;
         let started = core.endpoints.reach(&project, "-", true).await;
         assert!(started.is_err_and(|problem| problem.message.contains("being upgraded")));

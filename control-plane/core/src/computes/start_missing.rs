@@ -60,7 +60,7 @@ impl BackgroundJob for StartMissing {
             down.retain(|id| !troubled.iter().any(|one| one.endpoint == *id && !is_due(&one.trouble, now)));
         }
         self.starting.lock().extend(down.iter().cloned());
-        tokio::spawn(self.clone().start_all(down));
+        ogel_service::task::spawn(self.clone().start_all(down));
         Ok(())
     }
 }

@@ -98,7 +98,7 @@ impl TemporaryComputes {
         registry.by_compute.insert(compute.to_owned(), entry);
         if is_limited {
             let (all, compute, mut removed) = (self.clone(), compute.to_owned(), removed.clone());
-            tokio::spawn(async move {
+            ogel_service::task::spawn(async move {
                 if timeout(MAX_LIMITED_AGE, removed.changed()).await.is_err() {
                     all.remove(&compute);
                 }

@@ -36,12 +36,12 @@ impl BackgroundJob for PageserverFailover {
     async fn round(&mut self, (): ()) -> Result<(), Problem> {
         for tenant in self.pageservers.amiss() {
             if self.repairing.lock().insert(tenant) {
-                tokio::spawn(self.clone().repair(tenant));
+                ogel_service::task::spawn(self.clone().repair(tenant));
             }
         }
         for tenant in self.pageservers.plan_moves() {
             if self.moving.lock().insert(tenant) {
-                tokio::spawn(self.clone().run_move(tenant));
+                ogel_service::task::spawn(self.clone().run_move(tenant));
             }
         }
         let mut failure = self.failure.lock();

@@ -68,7 +68,7 @@ impl Roles {
         let _guard = self.locks.take(&branch.project).await;
         let (copies, vault, id) = (self.copies_of(&branch.project, name).await?, self.vault.clone(), branch.id.clone());
         // Deriving a verifier is slow by design.
-        let copies = tokio::task::spawn_blocking(move || with_new_passwords(&vault, copies, &id))
+        let copies = ogel_service::task::spawn_blocking(move || with_new_passwords(&vault, copies, &id))
             .await
             .map_err(Problem::internal)?;
         let requested = copies.iter().find(|role| role.branch == branch.id);

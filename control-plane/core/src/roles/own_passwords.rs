@@ -52,7 +52,7 @@ impl Replacement {
             })
         };
         // Deriving a verifier is slow by design.
-        let roles = tokio::task::spawn_blocking(move || inherited.into_iter().filter_map(replace).collect());
+        let roles = ogel_service::task::spawn_blocking(move || inherited.into_iter().filter_map(replace).collect());
         Ok(Self(Some(roles.await.map_err(Problem::internal)?)))
     }
 

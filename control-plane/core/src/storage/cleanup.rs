@@ -173,7 +173,7 @@ mod tests {
         });
         let port = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = port.local_addr().expect("bound").to_string();
-        tokio::spawn(serve(port, storage, Shutdown::new()));
+        ogel_service::task::spawn(serve(port, storage, Shutdown::new()));
         let folder = tempfile::tempdir().expect("folder");
         let folder = folder.path().to_str().expect("plain");
         let settings = ["control-plane", "--data-dir", folder, "--pageserver", &address, "--safekeepers", &address];
@@ -184,7 +184,7 @@ mod tests {
         let given_up = core.pending.begin(tenant, None).await.expect("noted").timeline;
         let made = core.pending.begin(tenant, None).await.expect("noted");
         let mut leftovers = TimelineCleanup::new(&core);
-        let tidying = tokio::spawn(async move { leftovers.round(()).await });
+        let tidying = ogel_service::task::spawn(async move { leftovers.round(()).await });
         let removed = removals.recv().await.expect("the first one goes");
         assert!(removed.ends_with(&given_up.to_string()), "{removed}");
 

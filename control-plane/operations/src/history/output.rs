@@ -26,7 +26,7 @@ impl Output {
         let (sender, lines) = mpsc::channel(BUFFERED_CHUNKS);
         let output = Output(sender);
         let work = Box::pin(CALLER.scope(caller::key(), work(output.clone())));
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             let keepalive = async {
                 while output.0.send(Bytes::from_static(b"\n")).await.is_ok() {
                     sleep(KEEPALIVE).await;

@@ -70,7 +70,8 @@ impl Request {
     async fn session(&self, branch: &Branch, at: Option<String>) -> Result<Session, Problem> {
         let (point_in_time, of) = (self.parts.point_in_time.clone(), branch.clone());
         // The start runs to its end even if the request is cancelled, and the compute is then removed.
-        let started = tokio::spawn(CALLER.scope(caller::key(), async move { point_in_time.look_at(&of, at).await }));
+        let started =
+            ogel_service::task::spawn(CALLER.scope(caller::key(), async move { point_in_time.look_at(&of, at).await }));
         let look = started.await.map_err(Problem::internal)??;
         self.parts.hosts.prepare_comparison(&look.compute, &self.database).await?;
         let role = match &self.role {

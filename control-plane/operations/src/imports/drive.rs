@@ -46,7 +46,7 @@ impl Imports {
         let driver = drivers.entry(stored.id).or_insert_with(|| {
             let job = Job { shown: stored.shown.clone(), plan, active_at: Instant::now(), needs_wake: true };
             let driver = Arc::new(Driver { job: job.into(), shown: Mutex::new(stored.shown), changed: Notify::new() });
-            tokio::spawn(self.clone().run(driver.clone()));
+            ogel_service::task::spawn(self.clone().run(driver.clone()));
             driver
         });
         Some(driver.clone())

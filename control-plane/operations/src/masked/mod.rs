@@ -164,7 +164,7 @@ impl MaskedProjects {
         });
         let (stored, refresher) = (begun.await?, self.refresher.clone());
         // The task has no key, because one for the target alone may request it.
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             refresher.run(stored, &wanted, &progress).await;
             drop(registration);
         });

@@ -93,7 +93,7 @@ impl RestoreTests {
             *running = Some(drill.clone());
         }
         let (this, begun) = (self.clone(), drill.clone());
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             let (at, read) = match oldest {
                 Some(oldest) => this.read_oldest(&project, &branch, oldest).await,
                 None => (begun.at, this.read_past(&branch, moment.map(|at| format!("{at:.6}"))).await),

@@ -78,7 +78,7 @@ impl Minutes {
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, Problem> {
         let connection = self.0.clone();
-        let done = tokio::task::spawn_blocking(move || work(&mut connection.lock())).await;
+        let done = ogel_service::task::spawn_blocking(move || work(&mut connection.lock())).await;
         done.map_err(Problem::internal)?.map_err(Problem::internal)
     }
 

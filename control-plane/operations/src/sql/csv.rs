@@ -13,11 +13,9 @@ use control_plane_catalog::{
     problem::Problem,
 };
 use ogel_csv::{CsvEvent, CsvLoaded, CsvReport, Load, Plan, Scan, Settings, TableColumn, sql};
+use ogel_service::task::spawn_blocking;
 use serde::Deserialize;
-use tokio::{
-    sync::{OwnedMutexGuard, Semaphore, mpsc},
-    task::spawn_blocking,
-};
+use tokio::sync::{OwnedMutexGuard, Semaphore, mpsc};
 
 use super::{
     Run, Session, Sessions,
@@ -81,7 +79,7 @@ impl Sessions {
         }
         let (events, lines) = mpsc::channel(4);
         let job = Job { sessions: self.clone(), session, events };
-        tokio::spawn(CALLER.scope(caller::key(), async move {
+        ogel_service::task::spawn(CALLER.scope(caller::key(), async move {
             let last = job.run(import, upload).await.unwrap_or_else(|error| CsvEvent::Failed(format!("{error:#}")));
             let _client_may_be_gone = job.events.send(line(&last)).await;
         }));

@@ -166,7 +166,7 @@ impl Session {
             past.look.end();
         }
         let session = self.clone();
-        tokio::spawn(async move { session.line.lock().await.end("the session was closed") });
+        ogel_service::task::spawn(async move { session.line.lock().await.end("the session was closed") });
     }
 
     /// Cancels what runs. Tells whether anything did.
@@ -226,7 +226,7 @@ impl Session {
             sessions.activity.note_use([Use { endpoint, application, statements: 1 }]);
         }
         let (out, lines) = mpsc::channel(CHUNKS);
-        tokio::spawn(async move {
+        ogel_service::task::spawn(async move {
             line.answer(&run, is_new, &stop, &out).await;
             running.end(line).await;
         });
@@ -239,7 +239,7 @@ impl Session {
             return;
         }
         let (session, sessions) = (self.clone(), sessions.clone());
-        let timer = tokio::spawn(async move {
+        let timer = ogel_service::task::spawn(async move {
             let is_open = session.line.lock().await.state != State::Idle;
             let idle = Duration::from_secs(sessions.config.console_idle_s.into());
             sleep(if is_open { TRANSACTION_TIMEOUT } else { idle }).await;
@@ -252,7 +252,7 @@ impl Session {
             let has_upload = session.upload.lock().await.is_some();
             sleep(FORGOTTEN_AFTER[usize::from(session.target.past.is_some() || has_upload)]).await;
             // Another task closes the session, because closing it ends this one.
-            tokio::spawn(async move {
+            ogel_service::task::spawn(async move {
                 if let Err(problem) = sessions.close(&session.id).await {
                     tracing::debug!(reason = problem.message, "could not close an SQL session");
                 }

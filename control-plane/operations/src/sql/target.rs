@@ -202,7 +202,7 @@ impl SqlTargets {
             None => {
                 let (waker, endpoint) = (self.waker.clone(), target.endpoint.clone());
                 // Whoever gives up waiting leaves nothing half awake.
-                let woken = tokio::spawn(async move { waker.wake(&endpoint).await }).await;
+                let woken = ogel_service::task::spawn(async move { waker.wake(&endpoint).await }).await;
                 woken.unwrap_or_else(|error| Err(Problem::internal(error)))?.address
             }
         };

@@ -109,7 +109,7 @@ impl Upgrades {
         let pending = self.pending.begin(plan.project.tenant, plan.tried_compute.as_deref()).await?;
         let run = Run::begin(&self.config, &self.store, plan.stored(pending.timeline), claim).await?;
         let (this, begun) = (self.clone(), run.stored.told.clone());
-        tokio::spawn(CALLER.scope(caller::key(), async move { this.carry_out(run, plan, pending).await }));
+        ogel_service::task::spawn(CALLER.scope(caller::key(), async move { this.carry_out(run, plan, pending).await }));
         Ok(begun)
     }
 

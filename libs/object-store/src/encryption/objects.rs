@@ -19,7 +19,7 @@ fn undecryptable(name: &str, cause: impl ToString) -> StoreError {
 
 /// Runs work that takes milliseconds for a WAL segment.
 async fn on_blocking_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())
+    ogel_service::task::spawn_blocking(work).await.map_err(|error| error.to_string())
 }
 
 impl ObjectStore {

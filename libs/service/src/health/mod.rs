@@ -107,8 +107,8 @@ impl Job {
     /// Starts a task that reports to this job, and that may end. See also [`crate::Shutdown::spawn_lasting`].
     pub fn spawn(self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         self.register();
-        let task = tokio::spawn(task);
-        tokio::spawn(async move {
+        let task = crate::task::spawn(task);
+        crate::task::spawn(async move {
             if let Err(error) = task.await
                 && error.is_panic()
             {

@@ -184,7 +184,7 @@ mod tests {
                 }
             }),
         );
-        let server = tokio::spawn(serve(listener, router, shutdown.clone()));
+        let server = crate::task::spawn(serve(listener, router, shutdown.clone()));
         let _silent = connect(address, "").await;
         let _slow = connect(address, "GET /slow HTTP/1.1\r\nHo").await;
         let mut waiting = connect(address, "GET /slow HTTP/1.1\r\nHost: x\r\n\r\n").await;
@@ -206,7 +206,7 @@ mod tests {
         let (listener, shutdown) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Shutdown::new());
         let address = listener.local_addr().unwrap();
         let server =
-            tokio::spawn(serve(listener, Router::new().route("/", get(|| async { "here" })), shutdown.clone()));
+            crate::task::spawn(serve(listener, Router::new().route("/", get(|| async { "here" })), shutdown.clone()));
         let mut silent = Vec::new();
         for _ in 0..MAX_CONNECTIONS {
             silent.push(connect(address, "G").await);

@@ -12,7 +12,7 @@ use super::{ApiError, described::Routes};
 
 /// Runs `work` in its own task, which continues if the caller is dropped.
 pub async fn uninterrupted<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, ApiError> {
-    tokio::spawn(work).await.map_err(|error| ApiError::internal(error, "report this as a bug"))
+    crate::task::spawn(work).await.map_err(|error| ApiError::internal(error, "report this as a bug"))
 }
 
 impl Routes {
@@ -62,7 +62,7 @@ mod tests {
             let routes = if is_uninterrupted { routes.uninterrupted() } else { routes };
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
-            tokio::spawn(serve(listener, routes.into_router("test"), Shutdown::new()));
+            crate::task::spawn(serve(listener, routes.into_router("test"), Shutdown::new()));
 
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(b"PUT / HTTP/1.1\r\nhost: test\r\n\r\n").await.unwrap();

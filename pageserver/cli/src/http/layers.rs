@@ -74,7 +74,7 @@ async fn gc(
 async fn work<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> Result<Json<T>, ApiError> {
-    let done = tokio::task::spawn_blocking(work).await.map_err(anyhow::Error::from).and_then(|done| done);
+    let done = ogel_service::task::spawn_blocking(work).await.map_err(anyhow::Error::from).and_then(|done| done);
     let failed =
         |error| ApiError::internal(format!("{error:#}"), "see the pageserver's log and its disk, then try again");
     done.map(Json).map_err(failed)

@@ -148,7 +148,7 @@ fn position(timeline: &Timeline, asked: Option<Lsn>) -> Result<Lsn, ApiError> {
 
 /// Reads where waiting for the disk hinders nobody.
 async fn read<T: Send + 'static>(read: impl FnOnce() -> Result<T, ReadError> + Send + 'static) -> Result<T, ApiError> {
-    let done = tokio::task::spawn_blocking(read).await;
+    let done = ogel_service::task::spawn_blocking(read).await;
     match done.map_err(|error| ApiError::internal(format!("the read failed: {error}"), "report this as a bug"))? {
         Ok(value) => Ok(value),
         Err(error @ ReadError::AncestorBehind { .. }) => Err(ApiError::unavailable(error, "try again in a moment")),

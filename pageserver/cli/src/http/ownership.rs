@@ -104,7 +104,7 @@ async fn let_go(State(pageserver): Server, Path(tenant): Path<String>) -> Result
 
 async fn cache(State(pageserver): Server, Path(tenant): Path<String>) -> Result<Json<Cache>, ApiError> {
     let tenant = tenant_id(&tenant)?;
-    let listed = tokio::task::spawn_blocking(move || pageserver.cache_of(tenant)).await;
+    let listed = ogel_service::task::spawn_blocking(move || pageserver.cache_of(tenant)).await;
     listed.map(Json).map_err(|error| ApiError::internal(error, "report this as a bug"))
 }
 

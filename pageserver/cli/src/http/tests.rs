@@ -33,7 +33,7 @@ impl Api {
         readiness.set_ready();
         let usual = http::base_routes(readiness, Arc::new(registry));
         let routes = super::routes(usual, pageserver.clone());
-        tokio::spawn(http::serve(listener, routes, shutdown));
+        ogel_service::task::spawn(http::serve(listener, routes, shutdown));
         Api { base, client: ogel_service::http_client::internal().build().unwrap(), pageserver }
     }
 

@@ -166,7 +166,7 @@ async fn control_file(
     Path((tenant, timeline)): Path<(String, String)>,
 ) -> Result<Raw, ApiError> {
     let timeline = find(&pageserver, &tenant, &timeline).await?;
-    let read = tokio::task::spawn_blocking(move || timeline.original_control_file());
+    let read = ogel_service::task::spawn_blocking(move || timeline.original_control_file());
     let read = read.await.map_err(std::io::Error::other).and_then(|result| result);
     read.map(Raw).map_err(|error| ApiError::internal(format!("could not read the file: {error}"), "check the disk"))
 }

@@ -430,7 +430,7 @@ async fn download(source: Arc<Source>) {
     let downloaded = remote.reader.store.download(&remote.key, source.size_bytes, &partial).await;
     let (arrived, file_source) = (partial.clone(), source.clone());
     let opened = match downloaded {
-        Ok(()) => tokio::task::spawn_blocking(move || {
+        Ok(()) => ogel_service::task::spawn_blocking(move || {
             let mut local = file_source.local.write();
             if file_source.discarded.load(Ordering::Relaxed) {
                 return Err(io::Error::other("the layer file is no longer needed"));

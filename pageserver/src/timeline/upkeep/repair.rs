@@ -54,7 +54,7 @@ impl Timeline {
             Err(StoreError::Undecryptable { .. }) => return Ok(None),
             content => content?,
         };
-        let examined = tokio::task::spawn_blocking(move || examine(&content, |_| {})).await?;
+        let examined = ogel_service::task::spawn_blocking(move || examine(&content, |_| {})).await?;
         let is_intact = examined.is_ok_and(|found| found.problems.is_empty() && found.header == *layer.file.header());
         Ok((is_intact && stored.len() as u64 == layer.desc.size_bytes).then_some(stored))
     }

@@ -60,7 +60,7 @@ impl Timeline {
         }
         let (this, manifest) = (self.in_use(), self.manifest());
         let stored = self.store.drained();
-        let needs = tokio::task::spawn_blocking(move || this.wal_needs(&manifest)).await??;
+        let needs = ogel_service::task::spawn_blocking(move || this.wal_needs(&manifest)).await??;
         if trimmed_for.as_ref() == Some(&needs) {
             return Ok(WalTrimReport::default());
         }
