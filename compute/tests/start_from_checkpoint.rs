@@ -22,7 +22,7 @@ use wal_decoder::control_file::ControlFile;
 /// Length of a shutdown checkpoint record.
 const CHECKPOINT_RECORD_BYTES: u64 = 120;
 
-fn run_as(owner: RunUser, program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+pub fn run_as(owner: RunUser, program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
     use std::os::unix::process::CommandExt;
     let mut command = Command::new(program);
     command.args(arguments).current_dir("/");

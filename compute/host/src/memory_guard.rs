@@ -1,7 +1,10 @@
 //! Keeps all computes together within the memory limit of the host's container. The kernel would kill a process of any
 //! project, and on Kubernetes the whole container.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use compute::limits::{
     memory::Processes,
@@ -60,8 +63,10 @@ async fn cancel_statements(host: &Host, limit: u64, reserve: u64) {
         };
         let mut sessions = Sessions::new(&socket.path().with_file_name("../pgdata"), socket.user);
         loop {
-            let refusal = Refusal::host_memory(limit);
-            let ended = timeout(CANCEL_TIMEOUT, sessions.end_statement(&socket.path(), &[*process], &refusal)).await;
+            // `next_victim` has just measured it.
+            let (refusal, measured) = (Refusal::host_memory(limit), SystemTime::now());
+            let ended =
+                timeout(CANCEL_TIMEOUT, sessions.end_statement(&socket.path(), &[*process], measured, &refusal)).await;
             if !matches!(ended, Ok(Ok(()))) {
                 tracing::warn!(compute = id, process, "could not cancel a statement while the host is low on memory");
             }

@@ -2,7 +2,7 @@
 
 use std::{
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use ogel_pgwire::WireError;
@@ -36,11 +36,13 @@ impl Sessions {
         }
     }
 
-    /// Ends the statement of the first of `processes` that works for a client.
+    /// Ends the statement of the first of `processes` that works for a client. A statement that began after the time
+    /// `measured` is spared: it is not the one that exceeded the limit, and may belong to another client of the pool.
     pub async fn end_statement(
         &mut self,
         socket: &Path,
         processes: &[i32],
+        measured: SystemTime,
         refusal: &Refusal,
     ) -> Result<(), WireError> {
         let Some(mut client) = session::connect(socket).await? else { return Ok(()) };
@@ -60,12 +62,23 @@ impl Sessions {
         if let Err(error) = refusal.leave_for(process, &self.pgdata, self.run_user) {
             tracing::warn!(%error, "could not record why a statement is being canceled; the client will not see the reason");
         }
-        tracing::warn!(
-            process,
-            how,
-            reason = refusal.detail,
-            "terminating a statement because the compute exceeds its resource limit"
+        // A session that keeps its memory or files from one statement to the next cannot escape by being busy.
+        let began = if since.elapsed() > 2 * PATIENCE { "backend_start" } else { "query_start" };
+        let measured = measured.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let signal = format!(
+            "SELECT {how}(pid) FROM pg_stat_activity
+             WHERE pid = {process} AND coalesce({began}, backend_start) <= to_timestamp({measured})"
         );
-        client.simple_query(&format!("SELECT {how}({process})")).await.map(drop)
+        if client.simple_query(&signal).await?.rows.is_empty() {
+            Refusal::take_back_from(process, &self.pgdata);
+        } else {
+            tracing::warn!(
+                process,
+                how,
+                reason = refusal.detail,
+                "terminating a statement because the compute exceeds its resource limit"
+            );
+        }
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use nix::sys::statvfs::statvfs;
@@ -88,7 +88,7 @@ impl<'a> Watch<'a> {
             self.disk_room_bytes = self.disk_room_bytes.saturating_sub(self.pace.taken_since(free));
             return;
         }
-        let (pgdata, user) = (self.pgdata.to_owned(), self.run_user);
+        let (pgdata, user, measured_at) = (self.pgdata.to_owned(), self.run_user, SystemTime::now());
         let measured = ogel_service::task::spawn_blocking(move || user.with_its_rights(|| Files::of(&pgdata)));
         let Ok(files) = measured.await else { return };
         self.pace.measured(Instant::now(), began.elapsed(), free);
@@ -108,7 +108,7 @@ impl<'a> Watch<'a> {
         }
         match files.largest_temporary().filter(|(_, bytes)| *bytes > WORTH_ENDING_BYTES) {
             Some((process, _)) if next == Use::Beyond => {
-                end_statement(&mut self.sorters, self.board, &[process], &refusal).await;
+                end_statement(&mut self.sorters, self.board, &[process], measured_at, &refusal).await;
             }
             _ => self.sorters.calm(),
         }
@@ -144,10 +144,10 @@ impl<'a> Watch<'a> {
 
     /// Returns how many bytes are left.
     async fn look_at_memory(&mut self, allowed: u64) -> u64 {
-        let processes = Processes::of(self.postmaster);
+        let (measured_at, processes) = (SystemTime::now(), Processes::of(self.postmaster));
         if processes.are_beyond(allowed) {
             let refusal = Refusal::memory(processes.bytes(), allowed);
-            end_statement(&mut self.eaters, self.board, &processes.largest(self.run_user), &refusal).await;
+            end_statement(&mut self.eaters, self.board, &processes.largest(self.run_user), measured_at, &refusal).await;
         } else {
             self.eaters.calm();
         }
@@ -155,9 +155,15 @@ impl<'a> Watch<'a> {
     }
 }
 
-async fn end_statement(sessions: &mut Sessions, board: &Board, processes: &[i32], refusal: &Refusal) {
+async fn end_statement(
+    sessions: &mut Sessions,
+    board: &Board,
+    processes: &[i32],
+    measured: SystemTime,
+    refusal: &Refusal,
+) {
     let Some(socket) = board.shown().socket else { return };
-    match timeout(TIME_LIMIT, sessions.end_statement(&socket, processes, refusal)).await {
+    match timeout(TIME_LIMIT, sessions.end_statement(&socket, processes, measured, refusal)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
             tracing::warn!(%error, ?processes, "could not terminate a statement that exceeds the resource limit")
