@@ -1,12 +1,12 @@
 """Packs and unpacks the sample clusters in `test_runner/released/`, which released versions have written.
 
-To add the stopped cluster in DIRECTORY:
+To add the stopped cluster in DIRECTORY, with its backup repository if it has one:
 
-    PYTHONPATH=test_runner $(test_runner/venv path) -m harness.released_clusters DIRECTORY COMMIT
+    PYTHONPATH=test_runner $(test_runner/venv path) -m harness.released_clusters DIRECTORY COMMIT [REPOSITORY]
 
-Ciphertext does not compress, so an archive holds each encrypted layer with its AES keystream removed, and unpacking
-applies the keystream again. Headers, tags and checksums remain those of the release, and packing verifies that every
-file is restored exactly. An encrypted sample must use `OPERATOR_KEY`.
+Ciphertext does not compress, so an archive holds each encrypted layer and WAL tail with its AES keystream removed,
+and unpacking applies the keystream again. Headers, tags and checksums remain those of the release, and packing verifies
+that every file is restored exactly. An encrypted sample must use `OPERATOR_KEY`.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from harness.cluster import ROOT, Cluster
 
 SAMPLES = ROOT / "test_runner/released"
 OPERATOR_KEY = b"sample cluster, not a secret key"
+# Where a sample has its backup repository, within the directory of the cluster.
+REPOSITORY = "sample-backup"
 # A digest of the table that every sample has in its local branches.
 KEPT = "SELECT count(*), md5(string_agg(i || t, ',' ORDER BY i)), count(*) FILTER (WHERE j @> '{\"g\": 5}') FROM kept"
 
@@ -50,15 +52,17 @@ def xor_keystream(stored: bytes, data_key: bytes, name: str) -> bytes:
     return (int.from_bytes(stored, "little") ^ int.from_bytes(mask, "little")).to_bytes(len(stored), "little")
 
 
-def toggle_encryption(cluster: Path) -> None:
-    """Applies `xor_keystream` to every encrypted layer. A second call undoes the first."""
+def toggle_encryption(cluster: Path, commit: str) -> None:
+    """Applies `xor_keystream` to every encrypted layer and tail. A second call undoes the first."""
+    # The archive of e36cc6d6 holds its tails unchanged.
+    patterns = ["layers/*.layer"] if commit == "e36cc6d6" else ["layers/*.layer", "tails/*"]
     data_keys = {}
     for path in cluster.glob("remote/tenants/*/keys/*"):
         wrapped = base64.b64decode(json.loads(path.read_text())["wrapped"])
         unwrapped = xor_keystream(wrapped, OPERATOR_KEY, str(path.relative_to(cluster / "remote")))
         data_keys[path.name.split("-")[1]] = unwrapped[HEADER_BYTES : -TAG_BYTES - CHECKSUM_BYTES]
-    for store in (cluster / "remote", cluster / "pageserver"):
-        for path in store.glob("tenants/*/timelines/*/layers/*.layer"):
+    for store in (cluster / "remote", cluster / "pageserver", cluster / REPOSITORY):
+        for path in (path for pattern in patterns for path in store.glob(f"tenants/*/timelines/*/{pattern}")):
             if (stored := path.read_bytes()).startswith(MAGIC):
                 data_key = data_keys[stored[KEY_DIGEST].hex()]
                 path.write_bytes(xor_keystream(stored, data_key, str(path.relative_to(store))))
@@ -67,7 +71,7 @@ def toggle_encryption(cluster: Path) -> None:
 def unpack(commit: str, directory: Path) -> None:
     archive = SAMPLES / f"cluster-{commit}.tar.zst"
     subprocess.run(["tar", "-I", "zstd --long=27", "--strip-components=1", "-C", directory, "-xf", archive], check=True)
-    toggle_encryption(directory)
+    toggle_encryption(directory, commit)
 
 
 def start_sample(cluster: Cluster, commit: str) -> Cluster:
@@ -83,17 +87,21 @@ def start_sample(cluster: Cluster, commit: str) -> Cluster:
     return cluster
 
 
-def pack(directory: Path, commit: str) -> None:
+def pack(directory: str, commit: str, repository: str | None = None) -> None:
     with tempfile.TemporaryDirectory() as work, tempfile.TemporaryDirectory() as restored:
-        subprocess.run(["cp", "-a", f"{directory}/.", f"{work}/cluster"], check=True)
-        toggle_encryption(Path(work, "cluster"))
-        archive = SAMPLES / f"cluster-{commit}.tar.zst"
+        cluster, archive = Path(work, "cluster"), SAMPLES / f"cluster-{commit}.tar.zst"
+        subprocess.run(["cp", "-a", f"{directory}/.", cluster], check=True)
+        if repository:
+            subprocess.run(["cp", "-a", f"{repository}/.", cluster / REPOSITORY], check=True)
+        toggle_encryption(cluster, commit)
         subprocess.run(
             ["tar", "-I", "zstd -15 --long=27", "--sort=name", "-C", work, "-cf", archive, "cluster"], check=True
         )
         unpack(commit, Path(restored))
-        subprocess.run(["diff", "-r", "--no-dereference", directory, restored], check=True)
+        subprocess.run(["diff", "-r", "--no-dereference", "--exclude", REPOSITORY, directory, restored], check=True)
+        if repository:
+            subprocess.run(["diff", "-r", "--no-dereference", repository, Path(restored, REPOSITORY)], check=True)
 
 
 if __name__ == "__main__":
-    pack(Path(sys.argv[1]), sys.argv[2])
+    pack(*sys.argv[1:])

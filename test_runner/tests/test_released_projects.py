@@ -12,21 +12,21 @@ import psycopg
 import pytest
 
 from harness.cluster import ROOT, Cluster
-from harness.released_clusters import KEPT, OPERATOR_KEY, SAMPLES, start_sample
+from harness.released_clusters import KEPT, OPERATOR_KEY, REPOSITORY, SAMPLES, start_sample
 
 ORDERS = "SELECT count(*), sum(total)::text, md5(string_agg(id || note, ',' ORDER BY id)) FROM orders"
 MAJOR = "SELECT current_setting('server_version_num')::int / 10000"
 
 
-def shop(cluster: Cluster, branch: str, *queries: str) -> list[tuple[Any, ...]]:
-    """The rows of the queries on a branch of the project `shop`."""
-    with psycopg.connect(cluster.ogel("url", "-p", "shop", branch)["connection_string"]) as connection:
+def shop(cluster: Cluster, branch: str, *queries: str, project: str = "shop") -> list[tuple[Any, ...]]:
+    """The rows of the queries on a branch of a project."""
+    with psycopg.connect(cluster.ogel("url", "-p", project, branch)["connection_string"]) as connection:
         return [row for query in queries for row in connection.execute(query)]
 
 
-def check_snapshot_and_key(cluster: Cluster) -> None:
+def check_snapshot_and_key(cluster: Cluster, key: str = "reports") -> None:
     assert '"name": "before"' in json.dumps(cluster.ogel("snapshot", "list", "-p", "shop"))
-    assert '"name": "reports"' in json.dumps(cluster.ogel("key", "list"))
+    assert f'"name": "{key}"' in json.dumps(cluster.ogel("key", "list"))
 
 
 def check_55b4b53(cluster: Cluster) -> None:
@@ -69,9 +69,32 @@ def check_e36cc6d6(cluster: Cluster) -> None:
     check_snapshot_and_key(cluster)
 
 
-CHECKS = {"55b4b53": check_55b4b53, "7b067bba": check_7b067bba, "e36cc6d6": check_e36cc6d6}
-ENCRYPTED = {"e36cc6d6"}
-SLOW = {"7b067bba", "e36cc6d6"}
+def check_ae18d556(cluster: Cluster) -> None:
+    """Encrypted, with an added extension, saved unlogged rows, a masked project, an audit log and a backup."""
+    orders = (4000, "10002500.00", "a6e39d8cb9fc194e843daf8c6eef1f85")
+    assert cluster.sql(KEPT)[0][:2] == (1334, "e3557ce407431cce51dd5642a160a44e")
+    assert cluster.sql("SELECT greeting()") == [("hello",)]
+    assert cluster.sql("SELECT count(*) FROM kept", branch="dev") == [(1434,)]
+    roles = "SELECT rolname FROM pg_roles WHERE rolname IN ('migrator', 'leaver')"
+    assert shop(cluster, "main", ORDERS, "SELECT count(*) FROM scratch", roles) == [orders, (700,), ("migrator",)]
+    masked = "SELECT count(*), md5(string_agg(email || born, ',' ORDER BY id)) FROM customers"
+    assert shop(cluster, "pr-1", masked, project="shop-dev") == [(500, "0ba7218fa95d2f15706d03ed6e05679d")]
+    shop(cluster, "main", "INSERT INTO customers VALUES (501, 'c501@example.org', '1990-01-01') RETURNING id")
+    cluster.ogel("mask", "refresh", "shop-dev")
+    originals = "SELECT count(*), count(*) FILTER (WHERE email = 'c' || id || '@example.org') FROM customers"
+    assert shop(cluster, "main", originals, project="shop-dev") == [(501, 0)]
+    check_snapshot_and_key(cluster, "agent")
+    assert "leaver" in json.dumps(cluster.ogel("audit"))
+    restored, key = Cluster(), str(cluster.dir / "passwords.key")
+    try:
+        restored.ogel("restore", f"file://{cluster.dir / REPOSITORY}", "--passwords-key", key, "--port", "0")
+        assert shop(restored, "main", ORDERS) == [orders]
+    finally:
+        restored.remove()
+
+
+CHECKS = {"55b4b53": check_55b4b53, "7b067bba": check_7b067bba, "e36cc6d6": check_e36cc6d6, "ae18d556": check_ae18d556}
+ENCRYPTED = {"e36cc6d6", "ae18d556"}
 
 
 def test_every_release_has_a_sample_and_a_check() -> None:
@@ -80,9 +103,7 @@ def test_every_release_has_a_sample_and_a_check() -> None:
     assert set(re.findall(r"^## \S+ \((\w+)\)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)) <= checked
 
 
-@pytest.mark.parametrize(
-    "commit", [pytest.param(one, marks=[pytest.mark.slow] if one in SLOW else []) for one in CHECKS]
-)
+@pytest.mark.parametrize("commit", CHECKS)
 def test_a_released_cluster_opens_whole(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, commit: str
 ) -> None:
