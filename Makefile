@@ -6,8 +6,18 @@ LIMITED_CARGO = pgxn/limit-memory $(CARGO)
 TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
-CHECKED_GOALS = $(filter test% chaos mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS))
-OGEL_PROFILE ?= $(if $(filter-out test-package test-kubernetes test-compose test-railway test-upgrade,$(CHECKED_GOALS)),checked,release)
+SHIPPED_GOALS = $(filter up package bench% $(addprefix test-,apps compose extensions kubernetes package railway upgrade),$(MAKECMDGOALS))
+CHECKED_GOALS = $(filter-out $(SHIPPED_GOALS),$(filter test% chaos mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS)))
+
+# One run of make has one profile, so goals that need both run one after the other. Otherwise the rest of this file applies.
+ifneq ($(and $(SHIPPED_GOALS),$(CHECKED_GOALS)),)
+.PHONY: $(MAKECMDGOALS)
+.NOTPARALLEL:
+$(MAKECMDGOALS):
+	@$(MAKE) --no-print-directory $@
+else
+
+OGEL_PROFILE ?= $(if $(CHECKED_GOALS),checked,release)
 export OGEL_PROFILE
 RELEASE := $(TARGET)/$(OGEL_PROFILE)
 OGEL := $(RELEASE)/ogel
@@ -19,9 +29,14 @@ export PG_MAJORS := $(PG_MAJORS)
 PG_MAJOR := $(or $(OGEL_PG_MAJOR),$(firstword $(PG_MAJORS)))
 EACH_MAJOR = set -e; for major in $(sort $(PG_MAJOR) $(PG_MAJORS)); do export OGEL_PG_MAJOR=$$major;
 export OGEL_PG_MAJOR := $(PG_MAJOR)
+# Few tests run the other major versions, so those are compiled with less optimization.
+export OGEL_PG_TEST_ONLY := $(if $(filter checked,$(OGEL_PROFILE)),$(filter-out $(PG_MAJOR),$(PG_MAJORS)))
 PYTHON = $(shell test_runner/venv path)
 MODULE = PYTHONPATH=test_runner $(PYTHON) -m
 TWIN = $(MODULE) twin $(if $(FILE_CACHE)$(KEPT_CACHES),--file-cache $(or $(FILE_CACHE),64MB))
+# See `build-rust` for `--examples`.
+BUILD_CRATE = $(CARGO) build --profile $(OGEL_PROFILE) --bins $(if $(filter checked,$(OGEL_PROFILE)),--examples) -p
+RECORD_COSTS = --config 'target."cfg(unix)".runner = ["python3", "-P", "$(CURDIR)/test_runner/harness/costs.py"]'
 PYTEST_ARGS ?=
 SEED ?=
 N ?= 2000
@@ -64,7 +79,7 @@ build: prepare ## Build PostgreSQL, the extension and the services
 test: prepare ## Run the lints and tests that CI runs
 	@$(EACH_MAJOR) pgxn/pg estimate $$([ $$major = $(PG_MAJOR) ] && echo all || echo patched); done
 	@$(call say-how-long,20)
-	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) postgres-all-and-ext lint build-tests venvs console-check
+	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) postgres-all-and-ext lint lint-kubernetes build-tests venvs console-check
 	@test_runner/deny --if-built
 	@$(MAKE) --no-print-directory OGEL_PROFILE=$(OGEL_PROFILE) test-rust test-cluster
 
@@ -73,6 +88,10 @@ test-one: postgres-all ext build-rust ## Run one cluster test or file (TEST=test
 ifneq ($(filter test-one,$(MAKECMDGOALS)),)
 $(if $(TEST),,$(error no test specified; use TEST=test_runner/tests/FILE.py::NAME))
 endif
+
+qualify: ## Run the suites that CI omits on the last commit, and record their results (BUDGET=minutes, REQUIRED=1, ONLY="twin,fuzz", COMMIT=, LIST=1, BUILD=1, JSON=1)
+	@PYTHONPATH=test_runner exec python3 -m qualify $(if $(BUDGET),--budget '$(BUDGET)') $(if $(REQUIRED),--required) $(if $(ONLY),--only '$(ONLY)') \
+		$(if $(COMMIT),--commit '$(COMMIT)') $(if $(LIST),--list) $(if $(BUILD),--build) $(if $(JSON),--json)
 
 verify: lint lint-kubernetes console-check ## Check formatting, lints, licenses and security advisories
 	test_runner/deny
@@ -85,8 +104,8 @@ fix: $(CONSOLE_PACKAGES) ## Format the code, and apply automatic lint fixes
 ##@ Packages, console and manual
 
 package: ## Build a tarball and a Debian package in target/package
-	@OGEL_PG_PROFILE=1 $(MAKE) --no-print-directory build
-	@OGEL_PG_PROFILE=1 package/build
+	@OGEL_PG_PROFILE=1 $(MAKE) --no-print-directory OGEL_PROFILE=release build
+	@OGEL_PG_PROFILE=1 OGEL_PROFILE=release package/build
 
 postgres-newer: ## Fail if a newer minor release of PostgreSQL is available
 	@status=0; for major in $(PG_MAJORS); do OGEL_PG_MAJOR=$$major pgxn/pg newer || status=$$?; done; exit $$status
@@ -114,7 +133,7 @@ docs-reference: postgres ext build-rust ## Regenerate the manual's references fo
 # PostgreSQL is there, so a test that goes without it has failed. Cargo's last lines name only the crate of a failed test: so the test is named again.
 # `--tests` omits rustdoc, which would analyze every crate again and find no examples.
 test-rust: postgres-all ## The Rust tests
-	set -o pipefail; OGEL_TEST_REQUIRE_POSTGRES=1 $(LIMITED_CARGO) test --profile $(OGEL_PROFILE) --workspace --tests --no-fail-fast 2>&1 | tee $(RELEASE)/test-rust.log \
+	set -o pipefail; OGEL_TEST_REQUIRE_POSTGRES=1 $(LIMITED_CARGO) test --profile $(OGEL_PROFILE) --workspace --tests --no-fail-fast $(RECORD_COSTS) 2>&1 | tee $(RELEASE)/test-rust.log \
 		|| { grep -a -A3 '^thread .* panicked at' $(RELEASE)/test-rust.log; grep -a '^test .* FAILED$$' $(RELEASE)/test-rust.log; exit 1; }
 
 # They wait more than they compute: several run side by side.
@@ -126,8 +145,8 @@ test-slow: postgres-all ext build-rust ## The tests that are marked slow, which 
 	$(PYTHON) -m pytest test_runner -m "slow and not heavy" -n $(or $(WORKERS),4) --dist worksteal $(PYTEST_ARGS)
 
 # The heavy tests in these files have their own targets.
-OWN_TARGETS = apps compose debian_extensions export extension_suites listening kubernetes machines major_upgrade many_listeners older_program own_writes \
-	package publishing railway_deploy random_import random_masking random_undo restore upgrade upgrade_operation
+OWN_TARGETS = apps compose cron debian_extensions export extension_suites listening kubernetes machines major_upgrade many_listeners older_program own_writes \
+	package publishing railway_deploy random_import random_masking random_undo restore row_history_faults row_history_random upgrade upgrade_operation
 test-heavy: postgres-all ext build-rust ## The long cluster tests that no other target runs
 	$(PYTHON) -m pytest test_runner -m "heavy and not chaos" $(OWN_TARGETS:%=--ignore=test_runner/tests/test_%.py) $(PYTEST_ARGS)
 
@@ -140,9 +159,12 @@ test-upgrade: postgres ext build-rust ## Rolling upgrades from 0.3 and 0.1 under
 test-major-upgrade: postgres-all ext build-rust ## Upgrades from PostgreSQL 17 to 18, with a crash at each step
 	OGEL_PG_MAJOR=17 $(PYTHON) -m pytest test_runner/tests/test_major_upgrade.py test_runner/tests/test_upgrade_operation.py -m heavy -s $(PYTEST_ARGS)
 
-# Part of `verify`. The controller is a separate workspace.
+# Part of `test` and `verify`. The controller is a separate workspace.
 lint-kubernetes:
-	cd kubernetes/controller && $(CARGO) fmt --check && $(CARGO) clippy --locked --target-dir ../../target/kubernetes -- -D warnings
+	cd kubernetes/controller && $(CARGO) fmt --check && $(CARGO) clippy --locked --target-dir $(abspath $(TARGET))/kubernetes -- -D warnings
+
+test-chart: ## Render the Helm chart with typical and with invalid values; needs Helm
+	OGEL_TEST_REQUIRE_HELM=1 $(PYTHON) -m pytest test_runner/tests/test_chart.py $(PYTEST_ARGS)
 
 test-kubernetes: build ## The Helm chart on three nodes, under load; needs root, Docker, micromamba and cgroup v1
 	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_kubernetes.py -m heavy -s -vv $(PYTEST_ARGS)
@@ -171,7 +193,7 @@ test-row-history: postgres-all ext build-rust ## Random diffs, undos and merges,
 test-random-undo: postgres ext build-rust ## Undos and merges with random schemas, migrations and writers, compared with stock PostgreSQL (N=200, SEED=)
 	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_undo.py -m heavy -s $(PYTEST_ARGS)
 
-test-random-masking: postgres ext build-rust ## Refreshes of masked projects after random writes, migrations, resets and kills, compared with full copies (N=200, SEED=, ROUNDS=2)
+test-random-masking: postgres ext build-rust ## Refreshes of masked projects after random writes, migrations, resets and kills, compared with full copies (N=200, FIRST=, SEED=, ROUNDS=2)
 	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_masking.py -m heavy $(PYTEST_ARGS)
 
 test-export: postgres-all ext build-rust ## Exports at random points in time, checked on stock PostgreSQL (MOMENTS=10)
@@ -180,7 +202,7 @@ test-export: postgres-all ext build-rust ## Exports at random points in time, ch
 test-import: postgres-all ext build-rust ## All import tests; OGEL_IMPORT_SOURCE_BIN=DIR uses another PostgreSQL as the source (SEED=)
 	$(PYTHON) -m pytest test_runner/tests/test_import.py test_runner/tests/test_import_cutover.py $(PYTEST_ARGS)
 
-test-random-import: postgres-all ext build-rust ## Live imports of random schemas, with migrations and writers, compared with their source: N=200 seeds, or one SEED=
+test-random-import: postgres-all ext build-rust ## Live imports of random schemas, with migrations and writers, compared with their source: N=200 seeds from FIRST=1, or one SEED=
 	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_import.py -m heavy -s $(PYTEST_ARGS)
 
 test-changes: postgres-all ext build-rust ## Logical replication consumers across suspensions, crashes and a move (SLEEPS=100, SEED=); needs Java 17
@@ -254,7 +276,7 @@ restless: postgres-all ext build-rust ## Random workloads with page evictions, c
 	$(TWIN) --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
 pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs (KEPT_CACHES=1 adds suspensions)
-	$(CARGO) build --profile $(OGEL_PROFILE) -p walcheck
+	$(BUILD_CRATE) walcheck
 	$(MODULE) suites.pagecheck
 
 walcheck: postgres-all ## Compare redo with PostgreSQL's full-page images, on stock and patched WAL
@@ -263,8 +285,9 @@ walcheck: postgres-all ## Compare redo with PostgreSQL's full-page images, on st
 
 ##@ Simulation, models and fuzzing
 
-sim: ## Simulate the consensus protocol: N=2000 runs, or one SEED=
-	$(CARGO) run --release -q -p quorum-sim -- $(if $(SEED),--seed $(SEED),--runs $(N))
+sim: ## Simulate the consensus protocol: N=2000 runs from FIRST=0, or one SEED=
+	$(BUILD_CRATE) quorum-sim -q
+	$(RELEASE)/quorum-sim $(if $(SEED),--seed $(SEED),--from $(or $(FIRST),0) --runs $(N))
 
 sim-tiers: ## Compare suspension policies on 1,000 simulated databases (SEEDS=1,2,3, SIM_ARGS=--help)
 	$(CARGO) run --release -q -p fleet-sim -- $(if $(SEEDS),--seeds $(SEEDS)) $(SIM_ARGS)
@@ -371,7 +394,7 @@ prepare: check-system
 
 say-what-comes:
 	@$(EACH_MAJOR) pgxn/pg estimate patched; done
-	@$(call say-how-long,32)
+	@$(call say-how-long,34)
 
 reachable:
 	@ogel/check-folder $(CLUSTER_DIR)
@@ -410,3 +433,5 @@ lint: $(CONSOLE_PACKAGES)
 	$$(test_runner/venv path lint) test_runner/lint.py
 	$(CARGO) fmt --all --check
 	$(LIMITED_CARGO) clippy --profile $(OGEL_PROFILE) --workspace --all-targets -- -D warnings
+
+endif

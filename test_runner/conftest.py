@@ -20,8 +20,10 @@ if Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[1] /
 
 from harness import skips  # noqa: E402
 from harness.cluster import ALIVE, NO_CACHES, RELEASE, Cluster  # noqa: E402
+from harness.cost_report import CostReport  # noqa: E402
 from harness.local_project import FILES_WITHOUT_AUTH, PLAIN_FILES  # noqa: E402
 from harness.project import AS_DEPLOYED, MakeProject, Project, project_cluster  # noqa: E402
+from harness.resume import Resume  # noqa: E402
 from harness.servers import Servers  # noqa: E402
 
 # Tests run side by side (`-n`): each worker's clusters have ports of their own, below those that the system hands out.
@@ -35,7 +37,14 @@ os.environ.setdefault("OGEL_KEEP_CACHE_S", "3600" if os.environ.get("KEPT_CACHES
 PROJECT_NAMES = (f"project{number}" for number in itertools.count(1))
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--journal", type=Path, metavar="FILE", help="record passed tests there, and omit those it lists")
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(CostReport())
+    if journal := config.getoption("journal"):
+        config.pluginmanager.register(Resume(config, journal))
     if os.environ.get("OGEL_TEST_STRICT_SKIPS") == "1":
         config.pluginmanager.register(skips)
 

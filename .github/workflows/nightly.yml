@@ -1,4 +1,4 @@
-# The suites that take too long to run on every commit. CONTRIBUTING.md describes each target.
+# The suites that take too long to run on every commit. test_runner/qualify/suites.py lists them.
 name: nightly
 
 on:
@@ -38,8 +38,12 @@ jobs:
     container:
       image: rust:1.95-bookworm
     timeout-minutes: 180
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
       - uses: ./.github/actions/setup
       - uses: actions/cache@v5
         with:
@@ -48,10 +52,16 @@ jobs:
             /var/cache/ogelbase
             target
           key: nightly-${{ github.sha }}
-      - run: |
-          OGEL_PG_MAJOR=17 .ci/run postgres-all
-          .ci/run postgres-all build
-          OGEL_PROFILE=checked .ci/run build
+      - run: .ci/run qualify BUILD=1
+      - id: list
+        name: List the suites that hosted runners can run
+        run: |
+          make -s qualify LIST=1 JSON=1 >suites.json
+          python3 - >>"$GITHUB_OUTPUT" <<'EOF'
+          import json
+          suites = json.load(open("suites.json"))
+          print("suites=" + json.dumps([one["suite"] for one in suites if not one["needs_own_runner"]]))
+          EOF
 
   # Checks the documented requirements: 4 GB of memory, and the oldest supported Rust version.
   first-build:
@@ -89,74 +99,14 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
-        with:
-          packages: debootstrap docker-compose docker.io
-      - run: .ci/run test-kubernetes
+      - run: .ci/run qualify ONLY=test-kubernetes
 
   suite:
     needs: build
     strategy:
       fail-fast: false
       matrix:
-        postgres: ["18"]
-        target:
-          - test
-          - test-slow
-          - test-heavy
-          - test-random
-          - test-import
-          - test-row-history
-          - test-random-import
-          - test-random-masking
-          - test-random-undo
-          - test-years
-          - test-restore
-          - test-export
-          - test-changes
-          - test-extensions
-          - test-apps
-          - test-listeners
-          - test-own-writes
-          - test-older-program
-          - test-machines
-          - test-railway
-          - test-compose
-          - test-upgrade
-          - test-package
-          - test-console
-          - chaos
-          - moves
-          - mutate-layers
-          - mutate-masking
-          - mutate-replica
-          - regress
-          - regress-proxy
-          - regress-drivers
-          - twin
-          - twin-proxy
-          - twin-replica
-          - twin-upgrade
-          - restless
-          - walcheck
-          - pagecheck
-          - storemodel
-          - sim
-          - sim-tiers
-          - model
-          - fuzz
-          # With scaled-down limits, even small databases use leveled compaction.
-          - chaos OGEL_COMPACTION_SCALE=1
-          - pagecheck OGEL_COMPACTION_SCALE=1
-          - regress OGEL_COMPACTION_SCALE=1
-          - test-random OGEL_COMPACTION_SCALE=1
-          - twin OGEL_COMPACTION_SCALE=1
-        include:
-          - { postgres: "17", target: test }
-          - { postgres: "17", target: test-major-upgrade }
-          - { postgres: "17", target: regress }
-          - { postgres: "17", target: tap }
-          - { postgres: "17", target: twin }
-          - { postgres: "17", target: walcheck }
+        suite: ${{ fromJSON(needs.build.outputs.suites) }}
     runs-on: ubuntu-24.04
     # Some tests need root, mounts and network namespaces. The init process reaps the children of killed services.
     container:
@@ -166,7 +116,6 @@ jobs:
       volumes: [/var/cache/ogelbase/docker]
     timeout-minutes: 360
     env:
-      OGEL_PG_MAJOR: ${{ matrix.postgres }}
       # Tests start their own Docker engine, because they cannot reach the containers of the runner's.
       DOCKER_HOST: unix:///var/cache/ogelbase/docker/docker.sock
     steps:
@@ -174,10 +123,7 @@ jobs:
         with:
           fetch-depth: 0 # Compatibility tests build earlier releases.
       - uses: ./.github/actions/setup
-        with:
-          packages: >-
-            debootstrap
-            ${{ contains(fromJSON('["test-apps", "test-compose", "test-extensions", "test-railway", "test-upgrade"]'), matrix.target) && 'docker-compose docker.io' || '' }}
+      - uses: azure/setup-helm@v4
       - uses: actions/cache/restore@v5
         with:
           path: |
@@ -185,4 +131,6 @@ jobs:
             /var/cache/ogelbase
             target
           key: nightly-${{ github.sha }}
-      - run: .ci/run ${{ matrix.target }}
+      - run: .ci/run qualify ONLY='${{ matrix.suite }}'
+      - if: failure()
+        run: tail -n 2000 target/qualify/runs/*/*.log

@@ -1,6 +1,6 @@
 """A pytest plugin for CI: a skipped test fails unless its reason is allowed here.
 
-A missing tool is never an allowed reason: install it in `.ci/run`.
+Helm, which Debian lacks, is the only tool that may be missing. Install any other in `.ci/run`.
 """
 
 import os
@@ -12,13 +12,17 @@ import pytest
 
 from harness.cluster import PG_MAJOR
 
+# `make qualify` accepts no limit of the machine, because a suite that is skipped has not passed.
+MAY_LACK = os.environ.get("OGEL_TEST_REQUIRE_ALL") != "1"
 # A pattern for the start of the reason, and whether it is allowed in this run.
 ALLOWED = {
-    "only root|needs root": os.geteuid() != 0,
+    "only root|needs root": MAY_LACK and os.geteuid() != 0,
+    "needs Helm": os.environ.get("OGEL_TEST_REQUIRE_HELM") != "1",
+    "temporal foreign keys need PostgreSQL 18": PG_MAJOR < 18,
     "replicas and exports of the tests run the version under test": PG_MAJOR != 18,
     # A container may deny these even to root.
-    "(network|mount) namespaces cannot be made here": True,
-    "cannot mount a file system|no tmpfs can be mounted here|a small disk cannot be made here": True,
+    "(network|mount) namespaces cannot be made here": MAY_LACK,
+    "cannot mount a file system|no tmpfs can be mounted here|a small disk cannot be made here": MAY_LACK,
 }
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)

@@ -11,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 from harness.cluster import RELEASE
+from harness.journal import seed_passed
 from scenarios import __doc__ as description
 from scenarios.deployments import DEPLOYMENTS
 from scenarios.registry import OPERATIONS
@@ -37,6 +38,7 @@ def run_seed(args: argparse.Namespace, seed: int) -> Counter[str] | None:
             return None
     path.unlink()
     print(f"seed {seed} passed in {time.monotonic() - started:.1f} s", flush=True)
+    seed_passed(seed)
     return counts
 
 

@@ -10,6 +10,7 @@ import subprocess
 from pathlib import Path
 
 from harness.cluster import PG_MAJOR, ROOT
+from qualify.suites import SUITES
 
 
 def test_workflows_compile_with_the_toolchain_of_the_dockerfile() -> None:
@@ -69,8 +70,9 @@ def test_no_cached_path_has_a_parent_directory() -> None:
 
 
 def test_nightly_suites_that_need_docker_install_it() -> None:
-    installs = "".join(line for line in workflow_job("nightly", "suite").splitlines() if "docker.io" in line)
-    assert [target for target in ("test-compose", "test-railway", "test-upgrade") if target not in installs] == []
+    installing = {suite.target for suite in SUITES if "docker.io" in suite.packages}
+    needing = re.findall(r"^([a-z-]+):.*## .*needs.* Docker", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    assert {"test-compose", "test-railway", "test-upgrade"} <= set(needing) == installing
 
 
 def test_nightly_suites_share_one_build() -> None:

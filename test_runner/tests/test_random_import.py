@@ -6,7 +6,6 @@ Otherwise the cutover must refuse, and leave the source as it was. It may refuse
 
 from __future__ import annotations
 
-import os
 import random
 from collections import Counter
 from collections.abc import Iterator
@@ -18,10 +17,11 @@ import pytest
 
 from harness.cluster import Cluster
 from harness.imports import Source, Writer, differences, run_import, sql
+from harness.journal import chosen_seeds, seed_passed
 from harness.random_schema import PASSWORD, Schema
 
 pytestmark = pytest.mark.heavy
-SEEDS = [int(os.environ["SEED"])] if os.environ.get("SEED") else range(1, 1 + int(os.environ.get("N") or 3))
+SEEDS = chosen_seeds(3)
 ROLES = """
     SELECT rolname, rolcanlogin, rolcreatedb, rolconnlimit, rolconfig,
         ARRAY(SELECT roleid::regrole::text FROM pg_auth_members WHERE member = r.oid ORDER BY 1)
@@ -78,6 +78,7 @@ def restored(source: Source) -> str:
     return copy
 
 
+@pytest.mark.seeded
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_target_equals_the_source_or_the_cutover_refuses(
     ogel: Cluster, source: Source, outcomes: Counter[str], seed: int
@@ -119,3 +120,4 @@ def test_the_target_equals_the_source_or_the_cutover_refuses(
             assert source.sql(DATABASE) == settings
             assert (run_import(ogel, "abort", "-p", project)[0], source.traces()) == (0, publications)
             outcomes["refused"] += 1
+    seed_passed(seed)

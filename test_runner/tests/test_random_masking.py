@@ -18,11 +18,12 @@ import pytest
 from harness.api import Refused
 from harness.cluster import Cluster, wait_until
 from harness.imports import job_pid
+from harness.journal import chosen_seeds, seed_passed
 from harness.masking import Masked, contents
 from harness.project import Project, project_cluster
 
 pytestmark = pytest.mark.heavy
-SEEDS = [int(os.environ["SEED"])] if os.environ.get("SEED") else range(1, int(os.environ.get("N") or 3) + 1)
+SEEDS = chosen_seeds(3)
 ROUNDS = int(os.environ.get("ROUNDS") or 2)
 
 SCHEMA = """
@@ -183,6 +184,7 @@ class History:
             assert contents(masked) == contents(self.oracle)
 
 
+@pytest.mark.seeded
 @pytest.mark.parametrize("seed", SEEDS)
 def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, seed: int) -> None:
     print(f"SEED={seed}")
@@ -191,3 +193,4 @@ def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, se
         history.round()
     for project in filter(None, (history.source, history.masked, history.oracle)):
         project.remove()
+    seed_passed(seed)

@@ -12,6 +12,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, row
+from harness.journal import seed_passed
 from harness.random_undo import ROLES, Database, Scenario
 from harness.row_history import Project
 from twin.servers import Stock
@@ -26,7 +27,7 @@ def oracle(stock: Stock, name: str, owner: str, stack: ExitStack) -> Database:
 
 
 def run_seeds(cluster: Cluster, count: int) -> None:
-    first = int(os.environ.get("SEED") or random.randrange(1 << 30))
+    first = int(os.environ.get("SEED") or os.environ.get("FIRST") or random.randrange(1 << 30))
     project, outcomes, failed = Project(cluster.up(), "random"), Counter[str](), []
     cluster.ogel("project", "publish", project.name)
     with project.connect() as db:
@@ -50,6 +51,8 @@ def run_seeds(cluster: Cluster, count: int) -> None:
                     failed.append(seed)
                     print(error, *scenario.log, sep="\n  ")
             outcomes[outcome] += 1
+            if seed not in failed:
+                seed_passed(seed)
             print(outcome, scenario.refusal[:200], flush=True)
     print(dict(sorted(outcomes.items())))
     assert not failed
@@ -61,6 +64,7 @@ def test_a_few_undos_and_merges_match_stock_postgresql(make_cluster: Callable[..
 
 
 @pytest.mark.heavy
+@pytest.mark.seeded
 @pytest.mark.timeout(6 * 3600)
 def test_many_undos_and_merges_match_stock_postgresql(make_cluster: Callable[..., Cluster]) -> None:
     run_seeds(make_cluster(), int(os.environ.get("N") or 200))

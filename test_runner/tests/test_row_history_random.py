@@ -19,6 +19,7 @@ import pytest
 from psycopg.pq import TransactionStatus
 
 from harness.cluster import Cluster
+from harness.journal import seed_passed
 from harness.row_history import Project, current_xid, position
 
 SCHEMA = """
@@ -277,10 +278,11 @@ def run_seeds(cluster: Cluster, seeds: range, diffs: int, undos: int, merges: in
         run.diffs(diffs)
         run.close()
         print(dict(seen), flush=True)
+        seed_passed(seed)
 
 
 def first_seed() -> int:
-    return int(os.environ.get("SEED") or random.randrange(1 << 30))
+    return int(os.environ.get("SEED") or os.environ.get("FIRST") or random.randrange(1 << 30))
 
 
 @pytest.mark.slow
@@ -290,6 +292,7 @@ def test_a_few_random_operations_match_the_oracle(make_cluster: Callable[..., Cl
 
 
 @pytest.mark.heavy
+@pytest.mark.seeded
 @pytest.mark.timeout(6 * 3600)
 def test_many_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
     """Each seed runs 40 diffs, 8 undos and 4 merges."""

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.cluster import RELEASE
+from harness.journal import seed_passed
 from harness.levels import DEEP_TREE
 from twin import __doc__ as essay
 from twin.changes import run_changes
@@ -89,6 +90,7 @@ def live(life: Life, target: str, sqlstates: Counter[str]) -> str | None:
     sqlstates.update(counts.sqlstates)
     transcript_of(seed).unlink()
     print(report(seed, counts, time.monotonic() - started), flush=True)
+    seed_passed(seed)
     return None
 
 

@@ -23,6 +23,7 @@ from urllib.parse import parse_qs, urlsplit
 import psycopg
 
 from harness.cluster import Cluster
+from harness.journal import seed_passed
 from twin.pair import Difference
 from twin.session import Lost
 from twin.talk import SCHEMA, Step, Visit, life
@@ -273,6 +274,7 @@ def run_changes(seeds: list[int], length: int) -> list[str]:
             difference = fails(sides, start, steps)
             if difference is None:
                 print(f"seed {seed}: {len(steps)} turns, {time.monotonic() - began:.1f} s", flush=True)
+                seed_passed(seed)
             else:
                 failures.append(f"seed {seed}: {shown(sides, start, steps, difference)}")
                 print(failures[-1], flush=True)

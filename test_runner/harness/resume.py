@@ -1,0 +1,55 @@
+"""A pytest plugin for `--journal=FILE`: records the tests that pass, and omits those that the file already lists."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import journal
+from harness.cluster import PG_MAJOR, RELEASE
+
+# A test counts as another one if any of these differs.
+CONFIGURATION = f"{RELEASE.name} {PG_MAJOR} {os.environ.get('OGEL_COMPACTION_SCALE', 'scaled')}"
+
+
+class Resume:
+    def __init__(self, config: pytest.Config, file: Path) -> None:
+        self.config, self.file = config, file
+        self.worker_output: dict[str, Any] | None = getattr(config, "workeroutput", None)
+        self.omitted = 0
+        self.passed_calls: set[str] = set()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
+        passed = set(journal.read(self.file))
+        # The progress of a random suite is its list of seeds.
+        omitted = {
+            item for item in items if f"{CONFIGURATION} {item.nodeid}" in passed and not item.get_closest_marker("seeded")
+        }
+        items[:] = [item for item in items if item not in omitted]
+        self.config.hook.pytest_deselected(items=list(omitted))
+        self.omitted = len(omitted)
+        if self.worker_output is not None:
+            self.worker_output["omitted"] = self.omitted
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_testnodedown(self, node: Any) -> None:
+        self.omitted = getattr(node, "workeroutput", {}).get("omitted", self.omitted)
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if self.worker_output is not None or not report.passed:
+            return
+        if report.when == "call":
+            self.passed_calls.add(report.nodeid)
+        elif report.when == "teardown" and report.nodeid in self.passed_calls:
+            journal.append(self.file, f"{CONFIGURATION} {report.nodeid}")
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if self.omitted and session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+            session.exitstatus = pytest.ExitCode.OK
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        terminalreporter.line(f"{self.omitted} tests were omitted because they have passed before")

@@ -1,0 +1,34 @@
+"""A separate checkout of the commit under test, because some suites rewrite sources. It keeps its build directory."""
+
+from __future__ import annotations
+
+import hashlib
+import subprocess
+from pathlib import Path
+
+from qualify import results
+
+
+def git(directory: Path, *arguments: str | Path) -> str:
+    return subprocess.run(["git", *arguments], cwd=directory, check=True, capture_output=True, text=True).stdout.strip()
+
+
+class Checkout:
+    def __init__(self, repository: Path, revision: str, path: Path) -> None:
+        self.repository, self.path = repository, path
+        self.commit = git(repository, "rev-parse", "--verify", "--end-of-options", f"{revision}^{{commit}}")
+        files = git(repository, "ls-tree", "-r", self.commit).splitlines()
+        tested = "\n".join(file for file in files if not file.endswith(f"\t{results.PATH}"))
+        self.tree = hashlib.sha256(tested.encode()).hexdigest()[:12]
+
+    def has_uncommitted_changes(self) -> bool:
+        return bool(git(self.repository, "status", "--porcelain", "--", ".", f":!{results.PATH}"))
+
+    def restore(self) -> None:
+        """Creates the checkout, or reverts what a suite has changed. Unchanged files keep their times."""
+        # A repository of its own, unlike a linked worktree, stays valid in a CI cache and after `cargo clean`.
+        self.path.mkdir(parents=True, exist_ok=True)
+        git(self.path, "init", "--quiet")
+        git(self.path, "fetch", "--quiet", "--update-shallow", self.repository, self.commit)
+        git(self.path, "checkout", "--quiet", "--force", "--detach", self.commit)
+        git(self.path, "clean", "--quiet", "--force", "-d")

@@ -1,0 +1,67 @@
+"""Decides what runs next and what a run means, without I/O."""
+
+from __future__ import annotations
+
+import hashlib
+from dataclasses import dataclass, replace
+
+from qualify.results import FAILED, PARTIAL, PASSED, Result, ranges
+from qualify.suites import Suite
+
+
+@dataclass(frozen=True)
+class Step:
+    """A whole suite, or only the seeds of a random suite that belong to the required set."""
+
+    suite: Suite
+    is_sample: bool = False
+
+    @property
+    def name(self) -> str:
+        return f"{self.suite.name} ({self.suite.required_seeds} seeds)" if self.is_sample else self.suite.name
+
+    def seeds(self, tree: str) -> range:
+        """Each tree has its own seeds, which are the same on every machine."""
+        first = int(hashlib.sha256(f"{tree} {self.suite.name}".encode()).hexdigest()[:7], 16)
+        return range(first, first + (self.suite.required_seeds if self.is_sample else self.suite.seeds))
+
+    def pending_seeds(self, result: Result) -> list[range]:
+        return ranges(set(self.seeds(result.tree)) - result.seeds)
+
+    def has_passed(self, result: Result) -> bool:
+        if not self.is_sample or self.pending_seeds(result):
+            return result.result == PASSED
+        # The final check of a run can fail although all of its seeds have passed. With further seeds, the failure is
+        # that of a later run.
+        return result.result != FAILED or len(result.seeds) > self.suite.required_seeds
+
+
+def required_steps(suites: list[Suite]) -> list[Step]:
+    return [Step(suite, not suite.is_required) for suite in suites if suite.is_required or suite.required_seeds]
+
+
+def other_steps(suites: list[Suite], recorded: dict[str, Result]) -> list[Step]:
+    """Those that passed least recently come first."""
+    steps = [Step(suite) for suite in suites if not suite.is_required]
+    return sorted(steps, key=lambda step: recorded[step.suite.name].last_passed)
+
+
+def on_tree(recorded: Result, tree: str) -> Result:
+    """What a recorded result says about this tree."""
+    return recorded if recorded.tree == tree else Result(recorded.suite, tree=tree, last_passed=recorded.last_passed)
+
+
+def fits(suite: Suite, recorded: Result, remaining_s: float) -> bool:
+    """A suite that cannot resume does not start if its last run took longer than the remaining time."""
+    return remaining_s > (0 if suite.resumes else recorded.seconds)
+
+
+def after_run(step: Step, before: Result, succeeded: bool | None, seconds: float, now: str) -> Result:
+    """`succeeded` is None after an interruption. `before` already includes the seeds that the run has passed."""
+    result = replace(before, seconds=round(seconds) + (before.seconds if step.suite.resumes else 0))
+    if succeeded is False:
+        return replace(result, result=FAILED, failed_runs=before.failed_runs + 1)
+    if succeeded and not step.is_sample and not step.pending_seeds(before):
+        return replace(result, result=PASSED, last_passed=now)
+    # An interruption does not show that an earlier failure is gone.
+    return replace(result, result=FAILED if succeeded is None and before.result == FAILED else PARTIAL)
