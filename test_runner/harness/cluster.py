@@ -68,7 +68,7 @@ def wait_until(condition: Callable[[], Any], what: str, timeout_s: float = 120) 
             raise AssertionError(f"not within {timeout_s} s: {what}")
         # A condition that starts processes would take a core from what it waits for. So the longer a wait lasts, the
         # more rarely an expensive condition is asked. A cheap one is asked every 10 ms, and misses no short state.
-        time.sleep(max(0.01, min(3 * (now - asked), (now - began) / 4, 0.15)))
+        time.sleep(max(0.01, min(5 * (now - asked), (now - began) / 4, 0.5)))
 
 
 PORT_OFFSETS = itertools.cycle(range(500))
@@ -194,9 +194,11 @@ class Cluster(Database):
         self.environment = environment or {}
         self.prefix: list[str] = []
         self.programs = RELEASE
+        self._urls: dict[str, str] = {}
         ALIVE.add(self)
 
     def run(self, *args: str, timeout_s: float = 120, project: str | None = None) -> subprocess.CompletedProcess[str]:
+        self._urls = {}  # the command may change a port or a password
         env = os.environ | self.environment | ({"OGEL_PROJECT": project} if project else {})
         env["OGEL_PG_SETTINGS"] = " ".join(f"{name}={value}" for name, value in self.settings.items())
         if not self.exists():
@@ -225,7 +227,8 @@ class Cluster(Database):
 
     def url(self, branch: str = "main", **options: str) -> str:
         query = "&".join(f"{name}={value}" for name, value in options.items())
-        return self.ogel("url", branch)["connection_string"] + (f"?{query}" if query else "")
+        url = self._urls[branch] = self._urls.get(branch) or self.ogel("url", branch)["connection_string"]
+        return url + (f"?{query}" if query else "")
 
     def compute_dir(self) -> Path:
         return self.dir / "compute-main"

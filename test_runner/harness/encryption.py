@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import ctypes
 import os
+import mmap
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,7 +26,8 @@ def views(stored: bytes) -> Iterator[bytes]:
     zstd, size = ctypes.CDLL("libzstd.so.1"), ctypes.c_size_t
     zstd.ZSTD_findFrameCompressedSize.restype = zstd.ZSTD_decompress.restype = size
     source = ctypes.create_string_buffer(stored)
-    content = ctypes.create_string_buffer(MAX_FRAME_BYTES if ZSTD_MAGIC in stored else 1)
+    # Unlike a new buffer, a mapping is zeroed only where it is used.
+    content = (ctypes.c_char * MAX_FRAME_BYTES).from_buffer(mmap.mmap(-1, MAX_FRAME_BYTES))
     for found in re.finditer(re.escape(ZSTD_MAGIC), stored):
         frame = ctypes.byref(source, found.start())
         # An error is a size close to the maximum.
