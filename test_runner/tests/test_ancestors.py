@@ -80,7 +80,6 @@ def test_a_table_that_is_dropped_after_resets_leaves_the_store(
     assert restored.sql("SELECT sum(a), to_regclass('big') FROM t") == [(10, None)]
 
 
-@pytest.mark.slow
 def test_a_diff_does_not_omit_the_changes_of_an_absorbed_ancestor(
     make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
 ):

@@ -107,7 +107,6 @@ def test_roles_that_cannot_be_read_are_reported(cluster: Cluster) -> None:
     wait_until(lambda: not reported(), "the report ends")
 
 
-@pytest.mark.slow
 def test_a_branch_cannot_drop_the_slot_of_its_parent(cluster: Cluster) -> None:
     def branch(*args: str) -> str:
         return str(cluster.ogel("branch", *args, "-p", "target")["connection_string"])

@@ -12,6 +12,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, pg_bin
+from harness.marks import first_in_ci
 from test_readers import resident_megabytes
 
 ROWS = 2_000_000
@@ -41,13 +42,13 @@ class Digest:
         return f"{self.count} rows, {self.size_bytes} bytes, {self.sum:x}"
 
 
-def lines(seed: int) -> Iterator[bytes]:
+def lines(seed: int, rows: int) -> Iterator[bytes]:
     """In COPY's text format. Neighbours in the index on `key` are strangers in the table."""
     dice = random.Random(seed)
     pool = "".join(dice.choices("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/", k=1 << 20))
-    for number in range(ROWS):
+    for number in range(rows):
         at = dice.randrange(len(pool) - FILLER_BYTES)
-        yield f"{number}\t{number * 7919 % ROWS}\t{pool[at:at + FILLER_BYTES]}\n".encode()
+        yield f"{number}\t{number * 7919 % rows}\t{pool[at:at + FILLER_BYTES]}\n".encode()
 
 
 class Peaks:
@@ -88,10 +89,10 @@ def megabytes_on_disk(folder: Path) -> int:
     return blocks * 512 >> 20
 
 
-def copy_in(cluster: Cluster, seed: int) -> Digest:
+def copy_in(cluster: Cluster, seed: int, rows: int) -> Digest:
     digest, batch = Digest(), []
     with cluster.connect() as connection, connection.cursor().copy("COPY t FROM STDIN") as copy:
-        for line in lines(seed):
+        for line in lines(seed, rows):
             digest.add(line)
             batch.append(line)
             if len(batch) == 500:
@@ -116,17 +117,17 @@ def dump_and_restore(source: str, target: str) -> None:
         assert dump.wait(60) == 0
 
 
-def kill_amid_a_copy(cluster: Cluster) -> None:
+def kill_amid_a_copy(cluster: Cluster, rows: int) -> None:
     with pytest.raises(psycopg.OperationalError), cluster.connect() as connection, connection.cursor().copy("COPY t FROM STDIN") as copy:
-        for number in range(1, 100_001):
+        for number in range(1, min(rows, 100_000) + 1):
             copy.write(f"{-number}\t{-number}\t{'x' * FILLER_BYTES}\n".encode())
         cluster.ogel("compute", "kill", "main")
     cluster.ogel("compute", "start", "main")
 
 
-@pytest.mark.heavy
 @pytest.mark.timeout(1800)
-def test_a_gigabyte_in_and_out(make_cluster: Callable[..., Cluster]):
+@pytest.mark.parametrize("rows", first_in_ci(ROWS // 100, ROWS, mark=pytest.mark.heavy))
+def test_a_gigabyte_in_and_out(make_cluster: Callable[..., Cluster], rows: int):
     seed = int(os.environ.get("CHAOS_SEED") or random.randrange(1 << 32))
     print(f"replay with CHAOS_SEED={seed}")
     caches = {name: "64MB" for name in ("ogel.file_cache_size", "ogel.file_cache_max_size")}
@@ -134,9 +135,9 @@ def test_a_gigabyte_in_and_out(make_cluster: Callable[..., Cluster]):
     cluster.sql("CREATE TABLE t (id int, key int, filler text)")
     cluster.sql("CREATE INDEX t_key ON t (key)")
     with Peaks(cluster) as peaks:
-        there = copy_in(cluster, seed)
-        assert there.size_bytes >= 1_000_000_000
-        kill_amid_a_copy(cluster)
+        there = copy_in(cluster, seed, rows)
+        assert there.size_bytes >= 500 * rows
+        kill_amid_a_copy(cluster, rows)
         assert copy_out(cluster.url()) == there, "after the kill: all of the COPY that was acknowledged, nothing of the one that was not"
         cluster.sql("CREATE DATABASE restored")
         port = cluster.config()["branches"][0]["sql_port"]

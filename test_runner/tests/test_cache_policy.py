@@ -10,7 +10,6 @@ from harness.cluster import Cluster, backend_pid, process_status, row, wait_unti
 from harness.other_sessions import undisturbed, vacuum
 from harness.project import MakeProject
 
-pytestmark = pytest.mark.slow
 
 
 def test_a_full_cache_admits_a_page_at_its_second_miss(make_project: MakeProject):
@@ -40,6 +39,7 @@ def test_a_full_cache_admits_a_page_at_its_second_miss(make_project: MakeProject
     assert third[0] < 100, third
 
 
+@pytest.mark.slow
 def test_an_empty_part_of_the_cache_takes_no_memory(make_project: MakeProject):
     """DROP DATABASE searches the whole index of the cache, which has 290 MB here."""
     with make_project(shared_buffers="1MB", **{"ogel.file_cache_size": "32GB"}).connect() as connection:
@@ -48,6 +48,7 @@ def test_an_empty_part_of_the_cache_takes_no_memory(make_project: MakeProject):
         assert int(process_status(backend_pid(connection))["RssShmem"].split()[0]) < 64 << 10
 
 
+@pytest.mark.slow
 def test_the_default_file_cache_follows_the_free_disk_space(make_cluster: Callable[..., Cluster]):
     cluster = make_cluster()
     if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=40g,mode=755", "tmpfs", cluster.dir]).returncode:
@@ -64,6 +65,7 @@ def test_the_default_file_cache_follows_the_free_disk_space(make_cluster: Callab
         subprocess.run(["umount", "--lazy", cluster.dir], check=True)
 
 
+@pytest.mark.slow
 def test_a_large_database_gets_more_shared_buffers(make_cluster: Callable[..., Cluster]):
     cluster = make_cluster(autovacuum="off", **{"ogel.file_cache_size": "0"}).up()
     buffers_mb = "SELECT pg_size_bytes(current_setting('shared_buffers')) >> 20"

@@ -15,10 +15,10 @@ from xml.etree import ElementTree
 import pytest
 
 from harness.cluster import RELEASE, wait_until
+from harness.marks import first_in_ci
 from harness.ministack import BUCKET, Ministack
 from harness.servers import Servers
 
-pytestmark = pytest.mark.slow
 
 FIRST, SECOND = "control-plane-1", "control-plane-2"
 
@@ -68,7 +68,7 @@ class Site:
         return previous
 
 
-@pytest.fixture(params=["directory", "s3"])
+@pytest.fixture(params=first_in_ci("directory", "s3"))
 def s3(request: pytest.FixtureRequest) -> Iterator[Ministack | None]:
     server = Ministack() if request.param == "s3" else None
     yield server
@@ -76,7 +76,7 @@ def s3(request: pytest.FixtureRequest) -> Iterator[Ministack | None]:
         server.stop()
 
 
-@pytest.fixture(params=["alone", "standby"])
+@pytest.fixture(params=first_in_ci("alone", "standby"))
 def site(request: pytest.FixtureRequest, s3: Ministack | None, make_servers: Callable[..., Servers]) -> Site:
     servers = make_servers(pageservers=1, control_planes=2, env={"": s3.environment("test") if s3 else {}})
     (servers.keys / "control-plane/passwords.key").write_bytes(os.urandom(32))
@@ -117,6 +117,7 @@ def test_no_local_file_replaces_a_newer_copy(site: Site):
     assert site.keys(FIRST) == expected
 
 
+@pytest.mark.slow
 def test_a_replaced_control_plane_acknowledges_nothing(site: Site):
     servers = site.servers
     site.start(FIRST, "a")

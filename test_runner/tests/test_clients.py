@@ -28,7 +28,6 @@ def path_with_node() -> str:
     return f"{Path(python.strip()).parent}:{os.environ['PATH']}"
 
 
-@pytest.mark.heavy  # minutes of npm packages
 @pytest.mark.timeout(900)
 def test_the_clients_of_the_neon_api_work(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("OGEL_DOMAIN", "db.localhost")  # pooled addresses are told by the endpoint's name

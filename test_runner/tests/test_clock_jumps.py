@@ -36,7 +36,6 @@ def branches(cluster: Cluster) -> set[str]:
     return {branch["name"] for branch in cluster.ogel("branch", "list")["branches"]}
 
 
-@pytest.mark.slow
 def test_a_jump_of_the_clock_deletes_nothing(
     make_cluster: MakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -134,7 +134,6 @@ def test_the_preserved_state_of_a_deleted_branch_stays_below_its_parent(cluster:
     assert "\n  pr-1-before-1 " in cluster.run("branch", "list", "-p", project).stdout
 
 
-@pytest.mark.slow
 def test_backups_have_their_own_command(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OGEL_SECOND_REMOTE", f"file://{tmp_path}/backups")
     cluster.ogel("backup", "create", "--verify")

@@ -116,7 +116,6 @@ def answers(cluster: Cluster, command: list[str]) -> list[str]:
     return done.stdout.splitlines()
 
 
-@pytest.mark.slow
 def test_shells_complete_names(cluster: Cluster):
     cluster.ogel("branch", "create", "feature/login")
     cluster.ogel("project", "create", "shop")

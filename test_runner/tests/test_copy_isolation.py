@@ -18,6 +18,7 @@ from harness.api import Api
 from harness.cluster import Cluster, wait_until
 from harness.consumers import Publisher
 from harness.keys import Key, create_key
+from harness.marks import first_in_ci
 
 READ_ONLY = "25006"
 ENABLED = "SELECT subenabled FROM pg_subscription"
@@ -96,7 +97,6 @@ def test_a_disposable_compute_does_not_reach_the_publisher(cluster: Cluster, sou
     wait_for_row(target.url, 1)
 
 
-@pytest.mark.slow
 def test_a_disposable_compute_reads_foreign_tables_but_does_not_write_them(cluster: Cluster) -> None:
     cluster.sql("CREATE TABLE remote AS SELECT 1 AS id")
     cluster.ogel("branch", "create", "federated")
@@ -143,8 +143,7 @@ def test_a_reset_disables_subscriptions_and_changes_the_identifier(cluster: Clus
     assert (target.sql(ENABLED), system_identifier(target.url)) == ([(True,)], after)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("operation", ["branch", "kept", "restore", "takeover"])
+@pytest.mark.parametrize("operation", first_in_ci("branch", "kept", "restore", "takeover"))
 def test_jobs_of_branches_and_restored_clusters_wait_for_the_owner(
     make_cluster: Callable[..., Cluster], source: Publisher, tmp_path: Path, operation: str
 ) -> None:

@@ -9,7 +9,7 @@ from harness.cluster import Cluster, wait_until
 from harness.masking import Masked, markers_in_wal
 from harness.project import Project, project_cluster
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.timeout(900)]
 
 # The launcher compares the numbers of runs, and finds its operators through the search path.
 PLANTED_OPERATOR = """
@@ -48,6 +48,7 @@ def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
     project.remove()
 
 
+@pytest.mark.heavy
 def test_an_owner_cannot_change_the_user_of_a_job(with_cron: Cluster) -> None:
     project = Project(with_cron, "altered")
     enable(project)
@@ -83,6 +84,7 @@ def test_a_reset_restores_the_schedule_of_a_suspended_compute(with_cron: Cluster
     project.remove()
 
 
+@pytest.mark.heavy
 def test_a_suspended_compute_is_woken_for_its_job(with_cron: Cluster) -> None:
     project = Project(with_cron, "nightly")
     enable(project)
@@ -100,6 +102,7 @@ def test_a_suspended_compute_is_woken_for_its_job(with_cron: Cluster) -> None:
     assert project.sql("TABLE runs", branch="dev") == []
 
 
+@pytest.mark.heavy
 def test_an_undo_restores_a_job(with_cron: Cluster) -> None:
     project = Project(with_cron, "undone")
     enable(project)
@@ -112,6 +115,7 @@ def test_an_undo_restores_a_job(with_cron: Cluster) -> None:
     project.remove()
 
 
+@pytest.mark.heavy
 def test_a_project_with_an_added_library_is_upgraded(with_cron: Cluster) -> None:
     with_cron.ogel("project", "create", "old", "--pg-version", "17")
     with_cron.ogel("extension", "enable", "pg_cron", "-p", "old")
@@ -121,6 +125,7 @@ def test_a_project_with_an_added_library_is_upgraded(with_cron: Cluster) -> None
         assert session.execute("SELECT cron.schedule('0 0 1 1 *', 'SELECT')").fetchone() == (1,)
 
 
+@pytest.mark.heavy
 def test_a_masked_project_has_jobs_only_if_a_rule_names_them(with_cron: Cluster) -> None:
     project = Project(with_cron, "original")
     enable(project)

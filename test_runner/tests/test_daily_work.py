@@ -113,7 +113,6 @@ def test_the_hint_for_an_unknown_password_names_its_branch(shared: Cluster) -> N
     assert sql(url_of(shared, "shop", "hinted", "--role", "hinted"), "SELECT user") == [("hinted",)]
 
 
-@pytest.mark.slow
 @in_each_project
 def test_protection_postpones_the_expiration_of_preserved_states(shared: Cluster, project: str) -> None:
     def branch(*args: str) -> Any:

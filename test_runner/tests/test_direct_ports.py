@@ -17,6 +17,7 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import RELEASE, Cluster, wait_until
+from harness.marks import first_in_ci
 from harness.old_layout import old_config, remove_catalog, write_old_config
 from harness.processes import children
 
@@ -81,8 +82,7 @@ def test_a_new_host_serves_nothing_from_an_outdated_cache(two: Cluster) -> None:
     assert values(two) == {"main": 2, "dev": 2, "main-before-1": 1}
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("file", ["endpoints.json", "ogel.json"])
+@pytest.mark.parametrize("file", first_in_ci("endpoints.json", "ogel.json"))
 def test_main_does_not_start_from_an_outdated_file_without_the_catalog(two: Cluster, file: str) -> None:
     """H38"""
     url, outdated = two.url(), json.dumps(old_config(two)) if file == "ogel.json" else (two.dir / file).read_text()

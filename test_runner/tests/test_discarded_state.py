@@ -25,7 +25,6 @@ def megabytes(directory: Path) -> float:
             return sum(path.stat().st_size for path in directory.glob("*")) / 1e6
 
 
-@pytest.mark.slow
 def test_discarded_layers_and_wal_are_deleted_and_the_rest_can_be_restored(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):

@@ -21,7 +21,6 @@ def why(cluster: Cluster) -> str:
     return cluster.run("why", "dev").stdout
 
 
-@pytest.mark.slow
 def test_who_connects_wakes_a_branch(cluster: Cluster):
     cluster.ogel("down")
     cluster.ogel("up", "--sleep-after", "1")

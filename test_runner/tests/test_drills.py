@@ -76,7 +76,6 @@ def test_a_drill_that_fails_says_why_and_proves_nothing(cluster: Cluster, shop: 
     wait_until(lambda: proven_at() > began_at, "one that passes does")
 
 
-@pytest.mark.slow
 def test_the_oldest_moment_is_not_the_empty_beginning(cluster: Cluster, shop: dict[str, Any]):
     with psycopg.connect(shop["connection_string"], autocommit=True) as client:
         client.execute("SELECT pg_sleep(1.5)")  # the moment is found to within a second
@@ -118,7 +117,6 @@ def drilled(cluster_environment: dict[str, str]) -> Iterator[Cluster]:
         cluster.remove()
 
 
-@pytest.mark.slow
 def test_drills_are_held_in_turn_by_themselves(drilled: Cluster):
     api = Api(drilled)
     names = [api.create(name)["project"]["name"] + "/main" for name in ("shop", "blog")]

@@ -283,7 +283,6 @@ def test_a_lost_key_is_reported_and_can_be_put_back(make_cluster: MakeCluster, k
     assert cluster.sql(DIGEST) == digest
 
 
-@pytest.mark.slow
 def test_a_lost_first_key_or_a_corrupt_key_is_reported_and_deletes_nothing(make_cluster: MakeCluster, key: str):
     """The services create another key with the number 1, which must not hide the loss."""
     cluster = make_cluster().up()
@@ -426,7 +425,6 @@ def test_a_kill_at_any_step_of_enabling_or_rotating_loses_nothing(
     assert read_from_store(cluster) == digest, "nothing needs the first key"
 
 
-@pytest.mark.slow
 def test_erasure_makes_the_backups_of_a_deleted_project_unreadable(
     make_cluster: MakeCluster, repository: Path, key: str
 ):

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from harness.cluster import PG_MAJOR, Cluster, pg_manifest
+from harness.marks import first_in_ci
 
 # What each index is asked, with the setting that lets it be used: the answer is compared with itself, and with a scan of the table.
 INDEXES = {
@@ -44,9 +45,8 @@ def answers(cluster: Cluster, extension: str, branch: str = "main") -> dict[str,
     return found
 
 
-@pytest.mark.heavy
 @pytest.mark.timeout(3000)
-@pytest.mark.parametrize("extension", SUITES)
+@pytest.mark.parametrize("extension", first_in_ci(*SUITES, mark=pytest.mark.heavy))
 def test_suite_and_indexes(make_cluster, extension: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     cluster = make_cluster().up()
     cluster.ogel("extension", "add", extension, "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200)

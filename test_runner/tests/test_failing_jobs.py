@@ -27,9 +27,7 @@ from test_restore import store_pages
 MakeCluster = Callable[..., Cluster]
 MakeServers = Callable[..., Servers]
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(RELEASE.name == "release", reason="failpoints need OGEL_PROFILE=checked"),
+pytestmark = [pytest.mark.skipif(RELEASE.name == "release", reason="failpoints need OGEL_PROFILE=checked"),
 ]
 
 FAILPOINT = {"OGEL_FAILPOINT": "jobs"}
@@ -119,6 +117,7 @@ def test_the_jobs_of_a_local_cluster(make_cluster: MakeCluster, tmp_path: Path) 
     await_named(cluster, all_jobs() - OF_FOLLOWER - OF_TAKEOVER - OF_SERVERS - ONLY_REAL_FAULTS, write)
 
 
+@pytest.mark.slow
 def test_the_jobs_of_a_follower_and_of_a_takeover(make_cluster: MakeCluster, tmp_path: Path) -> None:
     backups = f"file://{tmp_path}/backups"
     original = with_variables(make_cluster(), {"OGEL_SECOND_REMOTE": backups}).up()
@@ -139,6 +138,7 @@ def test_the_jobs_of_a_follower_and_of_a_takeover(make_cluster: MakeCluster, tmp
     await_named(successor, OF_TAKEOVER)
 
 
+@pytest.mark.slow
 def test_the_jobs_of_separate_servers(make_servers: MakeServers, tmp_path: Path) -> None:
     servers = make_servers(env={"": FAILPOINT, "proxy": create_certificate(tmp_path)})
     servers.env["control-plane"] = unreachable_platform()
@@ -146,6 +146,7 @@ def test_the_jobs_of_separate_servers(make_servers: MakeServers, tmp_path: Path)
     await_named(servers.start(), OF_SERVERS)
 
 
+@pytest.mark.slow
 def test_real_faults_of_connections_and_files(make_servers: MakeServers, tmp_path: Path) -> None:
     servers = make_servers(pageservers=1, env={"proxy": create_certificate(tmp_path)})
     servers.env["control-plane"] = {"OGEL_PROXY_HTTP": servers.http_address("proxy-1")}

@@ -10,7 +10,6 @@ from harness.cluster import Cluster, wait_until
 from harness.project import Project
 from test_layer_integrity import FILL, compacts, expire_history, flush
 
-pytestmark = pytest.mark.slow
 ROWS = 150_000
 TABLE_BYTES = 64 * ROWS
 
@@ -35,6 +34,7 @@ def test_deleting_a_snapshot_frees_the_table_that_it_retained(
     wait_until(lambda: layer_bytes(project) < TABLE_BYTES, "the table is freed", 60)
 
 
+@pytest.mark.slow
 def test_a_dropped_table_is_freed_while_a_few_rows_are_updated(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -32,7 +32,6 @@ def small_disk(cluster: Cluster) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", folder], check=True)
 
 
-@pytest.mark.slow
 def test_writers_wait_for_room(cluster: Cluster, small_disk: Path):
     cluster.ogel("branch", "create", "small")
     timeline = next(branch["timeline"] for branch in cluster.config()["branches"] if branch["name"] == "small")

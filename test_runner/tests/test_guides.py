@@ -23,7 +23,6 @@ def remote_shell(project: Project, key: str) -> dict[str, str]:
     return shell(OGEL_API=project.api.url.removesuffix("/api/v2"), OGEL_API_KEY=key, OGEL_PROJECT=project.name)
 
 
-@pytest.mark.slow
 def test_each_test_gets_a_fresh_database(project: Project, tmp_path: Path):
     key = project.ogel("key", "create", "tests", "--own-branches", "-p", project.name)["key"]
     (tmp_path / "schema.sql").write_text("CREATE TABLE t AS SELECT 'seed' AS a")

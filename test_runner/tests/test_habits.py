@@ -91,7 +91,6 @@ def test_a_vacuum_that_has_begun_comes_to_its_end(cluster: Cluster):
         assert client.execute(count).fetchone() == (1,)
 
 
-@pytest.mark.slow
 def test_a_database_wakes_before_its_users_usually_come(cluster: Cluster):
     shop, api = cluster.ogel("project", "create", "shop"), Api(cluster)
     path = f"/projects/{shop['project']['id']}/endpoints"

@@ -215,7 +215,6 @@ def test_certificates_are_reloaded_and_verified(world: World) -> None:
     world.until_ready("safekeeper-3")
 
 
-@pytest.mark.slow
 def test_the_signing_key_is_replaced_without_restarting_a_service(own_world: World) -> None:
     servers, new = own_world.servers, own_world.servers.dir / "new-keys"
     servers.ogel("keys", "platform", str(new))
@@ -303,14 +302,12 @@ def test_a_move_does_not_wait_for_the_upload_of_the_catalog(own_world: World) ->
     kept.rename(uploads)
 
 
-@pytest.mark.slow
 def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
     own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
     own_world.servers.kill("safekeeper-1", "safekeeper-2")
     assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{own_world.endpoint}/suspend")
 
 
-@pytest.mark.slow
 def test_a_starting_replica_gets_a_changed_setting(request: pytest.FixtureRequest) -> None:
     servers = Servers(pageservers=1)
     request.addfinalizer(servers.remove)

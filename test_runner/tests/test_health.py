@@ -82,7 +82,6 @@ def test_all_readers_report_an_empty_safekeeper_and_a_lost_quorum(make_servers: 
     assert servers.ip("safekeeper-2").encode() not in limited.stdout
 
 
-@pytest.mark.slow
 def test_a_cluster_without_a_host_is_not_healthy(make_servers: Callable[..., Servers]) -> None:
     servers = start(make_servers)
     servers.stop("host-1")
@@ -91,14 +90,12 @@ def test_a_cluster_without_a_host_is_not_healthy(make_servers: Callable[..., Ser
     wait_until(lambda: status(servers)["healthy"], "the host has registered")
 
 
-@pytest.mark.slow
 def test_a_local_cluster_whose_health_cannot_be_read_is_not_healthy(cluster: Cluster) -> None:
     (cluster.dir / "control-plane/api.key").rename(cluster.dir / "api.key")
     done = cluster.run("--json", "status")
     assert (done.returncode, named(json.loads(done.stdout)["findings"], "failed")) == (3, {("health", "control-plane")})
 
 
-@pytest.mark.slow
 def test_a_token_is_announced_while_the_control_plane_still_uses_it(make_servers: Callable[..., Servers]) -> None:
     servers = make_servers(pageservers=1)
     file = servers.dir / "admin.token"
@@ -232,7 +229,6 @@ def test_no_service_starts_an_unreported_task() -> None:
     assert found == {line.split()[0]: int(line.split()[1]) for line in lines if not line.startswith("#")}
 
 
-@pytest.mark.slow
 def test_a_compute_that_hangs_is_a_failure(make_servers: Callable[..., Servers]) -> None:
     servers = start(make_servers)
     (pid_file,) = servers.dir.glob("host-1/computes/**/postmaster.pid")

@@ -14,7 +14,6 @@ def issued(connection: psycopg.Connection) -> int:
     return count
 
 
-@pytest.mark.slow
 def test_a_scan_that_stopped_early_says_nothing_of_the_next(make_project: MakeProject):
     """While pages are in memory, nobody looks ahead for some rows. The next scan at the same address may need it."""
     settings = {"ogel.file_cache_size": "0", "ogel.hot_pages": "0", "autovacuum": "off"}

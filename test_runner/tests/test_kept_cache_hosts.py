@@ -12,7 +12,6 @@ from harness.api import read_url
 from harness.cluster import wait_until
 from harness.servers import Servers
 
-pytestmark = pytest.mark.slow
 
 SCHEMA = """
     CREATE EXTENSION ogel; CREATE EXTENSION pageinspect;
@@ -76,6 +75,7 @@ def unreachable(servers: Servers, cache: Path) -> Iterator[None]:
     wait_until(lambda: states() == {"answers"}, "the host responds")
 
 
+@pytest.mark.slow
 def test_adopted_pages_equal_those_of_the_pageserver(servers: Servers) -> None:
     seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
     print(f"seed {seed}")

@@ -120,7 +120,6 @@ def test_an_erased_key_that_returns_is_reported_and_never_backed_up(
     assert "remote" not in cluster.ogel("destroy", "--yes")["left"]
 
 
-@pytest.mark.slow
 def test_a_key_that_no_object_uses_may_be_lost(make_cluster: MakeCluster, second: Path) -> None:
     cluster = make_cluster().up()
     digest = write(cluster, rounds=1)

@@ -15,7 +15,6 @@ DIGEST = "SELECT count(*), sum(hashtext(t::text)) FROM t"
 UPDATE = "UPDATE t SET k = random(), body = md5(body) || left(body, 150) WHERE id % 20 = floor(random() * 20)"
 
 
-@pytest.mark.slow
 def test_history_branches_and_backups_of_a_timeline_with_levels(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

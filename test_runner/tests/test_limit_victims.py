@@ -10,7 +10,6 @@ import pytest
 from harness.cluster import row, wait_until
 from harness.project import MakeProject
 
-pytestmark = pytest.mark.slow
 HOLD_64_MB = """
     SELECT length(held), pg_sleep(15)
     FROM (SELECT repeat(repeat('x', 1024), 65536 + (random() * 0)::int) AS held OFFSET 0) large"""
@@ -25,6 +24,7 @@ def sqlstate(url: str, statement: str) -> str | None:
     return None
 
 
+@pytest.mark.slow
 def test_shared_buffers_do_not_make_a_session_the_largest(
     make_isolated_project: MakeProject, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -229,7 +229,6 @@ def test_a_failover_keeps_the_address_of_the_follower_and_not_that_of_the_origin
     assert rows(url, "DELETE FROM t RETURNING note") == [(SECRET,)]
 
 
-@pytest.mark.slow
 def test_a_restore_keeps_the_password_requirement(make_cluster: MakeCluster, tmp_path: Path) -> None:
     original, cluster = make_cluster(), make_cluster()
     repository = back_up(original, tmp_path, "--public-name=localhost")
@@ -266,7 +265,6 @@ def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeC
         psycopg.connect(shown["connection_string"], password=urlsplit(cluster.url()).password).close()
 
 
-@pytest.mark.slow
 def test_a_failover_keeps_protections_that_the_follower_lacks(make_cluster: MakeCluster, tmp_path: Path) -> None:
     original, follower = make_cluster(), make_cluster()
     follower.ogel(

@@ -50,7 +50,6 @@ def listen(shop: Shop) -> Iterator[Listen]:
     wait_until(lambda: shop.metric("listeners") == shop.metric("feeds") == 0, "nothing is kept for who has gone")
 
 
-@pytest.mark.slow
 def test_it_sleeps_under_its_listeners_whoever_wakes_it(shop: Shop, listen: Listen) -> None:
     with shop.short_nights():
         first, second = listen(ODD), listen(sslmode="disable")

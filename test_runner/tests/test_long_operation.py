@@ -14,7 +14,6 @@ from harness.simulated_clock import MINUTE, SimulatedClock
 from scenarios.deployments import sql
 
 
-@pytest.mark.slow
 def test_a_periodic_job_is_vacuumed_and_analyzed(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     clock, cluster = SimulatedClock(tmp_path), make_cluster()
     cluster.prefix = ["env", *(f"{name}={value}" for name, value in clock.env.items())]
@@ -40,7 +39,6 @@ def test_a_periodic_job_is_vacuumed_and_analyzed(make_cluster: Callable[..., Clu
     pytest.fail("autovacuum has not processed the table in five visits")
 
 
-@pytest.mark.slow
 def test_the_logs_of_running_services_are_rotated(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster().up()
     cluster.ogel("project", "create", "shop")

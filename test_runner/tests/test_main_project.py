@@ -222,7 +222,6 @@ def test_a_reset_brings_back_no_password_that_was_replaced(cluster: Cluster):
         assert ask(cluster.ogel("url", branch, "--pooled")["connection_string"], "SELECT 1") == [(1,)]
 
 
-@pytest.mark.slow
 def test_a_password_that_sql_has_set_at_a_port_counts_at_the_proxy(cluster: Cluster):
     """Nobody tells the control plane of it, nor that the branch falls asleep."""
     cluster.ogel("down")

@@ -20,11 +20,14 @@ import pytest
 from bench.proxy import memory_kb
 from harness.cluster import ROOT, Cluster, wait_until
 from harness.listening import Listener, Shop, notify
+from harness.marks import first_in_ci
 
-pytestmark = [pytest.mark.heavy, pytest.mark.timeout(3600)]
+pytestmark = pytest.mark.timeout(3600)
 
 SLEEPS = int(os.environ.get("SLEEPS", "100"))
 LISTENERS = int(os.environ.get("LISTENERS", "10000"))
+# Too few for the limit on memory, because the fixed part dominates.
+FEW = 40
 MOST_KB = 16
 PACKAGES = {"graphile-worker": "0.16.6", "pg-boss": "12.38.1", "pg": "^8"}
 
@@ -102,6 +105,7 @@ def usual_wait_s(shop: Shop) -> float:
     return statistics.median(waits)
 
 
+@pytest.mark.heavy
 def test_programs_live_through_a_hundred_sleeps(shop: Shop, tmp_path: Path) -> None:
     ways = [shop.connect, shop.connect_beside, shop.connect_directly]
     with shop.short_nights():
@@ -138,8 +142,9 @@ def connections_to(port: int) -> int:
     return sum(int(row[1].split(":")[1], 16) == port and row[3] != "0A" and row[9] != "0" for row in rows)
 
 
-@pytest.mark.parametrize("sslmode", ["disable", "require"])
-def test_ten_thousand_listeners_share_one_connection(shop: Shop, sslmode: str) -> None:
+@pytest.mark.parametrize("sslmode", first_in_ci("disable", "require", mark=pytest.mark.heavy))
+@pytest.mark.parametrize("count", first_in_ci(FEW, LISTENERS, mark=pytest.mark.heavy))
+def test_ten_thousand_listeners_share_one_connection(shop: Shop, count: int, sslmode: str) -> None:
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     with ExitStack() as stack:
@@ -152,8 +157,8 @@ def test_ten_thousand_listeners_share_one_connection(shop: Shop, sslmode: str) -
 
         before, port = memory_kb(shop.proxy.pid), shop.compute_port()
         with ThreadPoolExecutor(4) as threads:
-            listeners = list(threads.map(listen, range(LISTENERS)))
-        shop.until_shared(LISTENERS)
+            listeners = list(threads.map(listen, range(count)))
+        shop.until_shared(count)
         wait_until(lambda: connections_to(port) == 1, "one connection is left")
         with shop.short_nights():
             until_asleep_s(shop)
@@ -162,6 +167,6 @@ def test_ten_thousand_listeners_share_one_connection(shop: Shop, sslmode: str) -
             notify(other, "three", channel="own 0")
         for number, listener in enumerate(listeners):
             listener.expect(["one", "two", "three"][: 3 if number == 0 else 2])
-        each_kb = (memory_kb(shop.proxy.pid) - before) / LISTENERS
-        print(f"\n{LISTENERS} listeners, sslmode={sslmode}: one connection, {each_kb:.1f} KB each (goal: {MOST_KB})")
-        assert each_kb <= MOST_KB
+        each_kb = (memory_kb(shop.proxy.pid) - before) / count
+        print(f"\n{count} listeners, sslmode={sslmode}: one connection, {each_kb:.1f} KB each (goal: {MOST_KB})")
+        assert each_kb <= MOST_KB or count == FEW

@@ -36,7 +36,6 @@ def tables_with_other_rows(db: Database, tables: int, right: tuple[int, int | No
     return db.sql(f"SELECT i, n, total FROM generate_series(1, {tables}) i, rows_of(i) WHERE (n, total) IS DISTINCT FROM (%s::bigint, %s::bigint)", *right)
 
 
-@pytest.mark.slow
 def test_more_tables_than_sizes_fit(make_cluster: Callable[..., Cluster]):
     """Each table has a free space map, an index and TOAST. After a kill all rows are there, after a stop also what is known of free space."""
     tables = 600

@@ -157,7 +157,6 @@ def test_a_database_counts_for_prometheus_and_for_the_console(cluster: Cluster, 
     assert again["values"]["size_bytes"][-1] == known["values"]["size_bytes"][-1]
 
 
-@pytest.mark.slow
 def test_statements_are_counted_where_owners_can_make_nothing(cluster: Cluster, shop: dict):
     """The function that tells of them runs with the supervisor's rights: one of an owner's is not asked."""
     (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]

@@ -65,7 +65,6 @@ def test_page_requests_add_up(cluster: Cluster):
     assert answers >= reads["requests"]
 
 
-@pytest.mark.slow
 def test_explain_shows_remote_reads(make_project: MakeProject):
     project = make_project(**NO_CACHES, track_io_timing="on")
     project.sql("CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, 30000) i")

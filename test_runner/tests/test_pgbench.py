@@ -45,7 +45,6 @@ def history(project: Project) -> int:
     return project.sql("SELECT count(*) FROM pgbench_history")[0][0]
 
 
-@pytest.mark.slow
 def test_one_safekeeper_dies_unnoticed(make_isolated_project: MakeProject):
     project = make_isolated_project(**NO_CACHES)
     pgbench(project, "-i", "-s", "2", "-q")

@@ -42,7 +42,6 @@ def waits_per_page(wire: PageProxy, *statements: str) -> tuple[float, int]:
         return (connection.execute(WAITS).fetchone()[0] - before) / max(pages, 1), pages
 
 
-@pytest.mark.slow
 def test_few_waits_per_page(wire: PageProxy):
     blocks = wire.cluster.sql("SELECT pg_relation_size('t') / 8192")[0][0]
     index_scan = ("SET enable_seqscan = off", "SET enable_bitmapscan = off")

@@ -53,7 +53,6 @@ def client_programs(host: int) -> dict[str, list[list[str]]]:
     return found
 
 
-@pytest.mark.slow
 def test_the_programs_of_a_diff_run_as_the_user_of_its_project(ogel: Cluster) -> None:
     url = ogel.ogel("project", "create", "compared")["connection_string"]
     sql(ogel.ogel("branch", "create", "dev", "-p", "compared")["connection_string"], "CREATE TABLE t ()")
@@ -82,7 +81,6 @@ def test_a_stopped_project_keeps_its_user(ogel: Cluster) -> None:
     assert user_of(first) == user
 
 
-@pytest.mark.slow
 def test_the_host_follows_no_link_to_the_socket_of_another_project(ogel: Cluster) -> None:
     def socket(name: str) -> Path:
         query = "SELECT min(pid), current_setting('port') FROM pg_stat_activity"

@@ -45,7 +45,6 @@ class Runner:
         return said
 
 
-@pytest.mark.slow
 def test_a_pull_request_has_a_database_as_long_as_it_is_open(cluster: Cluster, tmp_path: Path):
     project = cluster.ogel("project", "create", "shop")
     main = project["connection_string"]

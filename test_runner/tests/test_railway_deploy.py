@@ -128,7 +128,6 @@ def test_an_unfinished_update_needs_its_settings_again(cli: RailwayCli, tmp_path
     assert deployed(cli, "--yes") == []
 
 
-@pytest.mark.slow
 def test_additions_survive_later_runs(cli: RailwayCli):
     assert deployed(cli, OGEL_IMAGE=V1, OGEL_REGION="europe-west4", **BUCKET) == SERVICES
     platform = cli.platform

@@ -20,8 +20,7 @@ from harness.imports import Source, Writer, differences, run_import, sql
 from harness.journal import chosen_seeds, seed_passed
 from harness.random_schema import PASSWORD, Schema
 
-pytestmark = pytest.mark.heavy
-SEEDS = chosen_seeds(3)
+SEEDS = [pytest.param(seed, marks=[pytest.mark.heavy, pytest.mark.seeded]) for seed in chosen_seeds(3)]
 ROLES = """
     SELECT rolname, rolcanlogin, rolcreatedb, rolconnlimit, rolconfig,
         ARRAY(SELECT roleid::regrole::text FROM pg_auth_members WHERE member = r.oid ORDER BY 1)
@@ -78,8 +77,7 @@ def restored(source: Source) -> str:
     return copy
 
 
-@pytest.mark.seeded
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [pytest.param(1, id="fixed"), *SEEDS])
 def test_the_target_equals_the_source_or_the_cutover_refuses(
     ogel: Cluster, source: Source, outcomes: Counter[str], seed: int
 ) -> None:

@@ -22,8 +22,7 @@ from harness.journal import chosen_seeds, seed_passed
 from harness.masking import Masked, contents
 from harness.project import Project, project_cluster
 
-pytestmark = pytest.mark.heavy
-SEEDS = chosen_seeds(3)
+SEEDS = [pytest.param(seed, marks=[pytest.mark.heavy, pytest.mark.seeded]) for seed in chosen_seeds(3)]
 ROUNDS = int(os.environ.get("ROUNDS") or 2)
 
 SCHEMA = """
@@ -184,8 +183,7 @@ class History:
             assert contents(masked) == contents(self.oracle)
 
 
-@pytest.mark.seeded
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [pytest.param(1, id="fixed"), *SEEDS])
 def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, seed: int) -> None:
     print(f"SEED={seed}")
     history = History(cluster, seed)

@@ -26,8 +26,8 @@ def oracle(stock: Stock, name: str, owner: str, stack: ExitStack) -> Database:
     return Database(url, stack.enter_context(psycopg.connect(url, autocommit=True, prepare_threshold=None)))
 
 
-def run_seeds(cluster: Cluster, count: int) -> None:
-    first = int(os.environ.get("SEED") or os.environ.get("FIRST") or random.randrange(1 << 30))
+def run_seeds(cluster: Cluster, count: int, first: int) -> None:
+    first = int(os.environ.get("SEED") or os.environ.get("FIRST") or first)
     project, outcomes, failed = Project(cluster.up(), "random"), Counter[str](), []
     cluster.ogel("project", "publish", project.name)
     with project.connect() as db:
@@ -58,13 +58,12 @@ def run_seeds(cluster: Cluster, count: int) -> None:
     assert not failed
 
 
-@pytest.mark.slow
 def test_a_few_undos_and_merges_match_stock_postgresql(make_cluster: Callable[..., Cluster]) -> None:
-    run_seeds(make_cluster(), 5)
+    run_seeds(make_cluster(), 2, 1)
 
 
 @pytest.mark.heavy
 @pytest.mark.seeded
 @pytest.mark.timeout(6 * 3600)
 def test_many_undos_and_merges_match_stock_postgresql(make_cluster: Callable[..., Cluster]) -> None:
-    run_seeds(make_cluster(), int(os.environ.get("N") or 200))
+    run_seeds(make_cluster(), int(os.environ.get("N") or 200), random.randrange(1 << 30))

@@ -141,7 +141,6 @@ def unix_s(text: str) -> float:
     return datetime.fromisoformat(text).timestamp()
 
 
-@pytest.mark.slow
 def test_a_follower_serves_each_copy_takes_over_and_gives_back(
     keys: BucketKeys, make_cluster: MakeCluster, transfers: Callable[..., Transfers], tmp_path: Path
 ) -> None:
@@ -295,7 +294,6 @@ def copier_of(servers: Servers, second: Path, stop_s: int) -> Iterator[tuple[sub
             copier.kill()
 
 
-@pytest.mark.slow
 def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
     make_servers: Callable[..., Servers], make_cluster: MakeCluster, transfers: Callable[..., Transfers], tmp_path: Path
 ) -> None:

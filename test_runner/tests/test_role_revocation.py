@@ -61,7 +61,6 @@ def test_a_removed_role_stays_out_after_a_wake_a_reset_and_an_undelete(project: 
     assert [accepts(project, "past", one) for one in (new, password)] == [True, False]
 
 
-@pytest.mark.slow
 def test_a_password_is_replaced_everywhere_and_separate_ones_stay_separate(project: Project):
     old = project.ogel("role", "create", ROLE)["password"]
     create_inactive_branches(project)

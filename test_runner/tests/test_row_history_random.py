@@ -285,9 +285,8 @@ def first_seed() -> int:
     return int(os.environ.get("SEED") or os.environ.get("FIRST") or random.randrange(1 << 30))
 
 
-@pytest.mark.slow
 def test_a_few_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
-    seed = first_seed()
+    seed = int(os.environ.get("SEED") or 1)
     run_seeds(make_cluster(), range(seed, seed + 1), diffs=4, undos=2, merges=1)
 
 

@@ -89,7 +89,6 @@ def test_a_running_encrypted_cluster_repairs_itself(
     assert read_from_store(cluster) == digest
 
 
-@pytest.mark.slow
 def test_a_lost_key_of_the_cluster_is_reported_and_restored(
     make_cluster: MakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -107,7 +106,6 @@ def test_a_lost_key_of_the_cluster_is_reported_and_restored(
     assert (key.exists(), cluster.up().sql("TABLE t")) == (True, [(1,)])
 
 
-@pytest.mark.slow
 def test_layers_that_a_repository_has_lost_are_reported_and_copied_again(
     make_cluster: MakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -130,7 +128,6 @@ def test_layers_that_a_repository_has_lost_are_reported_and_copied_again(
     wait_until(lambda: cluster.run("status").returncode == 0, "the cluster is healthy")
 
 
-@pytest.mark.slow
 def test_a_lost_last_segment_and_a_corrupt_control_file_are_repaired(
     make_cluster: MakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

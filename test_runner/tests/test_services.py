@@ -98,7 +98,6 @@ class Host(Containers):
         self.services.stop(name)
 
 
-@pytest.mark.slow
 def test_hosts_are_stopped_and_started_by_the_platform(make_services: Callable[..., Services]):
     services = make_services(OGEL_MAIN_SLEEPS_AFTER_S="1", OGEL_HOSTS_STOP_AFTER_S="1")
     railway = Railway(Host(services))

@@ -27,7 +27,6 @@ def existing() -> set[str]:
     return {*os.listdir("/dev/shm"), *(line.split()[1] for line in system_v)}
 
 
-@pytest.mark.slow
 def test_only_an_ended_compute_loses_its_shared_memory(make_cluster: Callable[..., Cluster]):
     cluster = make_cluster(dynamic_shared_memory_type="posix").up()
     # The branch runs as the same user as main, and the project as another.

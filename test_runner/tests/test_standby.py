@@ -279,7 +279,6 @@ def test_a_control_plane_that_could_not_take_over_is_refused(make_servers: Calla
     assert lead(servers, first)["term"] == 1
 
 
-@pytest.mark.slow
 def test_a_standby_with_another_key_does_not_take_the_place_of_a_lone_one(make_servers: Callable[..., Servers]):
     servers = paired(make_servers)
     first, second = PLANES

@@ -8,7 +8,6 @@ import pytest
 from harness.cluster import RELEASE, Cluster, wait_until
 
 
-@pytest.mark.slow
 def test_psql_opens_no_other_cluster(make_cluster):
     first, second = make_cluster().up(), make_cluster()
     port = first.config()["branches"][0]["sql_port"]

@@ -128,7 +128,6 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     assert archived(cluster) == []
 
 
-@pytest.mark.slow
 def test_an_export_keeps_the_wal_since_the_last_checkpoint(forgetful: Callable[[], Cluster]) -> None:
     cluster = forgetful()
     cluster.sql("CREATE TABLE t (a int)")

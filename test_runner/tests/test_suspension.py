@@ -31,7 +31,6 @@ def test_unlogged_sequences_survive_a_clean_stop(project: Project) -> None:
     assert project.sql(NEXT) == [(2, 1, 50, 8)]
 
 
-@pytest.mark.slow
 def test_unlogged_sequences_survive_an_upgrade(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster().up("--pg-version", str(OLD))
     cluster.sql(SEQUENCES)
@@ -83,7 +82,6 @@ def test_wal_sender_timeout_applies_to_consumers_only(cluster: Cluster, tmp_path
         wait_until(lambda: shop.sql(holders) == supervisor, "the slots of silent consumers are released")
 
 
-@pytest.mark.slow
 def test_a_blocked_consumer_costs_no_unlogged_rows(cluster: Cluster, tmp_path: Path) -> None:
     """It prevents the shutdown checkpoint, so the supervisor kills PostgreSQL."""
     shop = Publisher(cluster, "blocked")

@@ -40,7 +40,6 @@ class Connection(socketserver.BaseRequestHandler):
                 peers[source].sendall(data)
 
 
-@pytest.mark.slow
 def test_a_corrupt_tls_record_is_requested_again(request: pytest.FixtureRequest) -> None:
     servers = Servers(pageservers=1).require_tls()
     request.addfinalizer(servers.remove)

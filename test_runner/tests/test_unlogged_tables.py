@@ -65,7 +65,6 @@ def test_indexes_stay_correct_across_suspensions(project: Project) -> None:
     assert project.sql(CONTENTS) == EMPTY
 
 
-@pytest.mark.slow
 def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakeProject) -> None:
     large, small = (make_project(**{"ogel.unlogged_save_limit": limit}) for limit in ("1MB", "64MB"))
 

@@ -26,7 +26,6 @@ def permanent_relation_files(project: Project) -> list[str]:
     return [str(path) for path in found if path.name.split("_")[0].split(".")[0] not in unlogged]
 
 
-@pytest.mark.slow
 def test_tables_larger_than_all_caches(make_project: MakeProject):
     project = make_project(**NO_CACHES)
     with project.connect() as connection:

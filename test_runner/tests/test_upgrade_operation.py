@@ -362,7 +362,6 @@ def test_an_upgrade_gives_up_at_the_limit_of_its_pause(cluster: Cluster) -> None
     assert major_at(slow.url) == 17
 
 
-@pytest.mark.slow
 def test_failed_maintenance_is_reported_until_the_owner_completes_it(cluster: Cluster) -> None:
     shop = Branch(cluster, "colliding", is_local=False)
     # Only PostgreSQL 18 knows that U+A7CB is the capital of U+0264.
@@ -376,7 +375,6 @@ def test_failed_maintenance_is_reported_until_the_owner_completes_it(cluster: Cl
     wait_until(lambda: "upgrades" not in shop.api.ask("GET", "/ogel/v1/troubles"), "the problem is cleared")
 
 
-@pytest.mark.slow
 def test_a_slot_that_is_made_after_the_last_check_refuses_the_upgrade(cluster: Cluster) -> None:
     late = Branch(cluster, "slotted", is_local=True)
     late.ogel("compute", "stop", "slotted")
@@ -391,7 +389,6 @@ def test_a_slot_that_is_made_after_the_last_check_refuses_the_upgrade(cluster: C
     assert ask(late.url, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'") == "just_made"
 
 
-@pytest.mark.slow
 def test_an_upgrade_keeps_slots_and_rebuilds_exclusion_indexes(cluster: Cluster) -> None:
     shop = Branch(cluster, "publisher", is_local=False)
     cluster.ogel("project", "publish", "publisher")

@@ -27,7 +27,6 @@ def upgrade_with_rows(cluster: Cluster) -> str:
 
 
 @pytest.mark.skipif(PG_MAJOR != 18, reason="replicas and exports of the tests run the version under test")
-@pytest.mark.slow
 def test_replicas_exports_and_branches_follow_an_upgrade(make_cluster: MakeCluster) -> None:
     cluster = make_cluster().up("--pg-version", "17")
     then = upgrade_with_rows(cluster)

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from harness.cluster import RELEASE, Cluster, wait_until
+from harness.marks import first_in_ci
 from harness.ministack import Ministack
 from harness.servers import Servers
 from harness.stored_objects import StoredObjects
@@ -159,8 +160,7 @@ def test_a_closed_pipe_is_not_an_error(original: Original) -> None:
             assert subprocess.run([RELEASE / "pageserver", *words], env=env, stdout=closed).returncode == 0
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("has_all_wal", [True, False])
+@pytest.mark.parametrize("has_all_wal", first_in_ci(False, True))
 def test_a_restored_slot_has_all_changes_or_is_invalidated(
     has_all_wal: bool, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -186,7 +186,6 @@ def test_a_restored_slot_has_all_changes_or_is_invalidated(
         assert new.sql(changes) == [(2,)]
 
 
-@pytest.mark.slow
 def test_restore_tests_and_pruning_run_on_a_schedule(
     make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
