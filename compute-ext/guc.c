@@ -3,6 +3,8 @@
  * guc.c
  *	  Settings of the extension.
  *
+ * A setting with a hook into another module is defined by that module.
+ *
  * What names the branch (tenant, timeline, term, start LSN) is fixed for the
  * life of the server and given on its command line, where ALTER SYSTEM cannot
  * reach it.  The address of the page server may change while running, so that
@@ -15,25 +17,14 @@
 
 #include <limits.h>
 
-#include "disposable.h"
-#include "extension_workers.h"
-#include "file_cache.h"
-#include "fork.h"
 #include "guc.h"
-#include "page_address.h"
-#include "owner_cron.h"
-#include "publish.h"
-#include "read_after.h"
-#include "session_report.h"
-#include "unlogged_tables.h"
 #include "utils/guc.h"
 #include "utils/pg_lsn.h"
 
 /* In place of a term: a replica has won no election, and is never fenced. */
 #define FOLLOW "follow"
 
-char		ogel_page_server[MAX_ADDRESS_SIZE] = "";
-static char *page_server_setting = NULL;
+bool		ogel_remote = false;
 char	   *ogel_page_server_ca = NULL;
 char	   *ogel_tenant = NULL;
 char	   *ogel_timeline = NULL;
@@ -45,7 +36,6 @@ int			ogel_request_timeout = 30000;
 int			ogel_relsize_cache_size = 65536;
 int			ogel_lwlsn_cache_size = 131072;
 int			ogel_file_cache_max_size = -1;
-int			ogel_file_cache_size = 512;
 int			ogel_hot_pages = 32768;
 int			ogel_readahead = 64;
 int			ogel_max_apply_lag = 512;
@@ -53,39 +43,6 @@ int			ogel_state_save_interval = 300;
 
 static char *start_lsn_text = NULL;
 static char *expected_timeline = NULL;
-
-static bool
-check_page_server(char **newval, void **extra, GucSource source)
-{
-	char		host[256];
-	char		port[8];
-
-	if (**newval == '\0')
-		return true;
-	if (strlen(*newval) >= MAX_ADDRESS_SIZE ||
-		!split_address(*newval, host, sizeof(host), port, sizeof(port)))
-	{
-		GUC_check_errdetail("The address must have the form \"host:port\".");
-		GUC_check_errhint("Write an IPv6 address in brackets: \"[::1]:6400\".");
-		return false;
-	}
-	return true;
-}
-
-/*
- * A parallel worker sets every variable to its default before it takes over
- * its leader's values, and check hooks of variables that come first read
- * catalogs.  So an empty value never replaces an address: the server either
- * has one from its start on or never gets one.
- */
-static void
-assign_page_server(const char *newval, void *extra)
-{
-	if (*newval == '\0')
-		return;
-	strlcpy(ogel_page_server, newval, sizeof(ogel_page_server));
-	page_address_assigned();
-}
 
 static bool
 check_id(char **newval, void **extra, GucSource source)
@@ -167,11 +124,6 @@ assign_start_lsn(const char *newval, void *extra)
 static void
 define_identity(void)
 {
-	DefineCustomStringVariable("ogel.page_server",
-							   "Address of the page server, \"host:port\".",
-							   "If empty at server start, all relations are stored in local files.",
-							   &page_server_setting, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY,
-							   check_page_server, assign_page_server, page_address);
 	DefineCustomStringVariable("ogel.page_server_ca",
 							   "File with the CA of the page server's certificate.", "Empty disables TLS.",
 							   &ogel_page_server_ca, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,
@@ -227,11 +179,6 @@ define_limits(void)
 							"0 disables the file cache; -1 means twice its size at startup, rounded up to a power of two of at least 1GB.  Requires 0.4 percent of this size in shared memory.",
 							&ogel_file_cache_max_size, -1, -1, LARGEST_FILE_CACHE_MB,
 							PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
-	DefineCustomIntVariable("ogel.file_cache_size",
-							"Size of the local file cache.",
-							"Rounded up to a step of at most a sixteenth of \"ogel.file_cache_max_size\".  0 turns it off.",
-							&ogel_file_cache_size, 512, 0, LARGEST_FILE_CACHE_MB,
-							PGC_SIGHUP, GUC_UNIT_MB, NULL, file_cache_resize, NULL);
 	DefineCustomIntVariable("ogel.hot_pages",
 							"Number of recently used pages to prewarm after a restart.",
 							"0 disables prewarming.",
@@ -259,13 +206,4 @@ guc_define(void)
 {
 	define_identity();
 	define_limits();
-	disposable_define();
-	extension_workers_define();
-	fork_define();
-	owner_cron_define();
-	publish_define();
-	read_after_define();
-	session_report_define();
-	unlogged_tables_define();
-	MarkGUCPrefixReserved("ogel");
 }

@@ -18,7 +18,12 @@
 /* Blocks */
 #define MAX_READAHEAD		128
 
-extern char ogel_page_server[MAX_ADDRESS_SIZE]; /* as this process has read it: see page_address.c */
+/*
+ * True in a server whose permanent relations live in the page server.
+ * Decided once, when the library is preloaded.
+ */
+extern bool ogel_remote;
+
 extern char *ogel_page_server_ca;
 extern char *ogel_tenant;
 extern char *ogel_timeline;
@@ -30,7 +35,6 @@ extern int	ogel_request_timeout;	/* ms */
 extern int	ogel_relsize_cache_size;	/* entries */
 extern int	ogel_lwlsn_cache_size;	/* entries */
 extern int	ogel_file_cache_max_size;	/* MB, 0 = no cache; settled when shared memory is requested */
-extern int	ogel_file_cache_size;	/* MB */
 extern int	ogel_hot_pages;		/* 0 = none are kept */
 extern int	ogel_readahead;		/* blocks, 0 = off */
 extern int	ogel_max_apply_lag;		/* MB, 0 = no limit */

@@ -8,6 +8,7 @@
 #ifndef OGEL_LOCAL_PAGES_H
 #define OGEL_LOCAL_PAGES_H
 
+#include "access/xlogdefs.h"
 #include "relfork.h"
 #include "storage/bufpage.h"
 
@@ -35,6 +36,31 @@ page_is_sequence(Page page)
 {
 	return PageGetSpecialSize(page) == MAXALIGN(sizeof(uint32)) &&
 		*(uint32 *) PageGetSpecialPointer(page) == SEQ_MAGIC;
+}
+
+/* Does the page carry the LSN of a WAL record? */
+static inline bool
+page_has_real_lsn(const void *page)
+{
+	return PageGetLSN((Page) page) > FirstNormalUnloggedLSN;
+}
+
+/*
+ * Does the page change without WAL?  The WAL of a sequence runs ahead of its
+ * page, so that not every nextval() is logged: the page from the WAL would
+ * skip values.
+ */
+static inline bool
+page_is_ahead_of_wal(const RelFork *key, BlockNumber blocknum, const void *page)
+{
+	return key->fork == MAIN_FORKNUM && blocknum == 0 && page_is_sequence((Page) page);
+}
+
+/* Does the WAL reproduce this version of the page, apart from hints? */
+static inline bool
+page_matches_wal(const RelFork *key, BlockNumber blocknum, const void *page)
+{
+	return !PageIsNew((Page) page) && page_has_real_lsn(page) && !page_is_ahead_of_wal(key, blocknum, page);
 }
 
 #endif							/* OGEL_LOCAL_PAGES_H */

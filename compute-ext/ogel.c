@@ -30,6 +30,7 @@
 #include "guc.h"
 #include "host_limits.h"
 #include "hot_pages.h"
+#include "kept_cache.h"
 #include "listen_feed.h"
 #include "local_pages.h"
 #include "loopback.h"
@@ -51,16 +52,17 @@
 #include "read_after.h"
 #include "read_after_replay.h"
 #include "relation_fill.h"
-#include "relfork.h"
 #include "relsize.h"
 #include "remote_slru.h"
 #include "replay.h"
 #include "replay_refusals.h"
 #include "replication/syncrep.h"
 #include "replication/walsender_private.h"
+#include "session_report.h"
 #include "session_ticket.h"
 #include "shutdown_checkpoint.h"
 #include "slot_state.h"
+#include "smgr_select.h"
 #include "state_keeper.h"
 #include "storage/ipc.h"
 #include "storage/lwlock.h"
@@ -69,6 +71,7 @@
 #include "unlogged_tables.h"
 #include "upgrade.h"
 #include "utility.h"
+#include "utils/guc.h"
 #include "wal_arrival.h"
 
 PG_MODULE_MAGIC;
@@ -76,12 +79,27 @@ PG_MODULE_MAGIC;
 /* The slot of the supervisor's walsender */
 #define QUORUM_SLOT_NAME	"ogel"
 
-bool		ogel_remote = false;
-
 static shmem_request_hook_type next_shmem_request_hook = NULL;
 static shmem_startup_hook_type next_shmem_startup_hook = NULL;
 
 void		_PG_init(void);
+
+static void
+define_settings(void)
+{
+	page_address_define();
+	guc_define();
+	file_cache_define();
+	disposable_define();
+	extension_workers_define();
+	fork_define();
+	owner_cron_define();
+	publish_define();
+	read_after_define();
+	session_report_define();
+	unlogged_tables_define();
+	MarkGUCPrefixReserved("ogel");
+}
 
 static void
 require_setting(const char *name, bool is_set)
@@ -204,6 +222,7 @@ shmem_startup(void)
 	page_address_shmem_init();
 	backpressure_shmem_init();
 	file_cache_shmem_init();
+	kept_cache_adopt();
 	counters_shmem_init();
 	extent_fill_shmem_init();
 	relation_fill_shmem_init();
@@ -228,9 +247,9 @@ _PG_init(void)
 	prefix_link_follow();
 	upgrade_install();
 	owner_event_triggers_install();
-	guc_define();
+	define_settings();
 	page_token_receive();
-	ogel_remote = *ogel_page_server != '\0';
+	ogel_remote = *page_address() != '\0';
 	if (ogel_remote || IsBinaryUpgrade)
 		loopback_install();
 	if (!ogel_remote)
@@ -244,7 +263,7 @@ _PG_init(void)
 	next_shmem_startup_hook = shmem_startup_hook;
 	shmem_startup_hook = shmem_startup;
 	crc_lanes_init();
-	ogel_smgr_install();
+	smgr_select_install(ogel_smgr_install());
 	utility_install();
 	backpressure_install();
 	base_backup_install();

@@ -30,10 +30,4 @@ relfork_make(RelFileLocator rlocator, ForkNumber forknum)
 	return key;
 }
 
-/*
- * True in a server whose permanent relations live in the page server.
- * Decided once, when the library is preloaded.
- */
-extern bool ogel_remote;
-
 #endif							/* OGEL_RELFORK_H */

@@ -11,9 +11,9 @@
 #include "access/xlogdefs.h"
 #include "relfork.h"
 
+extern void file_cache_define(void);
 extern void file_cache_shmem_request(void);
 extern void file_cache_shmem_init(void);
-extern void file_cache_resize(int size_mb, void *extra);
 
 /* When a page may evict another */
 typedef enum Admission

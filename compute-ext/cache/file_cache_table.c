@@ -1,199 +1,188 @@
 /*-------------------------------------------------------------------------
  *
  * file_cache_table.c
- *	  The memory of the file cache: how much there is, and what is in it.
+ *	  The file cache's table, and the file in which a suspension saves it.
+ *
+ * The table file has a header, a directory with one entry for each group of
+ * sets, and the groups that have pages.  A start reads only the directory, and
+ * each group is read at its first use, so a large cache does not delay a wake.
+ *
+ * Neither this file nor the cache file is flushed.  Checksums lead from the
+ * header to every page, so a lost write causes only cache misses (hazard F6).
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
-#include "file_cache.h"
-#include "file_cache_io.h"
-#include "file_cache_table.h"
-#include "guc.h"
-#include "miscadmin.h"
-#include "storage/shmem.h"
-#include "utils/guc.h"
+#include <unistd.h>
 
-#define TRANCHE_NAME	"OgelFileCache"
-#define BLOCKS_PER_MB	(1024 * 1024 / BLCKSZ)
-#define MAX_FIRST_SEGMENT_MB	1024
+#include "crc_lanes.h"
+#include "file_cache_table.h"
+
+/* Raise this when CacheSet, position_of() or the cache file's layout changes. */
+#define TABLE_VERSION	1
+
+#define GROUP_BYTES		(SETS_PER_LOCK * sizeof(CacheSet))
+
+typedef struct TableHeader
+{
+	pg_crc32c	checksum;		/* of the directory */
+	uint32		version;
+	uint32		group_bytes;
+	uint32		base_sets;
+	uint32		ngroups;
+} TableHeader;
+
+typedef struct SavedGroup
+{
+	uint32		npages;			/* 0 if the group is not in the file */
+	uint32		index;			/* among the groups in the file */
+	pg_crc32c	checksum;
+} SavedGroup;
 
 CacheTable *cache_table = NULL;
 
-/* Segments after the first */
+/* The adopted table.  All processes inherit this from the postmaster. */
+static int	adopted_file = -1;
+static TableHeader adopted_header;
+static SavedGroup *adopted_groups = NULL;
+static uint32 adopted_ways;
+
+static pg_crc32c
+checksum_of(const void *data, Size length)
+{
+	return crc_lanes(PG_UINT32_MAX, data, length);
+}
+
+static off_t
+offset_of(const TableHeader *header, const SavedGroup *group)
+{
+	return sizeof(TableHeader) + header->ngroups * sizeof(SavedGroup) + (off_t) group->index * GROUP_BYTES;
+}
+
 static uint32
-doublings(void)
+groups_reached(void)
 {
-	return pg_ceil_log2_32((ogel_file_cache_max_size + MAX_FIRST_SEGMENT_MB - 1) / MAX_FIRST_SEGMENT_MB);
-}
-
-/* At the maximum size; rounded up, so that each segment has whole sets */
-static uint32
-set_count(void)
-{
-	return TYPEALIGN(1 << doublings(), (uint32) ogel_file_cache_max_size * (BLOCKS_PER_MB / WAYS));
-}
-
-static uint32
-group_count(void)
-{
-	return (set_count() + SETS_PER_LOCK - 1) / SETS_PER_LOCK;
-}
-
-static Size
-shmem_size(void)
-{
-	if (ogel_file_cache_max_size == 0)
-		return 0;
-	return add_size(offsetof(CacheTable, sets),
-					mul_size(group_count(), SETS_PER_LOCK * sizeof(CacheSet) + sizeof(pg_atomic_uint32)));
-}
-
-void
-file_cache_shmem_request(void)
-{
-	if (ogel_file_cache_max_size < 0)
-	{
-		char		text[16];
-
-		/* All powers of two have one layout, so a kept cache fits. */
-		snprintf(text, sizeof(text), "%u", Min(pg_nextpower2_32(Max(2 * ogel_file_cache_size, 1024)), LARGEST_FILE_CACHE_MB));
-		SetConfigOption("ogel.file_cache_max_size", text, PGC_POSTMASTER, PGC_S_DYNAMIC_DEFAULT);
-	}
-	RequestAddinShmemSpace(shmem_size());
-	if (ogel_file_cache_max_size > 0)
-		RequestNamedLWLockTranche(TRANCHE_NAME, NLOCKS);
-}
-
-/* Rounded up: a small cache is not none. */
-static uint32
-ways_for(int size_mb)
-{
-	uint32		nways = 0;
-
-	while (blocks_before(nways) < (uint64) Min(size_mb, ogel_file_cache_max_size) * BLOCKS_PER_MB)
-		nways++;
-	return nways;
-}
-
-/* Returns the previous number of ways. */
-static uint32
-use_ways(uint32 nways)
-{
-	uint32		nsegments = (nways + WAYS - 1) / WAYS;
-
-	if (nsegments > pg_atomic_read_u32(&cache_table->nsegments))
-		pg_atomic_write_u32(&cache_table->nsegments, nsegments);
-	return pg_atomic_exchange_u32(&cache_table->nways, nways);
-}
-
-static void
-create_table(void)
-{
-	bool		found;
-
-	cache_table = ShmemInitStruct("ogel file cache", shmem_size(), &found);
-
-	/*
-	 * All other counts and entries start at zero, as fresh shared memory
-	 * does: touching them would cost a start milliseconds per gigabyte of
-	 * cache.
-	 */
-	cache_table->locks = GetNamedLWLockTranche(TRANCHE_NAME);
-	cache_table->base_sets = set_count() >> doublings();
-	cache_table->groups = (pg_atomic_uint32 *) &cache_table->sets[group_count() * SETS_PER_LOCK];
-	(void) use_ways(ways_for(ogel_file_cache_size));
-}
-
-/* Runs once, in the postmaster, in the data directory. */
-void
-file_cache_shmem_init(void)
-{
-	if (shmem_size() > 0)
-		create_table();
-	if (!kept_cache_adopt())
-		file_cache_io_remove();
-	else if (!file_cache_io_cut((off_t) file_cache_capacity() * BLCKSZ))
-		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
-}
-
-/* Takes the ways from nways on out of use. */
-static void
-empty_ways(uint32 nways)
-{
-	LWLock	   *locked = NULL;
-
-	for (uint32 number = sets_before(nways / WAYS); number < sets_reached(); number++)
-	{
-		uint32		first = segment_of(number) == nways / WAYS ? nways % WAYS : 0;
-
-		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
-		for (uint32 way = first; way < WAYS && group_populated(number); way++)
-			discard(&cache_table->sets[number].entries[way]);
-	}
-	change_lock(&locked, NULL, LW_EXCLUSIVE);
+	return (sets_reached() + SETS_PER_LOCK - 1) / SETS_PER_LOCK;
 }
 
 /*
- * The assign hook of ogel.file_cache_size.  Only one process acts on it,
- * because others may have read an older value, and parallel workers begin with
- * the default.  That is the background writer, which replicas have too.
+ * Frees the entries of a group that a cache with nways must not inherit, and
+ * returns the number of the others.  Free space maps change without WAL.
  */
-void
-file_cache_resize(int size_mb, void *extra)
+static uint32
+filter_group(CacheSet *sets, uint32 number, uint32 nways)
 {
-	uint32		nways;
+	uint32		npages = 0;
 
-	if (cache_table == NULL || !AmBackgroundWriterProcess())
-		return;
-	nways = ways_for(size_mb);
-	if (use_ways(nways) <= nways)
-		return;
-	empty_ways(nways);
-	if (!file_cache_io_cut((off_t) blocks_before(nways) * BLCKSZ))
-		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
-}
-
-uint64
-file_cache_capacity(void)
-{
-	return cache_table == NULL ? 0 : blocks_before(pg_atomic_read_u32(&cache_table->nways));
-}
-
-void
-file_cache_visit(FileCacheVisitor visit, void *context)
-{
-	if (cache_table == NULL || pg_atomic_read_u64(&cache_table->used) == 0)
-		return;
-	for (uint32 number = 0; number < sets_reached(); number++)
+	for (uint32 i = 0; i < SETS_PER_LOCK; i++)
 	{
-		CacheSet   *set = &cache_table->sets[number];
+		uint32		first_way = segment_of(number * SETS_PER_LOCK + i) * WAYS;
 
-		for (int way = 0; way < WAYS && group_populated(number); way++)
+		for (uint32 way = 0; way < WAYS; way++)
 		{
-			CacheEntry	entry = set->entries[way];
+			CacheEntry *entry = &sets[i].entries[way];
 
-			if (entry.state == ENTRY_VALID && !entry.unrequested)
-				visit(&entry.key, entry.blocknum, entry.usage, context);
+			pg_atomic_init_u32(&entry->pins, 0);
+			if (entry->state == ENTRY_VALID && entry->key.fork != FSM_FORKNUM && first_way + way < nways)
+				npages++;
+			else
+				entry->state = ENTRY_FREE;
 		}
 	}
+	return npages;
 }
 
-FileCacheStats
-file_cache_stats(void)
+/* Returns NULL if the table is damaged, or has another format or layout. */
+static SavedGroup *
+read_directory(int file, TableHeader *header)
 {
-	FileCacheStats stats = {0};
+	SavedGroup *groups;
+	ssize_t		length;
 
-	if (cache_table == NULL)
-		return stats;
-	stats.size_bytes = file_cache_capacity() * BLCKSZ;
-	stats.used_bytes = pg_atomic_read_u64(&cache_table->used) * BLCKSZ;
-	stats.hits = pg_atomic_read_u64(&cache_table->hits);
-	stats.misses = pg_atomic_read_u64(&cache_table->misses);
-	stats.writes = pg_atomic_read_u64(&cache_table->writes);
-	stats.evictions = pg_atomic_read_u64(&cache_table->evictions);
-	stats.bad_checksums = pg_atomic_read_u64(&cache_table->bad_checksums);
-	stats.io_errors = pg_atomic_read_u64(&cache_table->io_errors);
-	return stats;
+	if (pg_pread(file, header, sizeof(*header), 0) != sizeof(*header) ||
+		header->version != TABLE_VERSION || header->group_bytes != GROUP_BYTES ||
+		header->base_sets != cache_table->base_sets)
+		return NULL;
+	length = header->ngroups * sizeof(SavedGroup);
+	if (length > lseek(file, 0, SEEK_END) || (groups = malloc(length)) == NULL)
+		return NULL;
+	if (pg_pread(file, groups, length, sizeof(*header)) == length && checksum_of(groups, length) == header->checksum)
+		return groups;
+	free(groups);
+	return NULL;
+}
+
+bool
+cache_table_adopt(int file)
+{
+	if ((adopted_groups = read_directory(file, &adopted_header)) == NULL)
+		return false;
+	adopted_file = file;
+	adopted_ways = pg_atomic_read_u32(&cache_table->nways);
+
+	/* Writes do not invalidate pages in later segments (hazard F1). */
+	for (uint32 number = 0; number < Min(adopted_header.ngroups, groups_reached()); number++)
+		if (adopted_groups[number].npages > 0)
+		{
+			pg_atomic_write_u32(&cache_table->groups[number], GROUP_SAVED);
+			pg_atomic_fetch_add_u64(&cache_table->used, adopted_groups[number].npages);
+		}
+	return true;
+}
+
+/* The reader takes no lock, so a process may hold any while it waits here. */
+void
+cache_table_load_group(uint32 number)
+{
+	const SavedGroup *saved = &adopted_groups[number];
+	pg_atomic_uint32 *state = &cache_table->groups[number];
+	CacheSet   *sets = &cache_table->sets[number * SETS_PER_LOCK];
+	uint32		expected = GROUP_SAVED;
+
+	if (!pg_atomic_compare_exchange_u32(state, &expected, GROUP_LOADING))
+	{
+		while (pg_atomic_read_u32(state) == GROUP_LOADING)
+			pg_usleep(50);
+		return;
+	}
+	if (pg_pread(adopted_file, sets, GROUP_BYTES, offset_of(&adopted_header, saved)) != GROUP_BYTES ||
+		checksum_of(sets, GROUP_BYTES) != saved->checksum)
+	{
+		memset(sets, 0, GROUP_BYTES);
+		pg_atomic_fetch_add_u64(&cache_table->bad_checksums, 1);
+	}
+	pg_atomic_fetch_sub_u64(&cache_table->used, saved->npages - filter_group(sets, number, adopted_ways));
+	pg_write_barrier();
+	pg_atomic_write_u32(state, GROUP_POPULATED);
+}
+
+bool
+cache_table_write(int file)
+{
+	TableHeader header = {0, TABLE_VERSION, GROUP_BYTES, cache_table->base_sets, groups_reached()};
+	ssize_t		length = header.ngroups * sizeof(SavedGroup);
+	SavedGroup *groups = palloc_extended(length, MCXT_ALLOC_ZERO | MCXT_ALLOC_NO_OOM);
+	uint32		nsaved = 0;
+
+	if (groups == NULL)
+		return false;
+	for (uint32 number = 0; number < header.ngroups; number++)
+	{
+		SavedGroup *saved = &groups[number];
+		CacheSet	sets[SETS_PER_LOCK];
+
+		if (!group_populated(number * SETS_PER_LOCK))
+			continue;
+		memcpy(sets, &cache_table->sets[number * SETS_PER_LOCK], GROUP_BYTES);
+		if ((saved->npages = filter_group(sets, number, PG_UINT32_MAX)) == 0)
+			continue;
+		saved->index = nsaved++;
+		saved->checksum = checksum_of(sets, GROUP_BYTES);
+		if (pg_pwrite(file, sets, GROUP_BYTES, offset_of(&header, saved)) != GROUP_BYTES)
+			return false;
+	}
+	header.checksum = checksum_of(groups, length);
+	return pg_pwrite(file, groups, length, sizeof(header)) == length &&
+		pg_pwrite(file, &header, sizeof(header), 0) == sizeof(header);
 }

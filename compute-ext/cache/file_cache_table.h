@@ -20,7 +20,6 @@
 #define OGEL_FILE_CACHE_TABLE_H
 
 #include "common/hashfn.h"
-#include "kept_cache.h"
 #include "port/atomics.h"
 #include "port/pg_bitutils.h"
 #include "port/pg_crc32c.h"
@@ -104,6 +103,15 @@ typedef struct CacheTable
 /* NULL when there is no cache */
 extern CacheTable *cache_table;
 
+/* In the postmaster.  If the table file is valid, keeps it open and returns true. */
+extern bool cache_table_adopt(int file);
+
+/* Reads a group of an adopted table, or waits for its reader.  Does not throw. */
+extern void cache_table_load_group(uint32 number);
+
+/* Saves the table, which no process may change any more.  Does not throw. */
+extern bool cache_table_write(int file);
+
 /*
  * Blocks of a fork lie in one set after the other, so that all sets get the
  * same number of them.  Scattered by a hash, a tenth of a table that fits just
@@ -175,7 +183,7 @@ group_populated(uint32 number)
 	uint32		state = pg_atomic_read_u32(&cache_table->groups[number / SETS_PER_LOCK]);
 
 	if (unlikely(state > GROUP_POPULATED))
-		kept_cache_load_group(number / SETS_PER_LOCK);
+		cache_table_load_group(number / SETS_PER_LOCK);
 	pg_read_barrier();
 	return state != GROUP_EMPTY;
 }

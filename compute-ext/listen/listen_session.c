@@ -33,7 +33,6 @@
 #include "listen_session.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
-#include "relfork.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"

@@ -35,6 +35,7 @@
 #include "postmaster/interrupt.h"
 #include "storage/latch.h"
 #include "storage/shmem.h"
+#include "utils/guc.h"
 #include "utils/timestamp.h"
 
 /* Between two questions for the same name */
@@ -70,6 +71,10 @@ typedef struct PageAddress
 	pg_atomic_uint32 failures;	/* to reach it */
 	Latch	   *keeper;			/* the state keeper's, once it runs */
 } PageAddress;
+
+/* The setting, and the last address that this process has read from it */
+static char *page_server_setting = NULL;
+static char ogel_page_server[MAX_ADDRESS_SIZE] = "";
 
 static PageAddress *shared = NULL;
 static bool am_keeper = false;
@@ -230,6 +235,59 @@ tell_supervisor(void)
 	} while (told != generation);
 }
 
+/* This process has read the setting.  Only the postmaster's value is shared. */
+static void
+page_address_assigned(void)
+{
+	if (IsUnderPostmaster || shared == NULL)
+		return;
+	post(&shared->setting, ogel_page_server, "");
+	tell_supervisor();
+}
+
+static bool
+check_page_server(char **newval, void **extra, GucSource source)
+{
+	char		host[256];
+	char		port[8];
+
+	if (**newval == '\0')
+		return true;
+	if (strlen(*newval) >= MAX_ADDRESS_SIZE ||
+		!split_address(*newval, host, sizeof(host), port, sizeof(port)))
+	{
+		GUC_check_errdetail("The address must have the form \"host:port\".");
+		GUC_check_errhint("Write an IPv6 address in brackets: \"[::1]:6400\".");
+		return false;
+	}
+	return true;
+}
+
+/*
+ * A parallel worker sets every variable to its default before it takes over
+ * its leader's values, and check hooks of variables that come first read
+ * catalogs.  So an empty value never replaces an address: the server either
+ * has one from its start on or never gets one.
+ */
+static void
+assign_page_server(const char *newval, void *extra)
+{
+	if (*newval == '\0')
+		return;
+	strlcpy(ogel_page_server, newval, sizeof(ogel_page_server));
+	page_address_assigned();
+}
+
+void
+page_address_define(void)
+{
+	DefineCustomStringVariable("ogel.page_server",
+							   "Address of the page server, \"host:port\".",
+							   "If empty at server start, all relations are stored in local files.",
+							   &page_server_setting, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY,
+							   check_page_server, assign_page_server, page_address);
+}
+
 void
 page_address_shmem_init(void)
 {
@@ -243,15 +301,6 @@ page_address_shmem_init(void)
 	pg_atomic_init_u32(&shared->looked_up.version, 0);
 	pg_atomic_init_u32(&shared->failures, 0);
 	page_address_assigned();
-}
-
-void
-page_address_assigned(void)
-{
-	if (IsUnderPostmaster || shared == NULL)
-		return;
-	post(&shared->setting, ogel_page_server, "");
-	tell_supervisor();
 }
 
 /* The setting, as it was when its name was asked for last */

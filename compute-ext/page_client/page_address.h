@@ -8,14 +8,12 @@
 #ifndef OGEL_PAGE_ADDRESS_H
 #define OGEL_PAGE_ADDRESS_H
 
+extern void page_address_define(void);
 extern Size page_address_shmem_size(void);
 extern void page_address_shmem_init(void);
 
 /* Who waits for the page server looks so often whether it has moved. */
 extern int	page_address_interval_ms(void);
-
-/* This process has read the setting.  The postmaster's counts for all. */
-extern void page_address_assigned(void);
 
 /*
  * For the state keeper only: looks a new name up, and the present one anew when

@@ -33,11 +33,11 @@
 #include "guc.h"
 #include "interrupts.h"
 #include "lwlsn.h"
-#include "ogel_smgr.h"
 #include "page_client.h"
 #include "readahead.h"
 #include "relation_fill.h"
 #include "relsize.h"
+#include "relsize_fetch.h"
 #include "storage/bufpage.h"
 #include "storage/shmem.h"
 #include "utils/memutils.h"
@@ -210,7 +210,7 @@ choose_blocks(const RelFork *key, RelationMisses *relation, BlockNumber missed, 
 		 */
 		if (relation->misses % MIN_MISSES != 0)
 			return 1;
-		size = ogel_smgr_size(key);
+		size = relsize_get(key);
 	}
 	if (!file_cache_has_room(key, missed))
 		return 1;

@@ -15,6 +15,7 @@
 #include "postgres.h"
 
 #include "access/heapam.h"
+#include "guc.h"
 #include "optimizer/cost.h"
 #include "parallel_scan.h"
 #include "port/pg_bitutils.h"
@@ -121,15 +122,17 @@ advance(ParallelScan *scan, BlockNumber block, BlockNumber limit, int window)
  * the limit, and returns whether the read belongs to a parallel scan.
  */
 bool
-parallel_scan_advance(const RelFork *key, BlockNumber block, BlockNumber limit, int window)
+parallel_scan_advance(const RelFork *key, BlockNumber block, BlockNumber limit)
 {
 	dlist_iter	iter;
 
+	if (ogel_readahead == 0)
+		return false;
 	dlist_foreach(iter, &scans)
 	{
 		ParallelScan *scan = dlist_container(ParallelScan, link, iter.cur);
 
-		if (memcmp(&scan->key, key, sizeof(RelFork)) == 0 && advance(scan, block, limit, window))
+		if (memcmp(&scan->key, key, sizeof(RelFork)) == 0 && advance(scan, block, limit, readahead_widest_window()))
 		{
 			dlist_move_head(&scans, &scan->link);
 			return true;

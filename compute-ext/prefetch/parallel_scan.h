@@ -12,6 +12,6 @@
 #include "relfork.h"
 
 extern void parallel_scan_prepare(ScanState *node);
-extern bool parallel_scan_advance(const RelFork *key, BlockNumber block, BlockNumber limit, int window);
+extern bool parallel_scan_advance(const RelFork *key, BlockNumber block, BlockNumber limit);
 
 #endif

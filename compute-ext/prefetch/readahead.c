@@ -47,7 +47,6 @@
 #include "page_client.h"
 #include "page_connection.h"
 #include "page_message.h"
-#include "parallel_scan.h"
 #include "port/pg_bitutils.h"
 #include "readahead.h"
 #include "storage/buf_internals.h"
@@ -701,8 +700,8 @@ is_shared(Stream *stream, BlockNumber begin, BlockNumber end)
 }
 
 /* A long scan keeps several batches in flight, so that the pageserver never waits for it. */
-static int
-widest_window(void)
+int
+readahead_widest_window(void)
 {
 	return Min(ogel_readahead * 3, NSLOTS / 2);
 }
@@ -713,7 +712,7 @@ next_window(int window, int nread)
 {
 	if (window < ogel_readahead || IsInParallelMode())
 		return Min(Max(window * 2, FIRST_WINDOW), ogel_readahead);
-	return Min(window + (nread + 3) / 4, widest_window());
+	return Min(window + (nread + 3) / 4, readahead_widest_window());
 }
 
 /*
@@ -731,8 +730,6 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 
 	if (ogel_readahead == 0 || key->fork != MAIN_FORKNUM)
 		return false;
-	if (IsInParallelMode() && parallel_scan_advance(key, begin, limit, widest_window()))
-		return true;
 
 	stream = find_stream(key);
 	if (!IsInParallelMode())
@@ -776,7 +773,7 @@ readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockN
 		send_batch();
 	}
 	stream->next = end;
-	stream->window = chunked ? widest_window() : next_window(stream->window, end - begin);
+	stream->window = chunked ? readahead_widest_window() : next_window(stream->window, end - begin);
 	stream->ahead = Max(stream->ahead, end);
 
 	target = limit > end ? Min(limit - end, stream->window) + end : end;

@@ -39,6 +39,7 @@ extern void readahead_by_index(const RelFileLocator *table);
 
 extern uint64 readahead_takev(const RelFork *key, BlockNumber first, void *const *buffers,
 							  uint64 wanted, XLogRecPtr *not_modified_since);
+extern int	readahead_widest_window(void);
 extern bool readahead_advance(const RelFork *key, BlockNumber begin, BlockNumber end, BlockNumber limit);
 
 #endif							/* OGEL_READAHEAD_H */

@@ -26,7 +26,6 @@
 #include "read_after.h"
 #include "read_after_proxy.h"
 #include "read_after_replay.h"
-#include "relfork.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"

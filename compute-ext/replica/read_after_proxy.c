@@ -37,7 +37,6 @@
 #include "read_after.h"
 #include "read_after_proxy.h"
 #include "read_after_replay.h"
-#include "relfork.h"
 #include "replication/walreceiver.h"
 #include "tcop/tcopprot.h"
 #include "utils/backend_status.h"

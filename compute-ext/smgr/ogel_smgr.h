@@ -8,14 +8,10 @@
 #ifndef OGEL_SMGR_H
 #define OGEL_SMGR_H
 
-#include "relsize.h"
 #include "storage/smgr.h"
 
-extern void ogel_smgr_install(void);
-extern RelSize ogel_smgr_size(const RelFork *key);
+/* Returns the storage manager of the primary or of a replica. */
+extern const f_smgr *ogel_smgr_install(void);
 extern bool ogel_smgr_has(SMgrRelation reln);
-
-/* Does the WAL reproduce this version of the page, apart from hints? */
-extern bool ogel_smgr_matches_wal(const RelFork *key, BlockNumber blocknum, const void *page);
 
 #endif							/* OGEL_SMGR_H */

@@ -8,9 +8,6 @@
  * is at least as new.  Sizes come from the shared cache (relsize.c), pages
  * that the WAL does not cover from the spill (local_pages.c).
  *
- * Temporary and unlogged relations stay in local files (md.c), init forks
- * included (init_fork.c): ResetUnloggedRelations() works on files.
- *
  * A replica reads, truncates and removes as a writer does; replay_smgr.c has
  * what it does otherwise.
  *
@@ -18,16 +15,14 @@
  */
 #include "postgres.h"
 
-#include <unistd.h>
-
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "access/xlogutils.h"
 #include "backpressure.h"
 #include "buffer_usage.h"
-#include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_tablespace_d.h"
 #include "catalog/storage_xlog.h"
@@ -37,7 +32,6 @@
 #include "free_numbers.h"
 #include "guc.h"
 #include "hot_pages.h"
-#include "init_fork.h"
 #include "interrupts.h"
 #include "kept_cache.h"
 #include "local_pages.h"
@@ -47,9 +41,11 @@
 #include "page_client.h"
 #include "page_image.h"
 #include "page_protocol.h"
+#include "parallel_scan.h"
 #include "readahead.h"
 #include "relation_fill.h"
 #include "relsize.h"
+#include "relsize_fetch.h"
 #include "replay_smgr.h"
 #include "smgr_entry.h"
 #include "storage/bufmgr.h"
@@ -75,61 +71,6 @@ key_of(SMgrRelation reln, ForkNumber forknum)
 	return relfork_make(reln->smgr_rlocator.locator, forknum);
 }
 
-/* Does the page carry the LSN of a WAL record? */
-static bool
-has_real_lsn(const void *page)
-{
-	return PageGetLSN((Page) page) > FirstNormalUnloggedLSN;
-}
-
-/*
- * Does the page change without WAL?  The WAL of a sequence runs ahead of its
- * page, so that not every nextval() is logged: the page from the WAL would
- * skip values.
- */
-static bool
-is_ahead_of_wal(const RelFork *key, BlockNumber blocknum, const void *page)
-{
-	return key->fork == MAIN_FORKNUM && blocknum == 0 && page_is_sequence((Page) page);
-}
-
-bool
-ogel_smgr_matches_wal(const RelFork *key, BlockNumber blocknum, const void *page)
-{
-	return !PageIsNew((Page) page) && has_real_lsn(page) && !is_ahead_of_wal(key, blocknum, page);
-}
-
-/* The size of the fork, from the cache or the page server. */
-static RelSize
-size_of(const RelFork *key)
-{
-	RelSize		size;
-	uint64		epoch;
-	BlockNumber answer;
-
-	/* each plan asks for sizes */
-	if (relsize_lookup(key, &size))
-		return size;
-	do
-	{
-		epoch = relsize_epoch(key);
-		if (relsize_lookup(key, &size))
-			return size;
-		if (!page_client_nblocks(key, lwlsn_for_size(key), &answer))
-			answer = RELSIZE_ABSENT;
-	} while (!relsize_store_answer(key, answer, epoch));
-
-	size.nblocks = answer;
-	size.logged = answer == RELSIZE_ABSENT ? 0 : answer;
-	return size;
-}
-
-RelSize
-ogel_smgr_size(const RelFork *key)
-{
-	return size_of(key);
-}
-
 /*
  * A version of a page leaves memory.  Afterwards it can be had again, from
  * the page server or from the spill.
@@ -143,7 +84,7 @@ keep_page(const RelFork *key, BlockNumber blocknum, const void *page)
 		local_pages_drop(key, blocknum, 1);
 		return;
 	}
-	if (!has_real_lsn(page))
+	if (!page_has_real_lsn(page))
 	{
 		file_cache_drop(key, blocknum, blocknum + 1);
 		local_pages_write(key, blocknum, page);
@@ -153,7 +94,7 @@ keep_page(const RelFork *key, BlockNumber blocknum, const void *page)
 	/* first the LSN: the page server must not be asked for less */
 	lwlsn_set_page(key, blocknum, PageGetLSN((Page) page));
 	relsize_page_logged(key, blocknum);
-	if (is_ahead_of_wal(key, blocknum, page))
+	if (page_is_ahead_of_wal(key, blocknum, page))
 	{
 		file_cache_drop(key, blocknum, blocknum + 1);
 		local_pages_write(key, blocknum, page);
@@ -255,7 +196,7 @@ ogel_exists(SMgrRelation reln, ForkNumber forknum)
 		return true;
 	if (forknum == MAIN_FORKNUM && free_numbers_contain(reln->smgr_rlocator.locator))
 		return false;
-	return size_of(&key).nblocks != RELSIZE_ABSENT;
+	return relsize_get(&key).nblocks != RELSIZE_ABSENT;
 }
 
 /* False when it is not known how many blocks the fork had. */
@@ -307,7 +248,7 @@ ogel_extend(SMgrRelation reln, ForkNumber forknum, BlockNumber blocknum,
 	hot_pages_touched(&key);
 	backpressure_wait();
 	local_pages_check_growth(&key, blocknum + 1);
-	keep_size(&key, blocknum, blocknum + 1, has_real_lsn(buffer));
+	keep_size(&key, blocknum, blocknum + 1, page_has_real_lsn(buffer));
 	keep_page(&key, blocknum, buffer);
 }
 
@@ -429,7 +370,7 @@ static BlockNumber
 ogel_nblocks(SMgrRelation reln, ForkNumber forknum)
 {
 	RelFork		key = key_of(reln, forknum);
-	RelSize		size = size_of(&key);
+	RelSize		size = relsize_get(&key);
 
 	if (size.nblocks == RELSIZE_ABSENT)
 		ereport(ERROR,
@@ -459,6 +400,14 @@ refuse_missing(SMgrRelation reln, ForkNumber forknum, BlockNumber first, void **
 	}
 }
 
+/* Prefetches the blocks after [begin, end), and returns whether the read is part of a scan. */
+static bool
+advance_scan(const RelFork *key, BlockNumber begin, BlockNumber end, BlockNumber limit)
+{
+	return (IsInParallelMode() && parallel_scan_advance(key, begin, limit)) ||
+		readahead_advance(key, begin, end, limit);
+}
+
 static void
 ogel_readv(SMgrRelation reln, ForkNumber forknum, BlockNumber blocknum,
 		   void **buffers, BlockNumber nblocks)
@@ -475,7 +424,7 @@ ogel_readv(SMgrRelation reln, ForkNumber forknum, BlockNumber blocknum,
 	 * find nothing of it when it comes again.
 	 */
 	if (size_known && size.nblocks != RELSIZE_ABSENT)
-		passing = readahead_advance(&key, blocknum, blocknum + nblocks, size.logged) &&
+		passing = advance_scan(&key, blocknum, blocknum + nblocks, size.logged) &&
 			size.nblocks > file_cache_capacity();
 
 	for (BlockNumber done = 0; done < nblocks; done += READ_BLOCKS)
@@ -579,45 +528,6 @@ ogel_smgr_has(SMgrRelation reln)
 }
 
 /*
- * Has the relation a main fork in a local file?  Main forks are created with
- * their persistence known, before any other access, so that this tells local
- * relations from remote ones.  No allocation: must not throw.
- */
-static bool
-is_local(RelFileLocator rlocator)
-{
-	char		path[MAXPGPATH];
-
-	if (rlocator.spcOid == GLOBALTABLESPACE_OID)
-		snprintf(path, sizeof(path), "global/%u", rlocator.relNumber);
-	else if (rlocator.spcOid == DEFAULTTABLESPACE_OID)
-		snprintf(path, sizeof(path), "base/%u/%u", rlocator.dbOid, rlocator.relNumber);
-	else
-		snprintf(path, sizeof(path), "pg_tblspc/%u/%s/%u/%u", rlocator.spcOid,
-				 TABLESPACE_VERSION_DIRECTORY, rlocator.dbOid, rlocator.relNumber);
-	return access(path, F_OK) == 0;
-}
-
-static const f_smgr *
-select_smgr(RelFileLocatorBackend rlocator, char relpersistence)
-{
-	if (!IsUnderPostmaster)
-		return NULL;
-	if (RelFileLocatorBackendIsTemp(rlocator))
-		return init_fork_smgr();
-	switch (relpersistence)
-	{
-		case RELPERSISTENCE_PERMANENT:
-			return remote_smgr;
-		case RELPERSISTENCE_TEMP:
-		case RELPERSISTENCE_UNLOGGED:
-			return init_fork_smgr();
-		default:
-			return is_local(rlocator.locator) ? init_fork_smgr() : remote_smgr;
-	}
-}
-
-/*
  * Up to where the page server shall have the WAL when it is asked for the size
  * of a database: up to here, unless that takes long.  Then an older size is
  * better than none.
@@ -681,11 +591,11 @@ process_init(void)
 	kept_cache_process_init();
 }
 
-void
+const f_smgr *
 ogel_smgr_install(void)
 {
 	remote_smgr = smgr_entry(ogel_follows ? replay_smgr(&ogel_smgr) : &ogel_smgr);
-	smgr_select_hook = select_smgr;
 	smgr_init_hook = process_init;
 	database_size_hook = remote_database_size;
+	return remote_smgr;
 }

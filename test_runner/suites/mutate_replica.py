@@ -24,7 +24,7 @@ MUTATIONS = [
     Mutation(
         "H57",
         "redo creates what it touches",
-        "replica/replay_smgr.c",
+        "smgr/replay_smgr.c",
         "replica_smgr.smgr_create = replica_create;",
         "(void) replica_create;",
         "meets_first",
@@ -32,7 +32,7 @@ MUTATIONS = [
     Mutation(
         "H58",
         "the record under replay does not count",
-        "smgr/lwlsn.c",
+        "cache/lwlsn.c",
         "AmStartupProcess() ?",
         "false ?",
         "last_growth",
@@ -97,7 +97,7 @@ MUTATIONS = [
     Mutation(
         "H61",
         "the startup process keeps its sizes",
-        "replica/replay_smgr.c",
+        "smgr/replay_smgr.c",
         "forget_size(rlocator, forknum);",
         "",
         "forks_grow",
@@ -140,12 +140,12 @@ MUTATIONS = [
     Mutation(
         "H63",
         "added blocks stay in the file cache",
-        "replica/replay_smgr.c",
+        "smgr/replay_smgr.c",
         "file_cache_drop(&key, before == RELSIZE_ABSENT ? 0 : before, nblocks);",
         "",
         "used_before",
     ),
-    Mutation("H64", "what overflows is forgotten", "smgr/lwlsn.c", "raise_floor(victim->lsn);", "", "overflows"),
+    Mutation("H64", "what overflows is forgotten", "cache/lwlsn.c", "raise_floor(victim->lsn);", "", "overflows"),
     Mutation(
         "H64",
         "the newest version is read",

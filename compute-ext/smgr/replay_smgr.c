@@ -24,8 +24,8 @@
 #include "file_cache.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
-#include "ogel_smgr.h"
 #include "relsize.h"
+#include "relsize_fetch.h"
 #include "replay_smgr.h"
 #include "storage/bufpage.h"
 
@@ -46,7 +46,7 @@ blocks_of(RelFileLocator rlocator, ForkNumber forknum)
 {
 	RelFork		key = relfork_make(rlocator, forknum);
 
-	return ogel_smgr_size(&key).nblocks;
+	return relsize_get(&key).nblocks;
 }
 
 /* The startup process keeps sizes of its own, and trusts them (hazard H61). */

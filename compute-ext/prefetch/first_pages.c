@@ -25,7 +25,6 @@
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "readahead.h"
-#include "storage/fd.h"
 #include "storage/shmem.h"
 #include "utils/relcache.h"
 
@@ -86,22 +85,6 @@ note(const RelFork *key, BlockNumber blocknum)
 	state->pages[npages].blocknum = blocknum;
 }
 
-/* The beginning of the list that the server before has left. */
-static int
-read_runs(HotRun *runs)
-{
-	uint32		version;
-	int			nruns = 0;
-	FILE	   *file;
-
-	if (ogel_hot_pages == 0 || (file = AllocateFile(HOT_PAGES_FILE, PG_BINARY_R)) == NULL)
-		return 0;
-	if (fread(&version, sizeof(version), 1, file) == 1 && version == HOT_PAGES_VERSION)
-		nruns = fread(runs, sizeof(HotRun), FIRST_PAGES, file);
-	FreeFile(file);
-	return nruns;
-}
-
 /* Requests a page of the shared catalogs, or the same page of this database's.  False if that is needless. */
 static bool
 request(RelFork key, BlockNumber block)
@@ -125,7 +108,7 @@ ask(void)
 {
 	HotRun		runs[FIRST_PAGES];
 	HotPage		noted[FIRST_PAGES];
-	int			nruns = read_runs(runs);
+	int			nruns = ogel_hot_pages == 0 ? 0 : hot_list_read_first(runs, FIRST_PAGES);
 	int			nnoted = nruns == 0 && ogel_hot_pages > 0 ? first_pages_list(noted) : 0;
 	int			nasked = 0;
 	int			nown = 0;

@@ -10,27 +10,6 @@
 
 #include "relfork.h"
 
-#define HOT_PAGES_FILE	"pg_stat/ogel_hot_pages"
-#define HOT_PAGES_VERSION	1
-
-typedef struct HotPage
-{
-	RelFork		key;
-	BlockNumber blocknum;
-	bool		buffered;		/* loaded before those that are not */
-} HotPage;
-
-/* As it is stored, behind the version; see docs/formats.md */
-typedef struct HotRun
-{
-	uint32		spcOid;
-	uint32		dbOid;
-	uint32		relNumber;
-	uint32		fork;
-	uint32		first;
-	uint32		nblocks;
-} HotRun;
-
 extern Size hot_pages_shmem_size(void);
 extern void hot_pages_shmem_init(void);
 

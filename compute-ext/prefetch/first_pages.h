@@ -8,7 +8,7 @@
 #ifndef OGEL_FIRST_PAGES_H
 #define OGEL_FIRST_PAGES_H
 
-#include "hot_pages.h"
+#include "hot_list.h"
 
 /* Kept at most */
 #define FIRST_PAGES		256

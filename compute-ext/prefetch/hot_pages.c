@@ -19,10 +19,10 @@
 
 #include "access/transam.h"
 #include "access/xact.h"
-#include "aux_file.h"
 #include "file_cache.h"
 #include "first_pages.h"
 #include "guc.h"
+#include "hot_list.h"
 #include "hot_pages.h"
 #include "kept_cache.h"
 #include "miscadmin.h"
@@ -141,8 +141,7 @@ hot_pages_begin_if_due(void)
 	if (begun || !state->touched)
 		return;
 	begun = true;
-	if (ogel_hot_pages == 0 || file_cache_capacity() == 0 || kept_cache_is_adopted() ||
-		access(HOT_PAGES_FILE, F_OK) != 0)
+	if (ogel_hot_pages == 0 || file_cache_capacity() == 0 || kept_cache_is_adopted() || !hot_list_exists())
 		return;
 	worker.bgw_flags = BGWORKER_SHMEM_ACCESS;
 	worker.bgw_start_time = BgWorkerStart_RecoveryFinished;
@@ -286,9 +285,6 @@ hot_pages_log(void)
 	HotPage		first[FIRST_PAGES];
 	HotRun	   *runs;
 	int			nruns;
-	StringInfoData record;
-	StringInfoData content;
-	uint32		version = HOT_PAGES_VERSION;
 
 	if (ogel_hot_pages == 0 || !state->touched || state->loading)
 		return;
@@ -300,12 +296,7 @@ hot_pages_log(void)
 	runs = palloc_array(HotRun, FIRST_PAGES + selection.npages);
 	nruns = make_runs(first, first_pages_list(first), runs);
 	nruns += make_runs(selection.pages, selection.npages, runs + nruns);
-	initStringInfo(&content);
-	appendBinaryStringInfo(&content, &version, sizeof(version));
-	appendBinaryStringInfo(&content, runs, nruns * sizeof(HotRun));
-	aux_files_begin(&record);
-	aux_files_put(&record, HOT_PAGES_FILE, content.data, content.len);
-	aux_files_log(&record);
+	hot_list_log(runs, nruns);
 }
 
 static bool
@@ -397,21 +388,6 @@ load_runs(HotRun *runs, int nruns, void **buffers)
 	}
 }
 
-/* The runs of a list; none when it is of another version, or damaged. */
-static int
-read_list(StringInfo content, HotRun **runs)
-{
-	uint32		version;
-
-	if (!aux_files_read(HOT_PAGES_FILE, content) || content->len < sizeof(version))
-		return 0;
-	memcpy(&version, content->data, sizeof(version));
-	if (version != HOT_PAGES_VERSION)
-		return 0;
-	*runs = (HotRun *) (content->data + sizeof(version));
-	return (content->len - sizeof(version)) / sizeof(HotRun);
-}
-
 /*
  * The list is sorted twice, for the buffer pool and for the file cache: in each
  * part the pages of a database follow each other, and are counted by themselves.
@@ -421,7 +397,7 @@ hot_pages_database(void)
 {
 	StringInfoData content;
 	HotRun	   *runs = NULL;
-	int			nruns = ogel_hot_pages == 0 ? 0 : read_list(&content, &runs);
+	int			nruns = ogel_hot_pages == 0 ? 0 : hot_list_read(&content, &runs);
 	Oid			counted = InvalidOid;
 	Oid			best = InvalidOid;
 	uint64		pages = 0;
@@ -471,7 +447,7 @@ hot_pages_main(Datum arg)
 	for (int i = 0; i < LOAD_BLOCKS; i++)
 		buffers[i] = pages + i * BLCKSZ;
 
-	nruns = read_list(&content, &runs);
+	nruns = hot_list_read(&content, &runs);
 	for (int i = 0; i < nruns; i++)
 	{
 		/* the list is that of a server whose cache may have been larger */
