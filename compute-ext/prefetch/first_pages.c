@@ -23,6 +23,7 @@
 #include "guc.h"
 #include "kept_cache.h"
 #include "miscadmin.h"
+#include "page_connection.h"
 #include "port/atomics.h"
 #include "readahead.h"
 #include "storage/shmem.h"
@@ -113,6 +114,13 @@ ask(void)
 	int			nasked = 0;
 	int			nown = 0;
 	HotRun	   *end = runs;
+
+	/*
+	 * The readahead does not connect, and a session has no connection yet if
+	 * others have cached the shared catalogs.  The caller's read needs one too.
+	 */
+	if (nruns + nnoted == 0 || !page_connection_open())
+		return;
 
 	/* behind them are the others, by relation */
 	for (; end < runs + nruns && end->relNumber < FirstNormalObjectId && end->fork == MAIN_FORKNUM; end++)

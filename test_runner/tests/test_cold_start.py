@@ -53,15 +53,10 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
 @pytest.mark.slow
 def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project: MakeProject) -> None:
     """Its first server has created them, so the saved list names only those of other databases."""
-
-    def prefetched() -> int:
-        project = make_project()
-        project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
-        project.restart_compute()
-        return int(project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0])
-
-    # If the client is late, the supervisor's checks have read these pages, so only a high count is conclusive.
-    wait_until(lambda: prefetched() > 10, "the first client uses prefetched pages", 60)
+    project = make_project()
+    project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
+    project.restart_compute()
+    assert project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0] > 10
 
 
 def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:
