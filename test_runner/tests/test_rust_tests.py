@@ -52,3 +52,11 @@ def test_the_tests_of_one_crate_reuse_the_dependencies_of_the_workspace() -> Non
     names = [MANIFESTS[crate]["package"]["name"] for crate in tested]
     other_builds = {name: {one for one in built_crates("-p", name) - shared if one.split()[0] != name} for name in names}
     assert len(names) > 30 and {name: crates for name, crates in other_builds.items() if crates} == {}
+
+
+def test_no_optimized_crate_of_the_test_build_depends_on_an_unoptimized_one() -> None:
+    """It would link to that crate's unoptimized generic functions, which made the proxy several times slower."""
+    overrides = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]["checked"]["package"]
+    unoptimized = {name for name, settings in overrides.items() if settings.get("opt-level") == 0}
+    optimized = [manifest for manifest in MANIFESTS.values() if manifest["package"]["name"] not in unoptimized]
+    assert unoptimized and {name for one in optimized for name in one.get("dependencies", {})} & unoptimized == set()
