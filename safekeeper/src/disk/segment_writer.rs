@@ -239,15 +239,14 @@ impl SegmentWriter {
         if self.folder.syncs() {
             durable_file::sync_and_read_anew(&file)?; // zeros that a failed flush has left in memory only are written again
         }
-        let mut piece = vec![0; ZERO_STEP_BYTES];
+        let (mut piece, zeros) = (vec![0; ZERO_STEP_BYTES], vec![0; ZERO_STEP_BYTES]);
         let mut offset = from;
         while offset < size {
             let count = (size - offset).min(ZERO_STEP_BYTES as u64 - offset % ZERO_STEP_BYTES as u64) as usize;
             file.read_exact_at(&mut piece[..count], offset)?;
-            // Unlike `any`, this is vectorized. Each first election of a branch scans up to a whole segment.
-            if piece[..count].iter().fold(0, |all, byte| all | byte) != 0 {
-                piece[..count].fill(0);
-                file.write_all_at(&piece[..count], offset)?;
+            // This is `memcmp` in every build. Each first election of a branch scans up to a whole segment.
+            if piece[..count] != zeros[..count] {
+                file.write_all_at(&zeros[..count], offset)?;
             }
             offset += count as u64;
         }
