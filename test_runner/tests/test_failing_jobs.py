@@ -36,6 +36,7 @@ OF_FOLLOWER = {"follower"}
 OF_TAKEOVER = {"failover_copy"}
 OF_SERVERS = {"pageserver_watch", "pageserver_chores", "pageserver_census", "main_database", "host_power"}
 OF_SERVERS |= {"registration", "certificates"}
+OF_TLS = {"cluster_certificates", "compute_certificates"}
 # Its failures are forgotten when nothing is left to do. The store outage in `test_health.py` makes it fail.
 ONLY_REAL_FAULTS = {"archive"}
 
@@ -114,7 +115,7 @@ def test_the_jobs_of_a_local_cluster(make_cluster: MakeCluster, tmp_path: Path) 
     def write() -> None:
         cluster.sql("UPDATE t SET a = a + 1; SELECT pg_sleep(1)")
 
-    await_named(cluster, all_jobs() - OF_FOLLOWER - OF_TAKEOVER - OF_SERVERS - ONLY_REAL_FAULTS, write)
+    await_named(cluster, all_jobs() - OF_FOLLOWER - OF_TAKEOVER - OF_SERVERS - OF_TLS - ONLY_REAL_FAULTS, write)
 
 
 @pytest.mark.slow
@@ -144,6 +145,17 @@ def test_the_jobs_of_separate_servers(make_servers: MakeServers, tmp_path: Path)
     servers.env["control-plane"] = unreachable_platform()
     servers.env["control-plane"]["OGEL_PROXY_HTTP"] = servers.http_address("proxy-1")
     await_named(servers.start(), OF_SERVERS)
+
+
+@pytest.mark.slow
+def test_the_jobs_of_tls_between_services(make_servers: MakeServers) -> None:
+    servers = make_servers(pageservers=1, env={"": dict(FAILPOINT)}).require_tls().start()
+
+    def named() -> set[str]:
+        findings = servers.ogel("status")["findings"]
+        return {finding["subject"].split()[0] for finding in findings if finding["check"] == "job"}
+
+    wait_until(lambda: OF_TLS <= named(), "the jobs are named")
 
 
 @pytest.mark.slow
