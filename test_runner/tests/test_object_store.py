@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from harness import metrics
 from harness.cluster import NO_CACHES, lsn, pg_bin, pgbench, pgbench_invariants, wait_until
 from harness.ministack import Ministack
 from harness.project import MakeProject, Project
@@ -60,12 +61,12 @@ def test_lost_pageserver_disk_under_load(s3, make_isolated_project: MakeProject)
     assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(200_000,)]
 
 
-def seconds_to_come_back(project: Project, aid: int) -> float:
-    """From a lost disk to a row that only the pageserver has."""
-    started = time.monotonic()
+def requests_to_come_back(project: Project, aid: int) -> float:
+    """Requests to the object store from a lost disk to a row that only the pageserver has."""
     project.cluster.chaos("wipe", "pageserver")
     assert project.sql(f"SELECT count(*) FROM pgbench_accounts WHERE aid = {aid}") == [(1,)]
-    return time.monotonic() - started
+    counted = metrics.read(project.cluster.http("pageserver", "/metrics").decode())
+    return sum(counted["pageserver_object_store_requests_total"].values.values())
 
 
 @pytest.mark.slow
@@ -75,14 +76,14 @@ def test_the_time_to_come_back_does_not_grow_with_the_database(s3, make_isolated
     for scale in (1, 20):
         pgbench(project, "-i", "-q", "-s", str(scale))
         project.cluster.http("pageserver", f"{project.timeline_path()}/checkpoint", "POST")
-        times = sorted(seconds_to_come_back(project, 1 + n * scale * 100_000 // 5) for n in range(5))
+        requests = sorted(requests_to_come_back(project, 1 + n * scale * 100_000 // 5) for n in range(5))
         megabytes = project.sql("SELECT pg_database_size(current_database()) / 1000000")[0][0]
         local = sum(file.stat().st_size for file in (project.cluster.dir / "pageserver").rglob("*.layer")) // 1_000_000
-        medians[megabytes] = times[2]
-        print(f"{megabytes} MB: the first row after {times[2]:.2f} s (of 5: {times[0]:.2f} to {times[4]:.2f}), {local} MB on the new disk")
+        medians[megabytes] = requests[2]
+        print(f"{megabytes} MB: the first row after {requests} requests, {local} MB on the new disk")
     (small, before), (large, after) = medians.items()
     assert large > 8 * small
-    assert after < 3 * before + 1, medians
+    assert 0 < after < 3 * before, medians
     assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(scale * 100_000,)]
 
 
