@@ -44,9 +44,9 @@ def error_of(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
 def test_every_released_command_and_option_is_accepted(tmp_path: Path) -> None:
     """`--help` takes effect only after the words before it have been parsed."""
     assert without_cluster(tmp_path, "branch", "delete", "x", "--no-such-option", "--help").returncode == 2
-    lines = Path(__file__).with_name("released_commands.txt").read_text().splitlines()[1:]
-    results = {line: without_cluster(tmp_path, *line.split(), "--help") for line in lines}
-    assert len(results) > 150
+    lines = Path(__file__).with_name("released_commands.txt").read_text().splitlines()
+    results = {line: without_cluster(tmp_path, *line.split(), "--help") for line in lines if not line.startswith("#")}
+    assert len(results) > 250
     assert {line: done.stderr for line, done in results.items() if done.returncode != 0} == {}
 
 
