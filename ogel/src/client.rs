@@ -12,7 +12,8 @@ use tokio::{
 use crate::{
     errors::{Code, Coded},
     layout::Layout,
-    protocol::{Reply, Request},
+    progress::say,
+    protocol::{Reply, Request, answers::Stopped},
 };
 
 /// A connection to the daemon.
@@ -121,6 +122,23 @@ impl Client {
             _ => Ended::Meanwhile,
         }
     }
+}
+
+/// Stops the daemon and waits for its end. Tells whether there was one.
+pub async fn stop_daemon(layout: &Layout, immediate: bool) -> anyhow::Result<bool> {
+    let stopped: Option<Stopped> = Client::ask_if_running(layout, &Request::Down { immediate }, say).await?;
+    for node in stopped.iter().flat_map(|stopped| &stopped.cut_short) {
+        say(&cut_short(node));
+    }
+    wait_for_end(layout).await?;
+    Ok(stopped.is_some())
+}
+
+/// What a stop that took too long means for a node.
+pub fn cut_short(node: &str) -> String {
+    let lost =
+        if node.starts_with("compute-") { ", but recent statistics and free space map updates may be" } else { "" };
+    format!("{node} took too long to stop and was killed; no committed data is lost{lost}")
 }
 
 /// Waits until no daemon listens any more.

@@ -14,8 +14,9 @@ use serde_json::Value;
 
 use crate::{
     cluster::{Cluster, stored},
-    commands::{check, say},
     layout::Layout,
+    progress::say,
+    tools,
 };
 
 pub const FILE: &str = "encryption.json";
@@ -124,7 +125,7 @@ async fn refuse_unencrypted_objects(layout: &Layout, cluster: &Cluster) -> anyho
     if crate::restore::is_unfinished(layout) {
         return Ok(()); // the restore has just read them with this setting
     }
-    let mut command = check::tool(layout, cluster, "pageserver", &["encryption"])?;
+    let mut command = tools::tool(layout, cluster, "pageserver", &["encryption"])?;
     ogel_process::node::give(&mut command, &KeySettings::default().variables());
     let output = command.env_remove("OGEL_SECOND_REMOTE").args(["status", "--json"]).output().await?;
     let report: Value = serde_json::from_slice(&output.stdout)

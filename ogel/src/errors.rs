@@ -6,6 +6,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
+use ogel_api::history::HistoryError;
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -14,9 +15,9 @@ use tokio::{
 
 use crate::{
     client::Ended,
-    commands::history::Failed,
     hints, layout,
     platform::{Distrust, Refused, Unknown},
+    progress::say,
 };
 
 static PRINTS_JSON: AtomicBool = AtomicBool::new(false);
@@ -68,6 +69,11 @@ pub struct Coded {
     message: String,
 }
 
+/// The response to a diff, undo or merge ended with an error.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct Failed(pub HistoryError);
+
 fn code_of(error: &anyhow::Error) -> &str {
     if let Some(Coded { code, .. }) = error.downcast_ref() {
         return code.name();
@@ -112,7 +118,7 @@ pub fn print(error: &anyhow::Error) {
     if PRINTS_JSON.load(Ordering::Relaxed) {
         Report::new(code_of(error), &text).print();
     } else {
-        crate::commands::say(&text);
+        say(&text);
     }
 }
 

@@ -3,6 +3,9 @@
 //! `ogel up` starts a daemon (`ogel daemon`) that owns the processes; the other commands talk to it over a socket in the cluster's
 //! folder. [`layout`] says what lies where in that folder.
 
+// Used by `ogel up` and by restores, so it is not a part of `commands`.
+#[path = "commands/claim.rs"]
+mod claim;
 mod client;
 mod cluster;
 mod cluster_ca;
@@ -14,16 +17,20 @@ mod errors;
 mod extensions;
 mod hints;
 mod install;
+mod last_drill;
 mod layout;
 mod moment;
 mod names;
 mod personal;
 mod platform;
 mod platform_keys;
+mod progress;
 mod protocol;
 mod restore;
+mod service_settings;
 mod target;
 mod tokens;
+mod tools;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -257,7 +264,7 @@ fn local_layout(cli: &Cli) -> anyhow::Result<layout::Layout> {
         && let Ok(Some(login)) = platform::Login::current()
     {
         layout.name_in_advice();
-        commands::say(&format!(
+        progress::say(&format!(
             "this command applies to the local cluster in {}, not to {}",
             layout.root().display(),
             login.address

@@ -16,7 +16,7 @@ use jiff::{
 };
 use ogel_ids::Lsn;
 
-use crate::commands::say;
+use crate::progress::say;
 use plain::{either_order, plain, span};
 
 /// A position in a branch's past.

@@ -13,10 +13,10 @@ use serde_json::Value;
 use crate::{
     client::Client,
     cluster::Cluster,
-    commands::say,
     errors::Code,
     layout::{CONTROL_PLANE, Layout},
     names::instead,
+    progress::say,
     protocol::{Request, UNKNOWN_REQUEST, answers::ServedApi},
 };
 pub use place::{KEYS, Login, Place, Sql, elsewhere, folder_is_named, name_folder, named, read_address};

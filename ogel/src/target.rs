@@ -9,10 +9,10 @@ use anyhow::bail;
 
 use crate::{
     cluster::{Branch, Cluster},
-    commands::say,
     errors::Code,
     layout::Layout,
     platform::{self, Api, is_here},
+    progress::say,
 };
 pub use chosen::{Choice, Chosen};
 pub use project::Project;

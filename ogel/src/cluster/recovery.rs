@@ -14,7 +14,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{Cluster, VERSION, environment::Environment, stored};
-use crate::{commands::say, encryption, layout::Layout};
+use crate::{encryption, layout::Layout, progress::say};
 
 /// The content that `ogel` last wrote to `ogel.json`.
 const COPY: &str = "ogel.json.copy";

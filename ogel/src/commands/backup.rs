@@ -1,7 +1,5 @@
 //! `ogel backup` and `ogel store allow-writes`.
 
-mod last_drill;
-
 use std::{
     fs,
     os::unix::fs::PermissionsExt,
@@ -21,19 +19,19 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{
-    confirm, down, print, say,
+    confirm, print, say,
     text::{ago, size},
 };
 use crate::{
-    client::Client,
+    client::{Client, stop_daemon},
     cluster::{Cluster, environment::Environment},
-    daemon::copier_settings,
     install::Install,
+    last_drill::LastDrill,
     layout::Layout,
     platform::Api,
     protocol::{Request, answers::Status},
+    service_settings::copier_settings,
 };
-pub use last_drill::LastDrill;
 
 /// What a drill's cluster sees of the shell's `OGEL_…`: how to read the second store, and where the programs are. All
 /// else could lead it to the cluster that is in use.
@@ -239,7 +237,7 @@ async fn drill(
         _ = tokio::signal::ctrl_c() => Ok(None),
     };
     say(&format!("deleting the temporary cluster in {}", folder.display()));
-    down::stop(&trial.layout, true).await?;
+    stop_daemon(&trial.layout, true).await?;
     fs::remove_dir_all(&folder).with_context(|| format!("could not delete {}", folder.display()))?;
     held
 }

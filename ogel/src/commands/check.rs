@@ -8,11 +8,10 @@ use tokio::process::Command;
 
 use super::{print, say};
 use crate::{
-    cluster::{Cluster, environment::Environment},
-    daemon::node_variables,
+    cluster::Cluster,
     errors,
-    install::Install,
     layout::Layout,
+    tools::{remote, tool},
 };
 
 /// Options of `ogel check`.
@@ -21,30 +20,6 @@ pub struct Args {
     /// Also read and verify every layer file; takes time proportional to the data size
     #[arg(long, alias = "whole")]
     deep: bool,
-}
-
-/// Address of the cluster's object store.
-pub fn remote(layout: &Layout, cluster: &Cluster) -> String {
-    cluster.environment().remote().map_or_else(|| layout.remote_url(), str::to_owned)
-}
-
-/// A tool of a storage node's program, on the cluster's object store.
-pub fn tool(layout: &Layout, cluster: &Cluster, program: &str, words: &[&str]) -> anyhow::Result<Command> {
-    let mut command = Command::new(Install::find()?.program(program)?);
-    command.args(words).args(["--remote", &remote(layout, cluster)]).stdin(Stdio::null());
-    ogel_process::node::give(&mut command, &node_variables(layout, cluster));
-    Ok(command)
-}
-
-/// A tool of the pageserver that also uses the backup repository, with the shell's credentials for it.
-pub fn tool_with_repository(layout: &Layout, cluster: &Cluster, words: &[&str]) -> anyhow::Result<Command> {
-    let mut command = Command::new(Install::find()?.program("pageserver")?);
-    command.args(words).args(["--remote", &remote(layout, cluster)]).stdin(Stdio::null());
-    let mut variables = node_variables(layout, cluster);
-    variables.retain(|(name, _)| !name.starts_with("OGEL_SECOND_"));
-    variables.extend(cluster.environment().with_second_store_of(&Environment::of_this_process()?).for_copier());
-    ogel_process::node::give(&mut command, &variables);
-    Ok(command)
 }
 
 /// Runs a tool of the pageserver, and passes on its exit status.

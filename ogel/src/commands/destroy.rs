@@ -7,10 +7,12 @@ use ogel_api::postgres::PgMajor;
 use ogel_process::folder;
 use serde_json::json;
 
-use super::{confirm, down, print};
+use super::{confirm, print};
 use crate::{
+    client::stop_daemon,
     cluster::{Cluster, stored},
     errors::Code,
+    last_drill::LastDrill,
     layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
 };
 
@@ -46,7 +48,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         ))?;
         confirm::ask(&format!("all data of the cluster in {}", root.display()))?;
     }
-    down::stop(layout, true).await?;
+    stop_daemon(layout, true).await?;
     let left = delete(layout)?;
     print(json, &json!({ "destroyed": root, "left": left }), |_| match left.as_slice() {
         [] => format!("deleted {}", root.display()),
@@ -73,7 +75,7 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
             "extension" => delete_libraries(&path)?,
             "ogel-extensions" | "ogel-restore" | "ogel-follow" | "ogel-takeover" | "ogel-behind.json" => remove(&path)?,
             name if Layout::is_server(name) => remove(&path)?,
-            COPIER => delete_files(&path, |name| name.starts_with(super::backup::LastDrill::FILE))?,
+            COPIER => delete_files(&path, |name| name.starts_with(LastDrill::FILE))?,
             "logs" => delete_files(&path, is_log)?,
             "remote" => delete_objects(&path, &tenants)?,
             "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" | crate::encryption::FILE => remove(&path)?,

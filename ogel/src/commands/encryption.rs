@@ -19,6 +19,7 @@ use crate::{
     layout::Layout,
     platform::Api,
     protocol::{Request, answers::Restarted},
+    tools,
 };
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -74,7 +75,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         "a follower takes its keys from the backups; hint: run the command on the original cluster, or pass another \
          operator key with `ogel restart`"
     );
-    let mut command = check::tool_with_repository(layout, &cluster, &["encryption"])?;
+    let mut command = tools::tool_with_repository(layout, &cluster, &["encryption"])?;
     command.args(json.then_some("--json"));
     match verb {
         Verb::Enable => return enable(layout, &cluster, json).await,

@@ -8,7 +8,6 @@ mod branch_policy;
 mod branch_verb;
 pub mod catalog;
 pub mod check;
-pub mod claim;
 mod clock_skew;
 pub mod compute;
 mod confirm;
@@ -71,7 +70,7 @@ use std::{
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::{client::Client, layout::advise, protocol::Request};
+use crate::{client::Client, layout::advise, progress::say, protocol::Request};
 
 /// Prints an answer: as JSON for scripts, else as `text` says.
 fn print(json: bool, value: &Value, text: impl FnOnce(&Value) -> String) {
@@ -86,11 +85,6 @@ fn line(text: &str) -> bool {
         Ok(()) => {}
     }
     true
-}
-
-/// Progress goes to standard error, so that scripts can read the answer.
-pub fn say(text: &str) {
-    let _nobody_may_listen = writeln!(std::io::stderr(), "ogel: {}", advise(text));
 }
 
 async fn ask_to_the_end<T: DeserializeOwned>(

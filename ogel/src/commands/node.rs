@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use super::{ask_to_the_end, print, say};
 use crate::{
-    client::Client,
+    client::{Client, cut_short},
     cluster::Cluster,
     layout::Layout,
     protocol::{
@@ -108,11 +108,4 @@ pub async fn act(
     }
     print(json, &value, |_| text);
     Ok(ExitCode::SUCCESS)
-}
-
-/// What a stop that took too long means for a node.
-pub fn cut_short(node: &str) -> String {
-    let lost =
-        if node.starts_with("compute-") { ", but recent statistics and free space map updates may be" } else { "" };
-    format!("{node} took too long to stop and was killed; no committed data is lost{lost}")
 }

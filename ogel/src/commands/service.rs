@@ -13,8 +13,8 @@ use clap::Subcommand;
 use nix::unistd::{Uid, User};
 use serde_json::json;
 
-use super::{down, print, say};
-use crate::{cluster::Cluster, layout::Layout};
+use super::{print, say};
+use crate::{client::stop_daemon, cluster::Cluster, layout::Layout};
 
 /// Options of `ogel service`.
 #[derive(clap::Args)]
@@ -102,7 +102,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             fs::create_dir_all(file.parent().unwrap_or(Path::new("/")))?;
             fs::write(&file, text).with_context(|| format!("could not write {}", file.display()))?;
             // What runs already would not be systemd's.
-            down::stop(layout, false).await?;
+            stop_daemon(layout, false).await?;
             manager.systemctl(&["daemon-reload"])?;
             manager.systemctl(&["enable", "--now", name])?;
             if !manager.is_root {

@@ -13,7 +13,7 @@ use super::{
     backup::{self, Verb},
     check, print, say,
 };
-use crate::{cluster::Cluster, errors, layout::Layout, platform::Api};
+use crate::{cluster::Cluster, errors, layout::Layout, platform::Api, tools};
 use statement::Statement;
 
 /// Options of `ogel store`.
@@ -81,7 +81,7 @@ async fn scrub(layout: &Layout, json: bool) -> anyhow::Result<ExitCode> {
         cluster.follows.is_none(),
         "cannot scrub a follower, whose objects come from the backups; hint: run the command on the original cluster"
     );
-    let mut command = check::tool_with_repository(layout, &cluster, &["store", "scrub"])?;
+    let mut command = tools::tool_with_repository(layout, &cluster, &["store", "scrub"])?;
     command.args(json.then_some("--json")).env_remove("OGEL_DATA_DIR");
     if layout.data("pageserver").is_dir() {
         command.arg("--data-dir").arg(layout.data("pageserver"));
@@ -97,11 +97,11 @@ fn price(text: &str) -> Result<f64, &'static str> {
 /// Reads the store itself: no database is woken, and the cluster need not run.
 async fn show(layout: &Layout, price: f64, json: bool) -> anyhow::Result<ExitCode> {
     let cluster = Cluster::load_existing(layout)?;
-    let remote = check::remote(layout, &cluster);
+    let remote = tools::remote(layout, &cluster);
     if !json {
         say(&format!("listing {remote}"));
     }
-    let mut command = check::tool(layout, &cluster, "pageserver", &["check", "--json"])?;
+    let mut command = tools::tool(layout, &cluster, "pageserver", &["check", "--json"])?;
     let output = errors::run_child(command.stdout(Stdio::piped())).await.context("could not run pageserver")?;
     ensure!(
         matches!(output.status.code(), Some(0 | 1)),

@@ -21,13 +21,10 @@ use tokio::{
     task::JoinHandle,
 };
 
-use super::{
-    claim::{self, Claim},
-    direct_port, down, ignored_settings, print, say,
-    text::add_addresses,
-};
+use super::{direct_port, ignored_settings, print, say, text::add_addresses};
 use crate::{
-    client::{Client, Ended, is_lock_free, wait_for_end},
+    claim::{self, Claim},
+    client::{Client, Ended, is_lock_free, stop_daemon, wait_for_end},
     cluster::{
         Cluster, DEFAULT_PORT,
         environment::Environment,
@@ -206,7 +203,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
     {
         let mut interrupts = signal(SignalKind::interrupt())?;
         say("stopping the cluster");
-        let mut stopping = pin!(down::stop(layout, false));
+        let mut stopping = pin!(stop_daemon(layout, false));
         tokio::select! {
             stopped = &mut stopping => { stopped?; }
             _ = interrupts.recv() => {
@@ -228,7 +225,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
         return started;
     };
     say("the cluster could not start with the new settings; restoring the previous settings");
-    down::stop(layout, true).await?;
+    stop_daemon(layout, true).await?;
     cluster.local.settings = before.local.settings;
     cluster.save_with_branches(layout, Import::Settings)?;
     let args = Args { port: None, pg_settings: Vec::new(), sleep_after: None, ..args.clone() };

@@ -10,7 +10,7 @@ use futures::future::join_all;
 use ogel_api::{
     client::timelines,
     doors::{Does, DoorAction, Doors, RunStates},
-    endpoint_cache::{CATALOG_LOST, Import},
+    endpoint_cache::{CATALOG_LOST, Import, MAIN},
     postgres::PgMajor,
     storage::pageserver::Source,
 };
@@ -23,7 +23,6 @@ use crate::{
     layout::HOST,
     protocol::answers::{Address, Started},
     restore,
-    target::MAIN,
 };
 
 use super::{Daemon, health::Health, platform::Needs};

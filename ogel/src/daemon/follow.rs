@@ -12,6 +12,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use ogel_api::{
     doors::{DoorAction, Doors, WantedDoors},
+    endpoint_cache::MAIN,
     host::Computes,
     storage::restore::numbered_key,
 };
@@ -27,7 +28,6 @@ use crate::{
     layout::{CONTROL_PLANE, HOST},
     protocol::answers::Following,
     restore::{self, follow},
-    target::MAIN,
 };
 
 /// Between two questions for the next number. Those to a bucket cost money.

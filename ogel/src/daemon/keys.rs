@@ -4,15 +4,15 @@ use anyhow::ensure;
 use ogel_process::node::Phase;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::{Daemon, bring_up::is_storage, specs};
-use crate::{layout::CONTROL_PLANE, protocol::answers::Restarted};
+use super::{Daemon, bring_up::is_storage};
+use crate::{layout::CONTROL_PLANE, protocol::answers::Restarted, service_settings::node_variables};
 
 impl Daemon {
     /// Restarts the services that need the keys, one at a time, so that the safekeepers keep their quorum. The
     /// pageserver follows them, because it surveys their objects when it starts.
     pub(super) async fn apply_keys(&self, progress: &UnboundedSender<String>) -> anyhow::Result<Restarted> {
         let _one_at_a_time = self.up.lock().await;
-        let variables = specs::node_variables(&self.layout, &self.current().await);
+        let variables = node_variables(&self.layout, &self.current().await);
         let mut nodes = self.all_nodes();
         nodes.retain(|(name, _)| is_storage(name) || name == CONTROL_PLANE);
         nodes.reverse();

@@ -57,7 +57,6 @@ use crate::{
     restore,
 };
 use platform::Needs;
-pub use specs::{copier_settings, node_variables};
 
 /// Longest request line; ours are far shorter.
 const MAX_REQUEST_BYTES: u64 = 64 * 1024;

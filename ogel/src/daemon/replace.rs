@@ -8,10 +8,10 @@ use ogel_api::{
     storage::safekeeper::{Rejoining, RejoiningTimeline, Step},
 };
 use ogel_process::node::Phase;
+use ogel_util::size;
 use tokio::{sync::mpsc::UnboundedSender, time::sleep};
 
 use super::{Daemon, bring_up::local, health::Health};
-use crate::commands::text::size;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::{process::Command, time::sleep};
 
 use super::{Daemon, bring_up::local};
-use crate::{commands::backup::LastDrill, layout::COPIER, restore::signal_when_parent_exits};
+use crate::{last_drill::LastDrill, layout::COPIER, restore::signal_when_parent_exits};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A manual test that passes ends the failure of a scheduled one within this time.

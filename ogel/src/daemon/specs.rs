@@ -2,18 +2,14 @@
 
 use std::{ffi::OsString, path::PathBuf, time::Duration};
 
-use ogel_object_store::{BEHIND_VARIABLE, encryption::KeySettings};
+use ogel_object_store::encryption::KeySettings;
 use ogel_process::{node::Spec, ports::FreePorts};
 
 use crate::{
-    cluster::{
-        Cluster, StorageNode,
-        environment::{AUTH, Environment, SCRAM},
-    },
-    encryption,
+    cluster::Cluster,
     install::Install,
     layout::{CONTROL_PLANE, COPIER, HOST, Layout, PROXY},
-    restore::follow::FOLLOWS_COPIES,
+    service_settings::{behind, copier_settings, node_variables, remote, safekeepers, token_file, words},
 };
 
 /// How long the host may take: its computes stop first.
@@ -22,7 +18,6 @@ const HOST_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A host is told by the daemon alone, whatever the shell has for another one.
 const OF_OTHER_HOSTS: [&str; 3] = ["OGEL_CONTROL_PLANE", "OGEL_ADVERTISE", "OGEL_SQL_HOST"];
-const FIRST_KEYS: [&str; 3] = ["OGEL_S3_ACCESS_KEY_ID", "OGEL_S3_SECRET_ACCESS_KEY", "OGEL_S3_SECRET_ACCESS_KEY_FILE"];
 
 /// All nodes of the cluster.
 pub fn all(layout: &Layout, cluster: &Cluster, install: &Install) -> anyhow::Result<Vec<Spec>> {
@@ -76,24 +71,6 @@ pub fn all(layout: &Layout, cluster: &Cluster, install: &Install) -> anyhow::Res
     Ok(specs)
 }
 
-/// What the services, and their tools, see of the variables: each with its value, or none to hide the shell's.
-pub fn node_variables(layout: &Layout, cluster: &Cluster) -> Vec<(&'static str, Option<String>)> {
-    let mut all = cluster.environment().for_nodes();
-    all.extend([behind(layout), (FOLLOWS_COPIES, cluster.follows.as_ref().map(|_| "true".to_owned()))]);
-    all.extend(encryption::of_services(layout).variables());
-    // Its store is a folder, beside which they would be refused.
-    all.extend(FIRST_KEYS.map(|name| (name, None)).into_iter().filter(|_| cluster.follows.is_some()));
-    if cluster.listen.is_set() {
-        // A loopback address in OGEL_PUBLISHED_ON would make the proxy accept remote clients without TLS.
-        all.extend([(AUTH, Some(SCRAM.to_owned())), ("OGEL_PUBLISHED_ON", None)]);
-    }
-    all
-}
-
-fn behind(layout: &Layout) -> (&'static str, Option<String>) {
-    (BEHIND_VARIABLE, Some(layout.behind()).filter(|file| file.exists()).map(|file| file.display().to_string()))
-}
-
 /// Only the daemon asks it anything, so its port is another one each time.
 fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16) -> anyhow::Result<Spec> {
     let mut args = vec!["store".into(), "copier".into(), format!("--listen-http=127.0.0.1:{http_port}").into()];
@@ -115,23 +92,9 @@ fn copier(layout: &Layout, cluster: &Cluster, install: &Install, http_port: u16)
     })
 }
 
-/// Where whoever copies finds the cluster's store and safekeepers. The pageserver's token lets nothing be changed.
-pub fn copier_settings(layout: &Layout, cluster: &Cluster) -> Vec<OsString> {
-    let safekeepers = words([("--safekeepers-http", safekeepers(cluster, true))]);
-    [safekeepers, remote(layout, &cluster.environment()), token_file(layout.token("pageserver"))].concat()
-}
-
 /// What the proxy shows to the control plane, which has made it.
 pub fn proxy_key(layout: &Layout) -> PathBuf {
     layout.data(CONTROL_PLANE).join("proxy.key")
-}
-
-/// Addresses of the safekeepers, for those who speak HTTP with them or the wire protocol.
-fn safekeepers(cluster: &Cluster, http: bool) -> String {
-    let port = |node: &StorageNode| if http { node.http_port } else { node.pg_port };
-    let number = |node: &StorageNode| if http { String::new() } else { format!("{}=", node.id) };
-    let all = cluster.safekeepers.iter().map(|node| format!("{}127.0.0.1:{}", number(node), port(node)));
-    all.collect::<Vec<_>>().join(",")
 }
 
 fn platform_node(
@@ -221,14 +184,6 @@ fn platform_nodes(
     [spec(CONTROL_PLANE, platform.control_plane_port, control_plane), spec(PROXY, platform.proxy_http_port, proxy)]
 }
 
-/// The object store in the cluster's folder; another one is named in the nodes' environment.
-fn remote(layout: &Layout, environment: &Environment) -> Vec<OsString> {
-    match environment.remote() {
-        Some(_) => Vec::new(),
-        None => words([("--remote", layout.remote_url())]),
-    }
-}
-
 /// Keys to check tokens with, and the token to show.
 fn auth(layout: &Layout, whom: &str) -> Vec<OsString> {
     let mut args = token_file(layout.token(whom));
@@ -236,12 +191,4 @@ fn auth(layout: &Layout, whom: &str) -> Vec<OsString> {
         args.extend(["--auth-keys".into(), layout.auth().join("key.pub").into()]);
     }
     args
-}
-
-fn token_file(file: Option<PathBuf>) -> Vec<OsString> {
-    file.map_or(Vec::new(), |file| vec!["--auth-token-file".into(), file.into()])
-}
-
-fn words<const N: usize>(pairs: [(&str, String); N]) -> Vec<OsString> {
-    pairs.into_iter().flat_map(|(flag, value)| [OsString::from(flag), OsString::from(value)]).collect()
 }

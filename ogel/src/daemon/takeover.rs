@@ -16,7 +16,7 @@ use ogel_object_store::Opening;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{Daemon, bring_up::local};
-use crate::{cluster::Cluster, commands::check, protocol::answers::BringingOver, restore::signal_when_parent_exits};
+use crate::{cluster::Cluster, protocol::answers::BringingOver, restore::signal_when_parent_exits, tools};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -98,7 +98,7 @@ impl Daemon {
     async fn bring_all_over(&self) -> anyhow::Result<()> {
         // Only the pageserver binary can verify layers.
         let mut command =
-            check::tool(&self.layout, &*self.cluster.lock().await, "pageserver", &["store", "bring-over"])?;
+            tools::tool(&self.layout, &*self.cluster.lock().await, "pageserver", &["store", "bring-over"])?;
         signal_when_parent_exits(&mut command, libc::SIGKILL);
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
         let mut progress = BufReader::new(child.stdout.take().expect("it is piped")).lines();

@@ -127,7 +127,7 @@ async fn pinned(recipe: &Recipe, version: PgMajor, folder: &Path) -> anyhow::Res
             });
         }
         let Err(error) = &outcome else { break };
-        crate::commands::say(&format!("warning: {error}; trying another release, which may lack security fixes"));
+        crate::progress::say(&format!("warning: {error}; trying another release, which may lack security fixes"));
     }
     outcome
 }

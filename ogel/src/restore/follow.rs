@@ -33,12 +33,10 @@ use super::{
     stage::{self, remove_folder},
 };
 use crate::{
+    claim::{self, Claim},
     cluster::{Cluster, environment::in_full, random_id, stored},
-    commands::{
-        claim::{self, Claim},
-        say,
-    },
     layout::{CONTROL_PLANE, Layout},
+    progress::say,
 };
 
 /// What the services of a follower are started with.

@@ -37,15 +37,13 @@ use reqwest::StatusCode;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    claim::{self, Claim},
     cluster::{Cluster, environment::in_full, listen::ListenArgs, stored},
-    commands::{
-        claim::{self, Claim},
-        say,
-    },
     layout::Layout,
     moment::Moment,
     platform::Api,
     platform::Refused,
+    progress::say,
     protocol::Request,
 };
 use programs::Programs;

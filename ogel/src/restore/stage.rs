@@ -19,8 +19,8 @@ use ogel_service::durable_file;
 use super::{Args, Manner, programs::Programs};
 use crate::{
     cluster::{Branch, Cluster, DEFAULT_PORT, random_id, stored},
-    commands::say,
     layout::Layout,
+    progress::say,
     target::MAIN,
 };
 

@@ -29,12 +29,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{Manner, follow, is_unfinished, programs::Programs, remove_folder, restore_storage, serve};
 use crate::{
+    claim::{self, Claim},
+    client,
     cluster::{Cluster, listen::ListenArgs, random_id, stored},
-    commands::{
-        claim::{self, Claim},
-        down, say,
-    },
     layout::Layout,
+    progress::say,
 };
 
 /// Options of `ogel takeover`.
@@ -148,7 +147,7 @@ pub async fn lock(layout: &Layout) -> anyhow::Result<File> {
 
 pub async fn throw_away(preview: &Layout) -> anyhow::Result<()> {
     if preview.root().exists() {
-        down::stop(preview, true).await?;
+        client::stop_daemon(preview, true).await?;
     }
     remove_folder(preview.root())
 }
@@ -286,7 +285,7 @@ pub async fn carry_out(layout: &Layout, args: &Args, state: &mut State) -> anyho
     }
     if is_follower == Some(true) {
         say("stopping the follower");
-        down::stop(layout, true).await?;
+        client::stop_daemon(layout, true).await?;
         follow::dismantle(layout)?;
     }
     let copy = state

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::MAIN;
 use crate::{
-    commands::say,
     errors::Code,
     layout::Layout,
     names::instead,
     platform::{Api, Held, Refused, is_of_ogel_up},
+    progress::say,
     protocol::Request,
 };
 

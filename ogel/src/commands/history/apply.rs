@@ -7,13 +7,10 @@ use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, HistoryLine, On
 use row_history::output::{printable, short_name, summary};
 use serde_json::json;
 
-use super::{
-    Scope,
-    diff::say_not_compared,
-    response::{Failed, Response},
-};
+use super::{Scope, diff::say_not_compared, response::Response};
 use crate::{
     commands::{confirm, line, say},
+    errors::Failed,
     layout::Layout,
     target::{self, Named, Project},
 };

@@ -6,7 +6,6 @@ pub mod list;
 mod response;
 
 use ogel_api::history::HistoryScope;
-pub use response::Failed;
 
 /// The options that select what a diff, undo or merge considers.
 #[derive(Clone, clap::Args)]

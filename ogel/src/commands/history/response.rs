@@ -7,15 +7,10 @@ use ogel_api::history::{HistoryError, HistoryLine};
 use row_history::output::printable;
 use serde::Serialize;
 
-use crate::{commands::say, platform::Held, target::Project};
+use crate::{commands::say, errors::Failed, platform::Held, target::Project};
 
 /// A request that ends sooner prints no progress, and later steps are printed at most this often.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
-
-/// The response ended with an error.
-#[derive(Debug, thiserror::Error)]
-#[error("{}", .0.message)]
-pub struct Failed(pub HistoryError);
 
 pub struct Response {
     body: Held,

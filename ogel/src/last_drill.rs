@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    commands::say,
     layout::{COPIER, Layout},
+    progress::say,
 };
 
 #[derive(Serialize, Deserialize)]
