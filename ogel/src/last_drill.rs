@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 use ogel_service::durable_file;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::{
     layout::{COPIER, Layout},
     progress::say,
+    restore_test::RestoreTest,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -27,13 +27,9 @@ impl LastDrill {
         serde_json::from_slice::<Self>(&text).ok().filter(|last| last.store == store)
     }
 
-    /// `outcome` is the JSON report of the test.
-    pub fn record(layout: &Layout, store: &str, outcome: &anyhow::Result<Value>) {
+    pub fn record(layout: &Layout, store: &str, outcome: &anyhow::Result<RestoreTest>) {
         let problem = match outcome {
-            Ok(report) => {
-                let of_projects = report["projects"].as_array().into_iter().flatten().map(|one| &one["problem"]);
-                std::iter::once(&report["problems"][0]).chain(of_projects).find_map(Value::as_str).map(str::to_owned)
-            }
+            Ok(report) => report.first_problem().cloned(),
             Err(error) => Some(format!("{error:#}")),
         };
         let last = Self { store: store.to_owned(), ended_at: Timestamp::now(), problem };

@@ -2,11 +2,13 @@
 
 pub mod deleted;
 mod place;
+pub mod responses;
 mod trust;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail, ensure};
+use ogel_api::v2;
 use reqwest::{Client as Http, Method, RequestBuilder, Response, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::Value;
 
@@ -18,8 +20,10 @@ use crate::{
     names::instead,
     progress::say,
     protocol::{Request, UNKNOWN_REQUEST, answers::ServedApi},
+    received::{NOT_UNDERSTOOD, Received, parse},
 };
 pub use place::{KEYS, Login, Place, Sql, elsewhere, folder_is_named, name_folder, named, read_address};
+use responses::{ErrorBody, ProjectPage};
 use trust::Trust;
 pub use trust::read_fingerprint;
 
@@ -30,7 +34,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// People look at the past for hours.
 const LONGEST_HELD: Duration = Duration::from_secs(365 * 24 * 3600);
-const NOT_UNDERSTOOD: &str = "could not parse the response of the control plane";
 const SCHEME: &str = "postgresql://";
 /// This machine, as addresses name it.
 const OWN_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
@@ -145,9 +148,9 @@ impl Api {
         let answer = self.http.get(format!("{}/projects", self.url)).send().await;
         let answer = answer.map_err(|error| self.unreached(error))?;
         let status = answer.status();
-        let said: Value = serde_json::from_slice(&answer.bytes().await?).unwrap_or_default();
+        let code = error_code(&answer.bytes().await?);
         // In these words only a cluster asks for a key.
-        let is_one = status == StatusCode::UNAUTHORIZED && said["code"] == "UNAUTHORIZED";
+        let is_one = status == StatusCode::UNAUTHORIZED && code == "UNAUTHORIZED";
         ensure!(is_one, "{} is not an OgelBase cluster, or is not ready: it returned {status}", self.root());
         Ok(())
     }
@@ -228,8 +231,7 @@ impl Api {
             return Ok(response);
         }
         let body = response.bytes().await?;
-        let code =
-            serde_json::from_slice::<Value>(&body).unwrap_or_default()["code"].as_str().unwrap_or_default().into();
+        let code = error_code(&body);
         let mut message = match refusal(&body) {
             Some(message) => message,
             None => format!("the control plane returned {status} without an error message"),
@@ -259,33 +261,40 @@ impl Api {
     }
 
     /// All projects.
-    pub async fn projects(&self) -> anyhow::Result<Vec<Value>> {
+    pub async fn projects(&self) -> anyhow::Result<Vec<Received<v2::Project>>> {
         self.projects_like("").await
     }
 
     /// Those with a word of letters in their name or id.
-    pub async fn projects_like(&self, word: &str) -> anyhow::Result<Vec<Value>> {
+    pub async fn projects_like(&self, word: &str) -> anyhow::Result<Vec<Received<v2::Project>>> {
         let (mut all, mut cursor) = (Vec::new(), String::new());
         loop {
-            let mut page = self.get(&format!("/projects?limit=400&search={word}&cursor={cursor}")).await?;
-            let Some(projects) = page["projects"].as_array_mut().filter(|projects| !projects.is_empty()) else {
+            let page: ProjectPage =
+                parse(self.get(&format!("/projects?limit=400&search={word}&cursor={cursor}")).await?)?;
+            if page.projects.is_empty() {
                 return Ok(all);
-            };
-            all.append(projects);
-            cursor = page["pagination"]["cursor"].as_str().unwrap_or_default().to_owned();
+            }
+            all.extend(page.projects);
+            let Some(next) = page.pagination else { return Ok(all) };
+            cursor = next.cursor;
         }
     }
 
+    /// All branches of the project with this ID.
+    pub async fn branches(&self, project: &str) -> anyhow::Result<Vec<v2::Branch>> {
+        Ok(parse::<v2::answers::Branches>(self.get(&format!("/projects/{project}/branches")).await?)?.branches)
+    }
+
     /// The project with this id, or the only one with this name.
-    pub async fn project(&self, named: &str) -> anyhow::Result<Value> {
+    pub async fn project(&self, named: &str) -> anyhow::Result<Received<v2::Project>> {
         let all = self.projects().await?;
-        if let Some(project) = all.iter().find(|project| project["id"] == named) {
+        if let Some(project) = all.iter().find(|project| project.id == named) {
             return Ok(project.clone());
         }
-        let mut found: Vec<&Value> = all.iter().filter(|project| project["name"] == named).collect();
+        let mut found: Vec<_> = all.iter().filter(|project| project.name == named).collect();
         // Names are trimmed when a project is created; earlier releases did not do that.
         if found.is_empty() {
-            found.extend(all.iter().filter(|project| project["name"] == named.trim()));
+            found.extend(all.iter().filter(|project| project.name == named.trim()));
         }
         // Who has called a project `main` goes on meaning it.
         if found.len() > 1 {
@@ -298,7 +307,7 @@ impl Api {
                 bail!("several projects are named {named:?}; hint: specify the ID that `ogel project list` shows")
             }
             (None, _) => {
-                let names = all.iter().filter_map(|project| project["name"].as_str());
+                let names = all.iter().map(|project| project.name.as_str());
                 bail!(Unknown(format!("there is no project {named:?}{}", instead(named, names, "ogel project list"))))
             }
         }
@@ -306,14 +315,20 @@ impl Api {
 }
 
 /// Whether a project is the database that `ogel up` has made.
-pub fn is_of_ogel_up(project: &Value) -> bool {
-    project["creation_source"] == ogel_api::endpoint_cache::CREATION_SOURCE
+pub fn is_of_ogel_up(project: &v2::Project) -> bool {
+    project.creation_source == ogel_api::endpoint_cache::CREATION_SOURCE
+}
+
+/// Empty if the response has none.
+fn error_code(body: &[u8]) -> String {
+    let error = serde_json::from_slice(body).ok().and_then(|body| parse::<ErrorBody>(body).ok());
+    error.and_then(|error| error.code).unwrap_or_default()
 }
 
 /// What a refusal says; the proxy says it in plain text.
 fn refusal(text: &[u8]) -> Option<String> {
     match serde_json::from_slice::<Value>(text) {
-        Ok(refusal) => refusal["message"].as_str().map(str::to_owned),
+        Ok(refusal) => parse::<ErrorBody>(refusal).ok()?.message,
         Err(_) => std::str::from_utf8(text).ok().map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned),
     }
 }

@@ -4,7 +4,6 @@ use jiff::Timestamp;
 use ogel_api::endpoint_cache::{CachedBranch, MAIN};
 use ogel_ids::{TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::{
     staged::{Named, Staged},
@@ -17,7 +16,7 @@ use crate::{
 pub struct Report {
     pub from: String,
     /// When the copy was begun; null for a cluster's own store.
-    copied_at: Option<String>,
+    pub copied_at: Option<String>,
     objects: u64,
     bytes: u64,
     connection_string: String,
@@ -106,8 +105,8 @@ impl Report {
     }
 
     /// Omits the projects that the catalog contains but the API does not list.
-    pub fn keep_listed(&mut self, listed: &[Value]) {
-        self.projects.retain(|project| project.id.as_ref().is_none_or(|id| listed.iter().any(|one| one["id"] == **id)));
+    pub fn keep_listed(&mut self, listed_ids: &[String]) {
+        self.projects.retain(|project| project.id.as_ref().is_none_or(|id| listed_ids.contains(id)));
     }
 
     pub fn text(&self, now: Timestamp) -> String {

@@ -2,20 +2,18 @@
 
 use std::{collections::BTreeMap, process::ExitCode};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use jiff::Timestamp;
-use ogel_api::audit::{AuditEntry, AuditLog};
+use ogel_api::audit::AuditEntry;
 use reqwest::StatusCode;
 use serde_json::json;
 
-use super::{
-    line, say,
-    text::{columns, shown},
-};
+use super::{line, say, text::columns};
 use crate::{
     layout::Layout,
     moment::Moment,
-    platform::{Api, Refused},
+    platform::{Api, Refused, responses::AuditPage},
+    received::parse,
 };
 
 /// Options of `ogel audit`.
@@ -43,7 +41,7 @@ fn time(text: &str) -> anyhow::Result<Timestamp> {
     Ok(time)
 }
 
-async fn page(api: &Api, args: &Args, after: Option<String>, limit: usize) -> anyhow::Result<AuditLog> {
+async fn page(api: &Api, args: &Args, after: Option<String>, limit: usize) -> anyhow::Result<AuditPage> {
     let since = args.since.map(|time| time.to_string());
     let mut url = reqwest::Url::parse(&format!("http://x/?limit={limit}&refused={}", args.refused))?;
     for (name, value) in [("project", &args.project), ("key", &args.key), ("since", &since), ("after", &after)] {
@@ -52,7 +50,7 @@ async fn page(api: &Api, args: &Args, after: Option<String>, limit: usize) -> an
     let path = format!("/ogel/v1/audit?{}", url.query().unwrap_or_default());
     let response =
         api.get(&path).await.map_err(|error| Refused::with_hint(error, StatusCode::NOT_FOUND, "update the cluster"))?;
-    serde_json::from_value(response).context("could not parse the control plane's response")
+    parse(response)
 }
 
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
@@ -64,11 +62,14 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         log.next = older.next;
     }
     if json {
-        line(&format!("{:#}", json!(log)));
+        line(&format!("{:#}", json!({ "entries": log.entries, "next": log.next, "retention_s": log.retention_s })));
     } else if log.entries.is_empty() {
         say("the audit log has no matching entries");
     } else {
-        line(&columns(["TIME", "KEY", "ADDRESS", "OUTCOME", ">COUNT", "REQUEST"], log.entries.iter().map(row)));
+        line(&columns(
+            ["TIME", "KEY", "ADDRESS", "OUTCOME", ">COUNT", "REQUEST"],
+            log.entries.iter().map(|entry| row(entry)),
+        ));
         if log.next.is_some() {
             say("there are older entries; hint: raise --limit");
         }
@@ -90,8 +91,8 @@ fn request(AuditEntry { action, object, details, .. }: &AuditEntry) -> String {
 
 /// Clients choose the names, so control characters must not reach the terminal.
 fn row(entry: &AuditEntry) -> [String; 6] {
-    let fields = json!(entry);
-    let [key, address, outcome, count] = ["key", "address", "outcome", "count"].map(|field| shown(&fields, field));
+    let [key, address] = [&entry.key, &entry.address].map(|text| text.clone().unwrap_or("-".into()));
+    let (outcome, count) = (json!(entry.outcome).as_str().unwrap_or_default().to_owned(), entry.count.to_string());
     let address = entry.via.iter().fold(address, |address, via| format!("{address} via {via}"));
     [format!("{:.0}", entry.at), key, address, outcome, count, request(entry)]
         .map(|text| text.replace(char::is_control, " "))

@@ -11,11 +11,14 @@ use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use ogel_api::{
     client::http::Http,
+    platform::Drill,
     storage::restore::{TAKEN_OVER, Writes},
 };
 use ogel_object_store::{BEHIND_VARIABLE, encryption::KeySettings};
+use ogel_recovery::report::Report;
 use ogel_service::auth::TokenSource;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use tokio::process::Command;
 
 use super::{
@@ -30,6 +33,7 @@ use crate::{
     layout::Layout,
     platform::Api,
     protocol::{Request, answers::Status},
+    restore_test::{RestoreTest, TestedProject},
     service_settings::copier_settings,
 };
 
@@ -109,8 +113,8 @@ pub async fn run(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<Exi
                 LastDrill::record(layout, url, &outcome);
             }
             let report = outcome?;
-            print(json, &report, told);
-            return Ok(if report["good"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+            print(json, &json!(report), |_| told(&report));
+            return Ok(if report.good { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         Verb::Create(CreateArgs { verify }) => command
             .args(["store", "copy"])
@@ -140,7 +144,7 @@ pub async fn allow_writes(layout: &Layout, yes: bool, json: bool) -> anyhow::Res
          the cluster is fenced",
     )?;
     ensure!(
-        status.second_store["taken_over"].is_null(),
+        status.backups().taken_over.is_none(),
         "the failover marker is still in the backup repository, and would fence this cluster again; hint: delete \
          {TAKEN_OVER} there or run `ogel restart` with another OGEL_SECOND_REMOTE, then repeat the command"
     );
@@ -173,7 +177,7 @@ struct Trial<'a> {
 
 impl Trial<'_> {
     /// Runs `ogel --json` there. Returns its answer, also the one that comes with exit code 1.
-    async fn ogel(&self, words: &[&std::ffi::OsStr]) -> anyhow::Result<Value> {
+    async fn ogel<T: DeserializeOwned>(&self, words: &[&std::ffi::OsStr]) -> anyhow::Result<T> {
         let mut command = Command::new(std::env::current_exe()?);
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         for name in
@@ -187,33 +191,33 @@ impl Trial<'_> {
         command.arg("--dir").arg(self.layout.root()).arg("--json").args(words);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let output = crate::errors::run_child(&mut command).await?;
-        serde_json::from_slice(&output.stdout).ok().context("the command failed; see its output above")
+        serde_json::from_slice(&output.stdout)
+            .and_then(serde_json::from_value)
+            .ok()
+            .context("the command failed; see its output above")
     }
 
     /// No compute that takes writes is started: jobs and subscriptions of the original do not run here.
-    async fn hold(&self, url: &str, extensions: &Path) -> anyhow::Result<Value> {
+    async fn hold(&self, url: &str, extensions: &Path) -> anyhow::Result<RestoreTest> {
         let mut words = ["restore", url, "--port=0", "--no-compute", "--auth"].map(AsRef::as_ref).to_vec();
         words.extend(["--extensions".as_ref(), extensions.as_os_str()].into_iter().filter(|_| extensions.is_dir()));
-        let restored = self.ogel(&words).await.context("could not restore from the backup repository")?;
+        let restored: Report = self.ogel(&words).await.context("could not restore from the backup repository")?;
         let mut projects = Vec::new();
         for project in Api::of_folder(&self.layout, &Request::ControlPlane).await?.projects().await? {
-            let id = project["id"].as_str().unwrap_or_default();
-            let mut words = ["project", "test-restore", id].map(AsRef::as_ref).to_vec();
+            let mut words = ["project", "test-restore", &project.id].map(AsRef::as_ref).to_vec();
             // One without a commit has no moment that a time could name, and is read as it is.
-            let mut ages = restored["projects"].as_array().into_iter().flatten();
-            let is_unwritten = ages.any(|one| one["name"] == project["name"] && one["last_commit"].is_null());
+            let is_unwritten =
+                restored.projects.iter().any(|one| one.name == project.name && one.last_commit.is_none());
             words.extend((!is_unwritten).then_some(std::ffi::OsStr::new("--at=now")));
-            let read = self.ogel(&words).await;
-            let read = read.unwrap_or_else(|error| json!({ "problem": format!("{error:#}") }));
-            projects.push(
-                json!({ "name": project["name"], "dumped_bytes": read["dumped_bytes"], "problem": read["problem"] }),
-            );
+            let (dumped_bytes, problem) = match self.ogel::<Drill>(&words).await {
+                Ok(drill) => (Some(drill.dumped_bytes), drill.problem),
+                Err(error) => (None, Some(format!("{error:#}"))),
+            };
+            projects.push(TestedProject { name: project.typed.name, dumped_bytes, problem });
         }
-        let is_whole = restored["problems"].as_array().is_some_and(Vec::is_empty);
-        let good = is_whole && projects.iter().all(|project| project["problem"].is_null());
-        Ok(
-            json!({ "store": url, "copied_at": restored["copied_at"], "projects": projects, "problems": restored["problems"], "good": good }),
-        )
+        let Report { copied_at, problems, .. } = restored;
+        let good = problems.is_empty() && projects.iter().all(|project| project.problem.is_none());
+        Ok(RestoreTest { store: url.to_owned(), copied_at, projects, problems, good })
     }
 }
 
@@ -222,7 +226,7 @@ async fn drill(
     layout: &Layout,
     (url, environment): (&str, &Environment),
     within: Option<&Path>,
-) -> anyhow::Result<Option<Value>> {
+) -> anyhow::Result<Option<RestoreTest>> {
     let within = within.map_or_else(std::env::temp_dir, Path::to_owned);
     ensure!(within.is_dir(), "directory {} does not exist; hint: check --in", within.display());
     let key = crate::encryption::of_shell(layout)?.key;
@@ -242,22 +246,16 @@ async fn drill(
     held
 }
 
-fn told(held: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let all = |list: &Value| list.as_array().cloned().unwrap_or_default();
-    let copied_at = text(&held["copied_at"]).parse::<Timestamp>().ok();
+fn told(test: &RestoreTest) -> String {
+    let copied_at = test.copied_at.as_ref().and_then(|at| at.parse::<Timestamp>().ok());
     let copy = copied_at.map_or(String::new(), |at| {
         format!(", backup taken at {at:.0}, {}", ago(Timestamp::now().duration_since(at).as_secs()))
     });
-    let mut lines = vec![format!("from {}{copy}:", text(&held["store"]))];
-    lines.extend(all(&held["projects"]).iter().map(|project| match project["problem"].as_str() {
-        Some(problem) => format!("restore test of {} failed: {problem}", text(&project["name"])),
-        None => format!(
-            "restore test of {} passed: dumped {} of SQL",
-            text(&project["name"]),
-            size(project["dumped_bytes"].as_u64().unwrap_or_default())
-        ),
+    let mut lines = vec![format!("from {}{copy}:", test.store)];
+    lines.extend(test.projects.iter().map(|TestedProject { name, dumped_bytes, problem }| match problem {
+        Some(problem) => format!("restore test of {name} failed: {problem}"),
+        None => format!("restore test of {name} passed: dumped {} of SQL", size(dumped_bytes.unwrap_or_default())),
     }));
-    lines.extend(all(&held["problems"]).iter().map(|problem| format!("incomplete: {}", text(problem))));
+    lines.extend(test.problems.iter().map(|problem| format!("incomplete: {problem}")));
     lines.join("\n")
 }

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use jiff::{RoundMode, Timestamp, TimestampRound, Unit};
-use ogel_api::deleted::{DeletedKind, Undeleted};
+use ogel_api::deleted::DeletedKind;
 use reqwest::Url;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
-    ask_to_the_end, branch_policy,
+    ask_to_the_end,
+    branch_outcome::{Created, Deletion, Listed, Listing, Outcome, Reset},
+    branch_policy,
     branch_verb::{Verb, read},
     clock_skew::{LeftOut, TimeTarget},
     confirm,
@@ -22,6 +23,7 @@ use crate::{
     layout::{Layout, on_local_database},
     platform::deleted,
     protocol::{BranchRequest, Request},
+    received::parse,
     target::{MAIN, Named, Project, Target},
 };
 
@@ -79,8 +81,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
         _ => Vec::new(),
     };
-    let Some(mut value) = carry_out(layout, &target, verb).await? else { return Ok(ExitCode::from(130)) };
-    if let Verb::Delete { name: ref branch, with_kept, for_good, .. } = *verb {
+    let Some(mut outcome) = carry_out(layout, &target, verb).await? else { return Ok(ExitCode::from(130)) };
+    if let (&Verb::Delete { name: ref branch, with_kept, for_good, .. }, Outcome::Deleted(deletion)) =
+        (verb, &mut outcome)
+    {
         for name in kept.iter().filter(|_| with_kept) {
             let state = Verb::Delete { name: name.clone(), yes: true, with_kept: false, for_good };
             let failed = format!("deleted branch {branch}, but could not delete its preserved state {name}");
@@ -88,19 +92,13 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
                 return Ok(ExitCode::from(130));
             }
         }
-        value["kept"] = if with_kept { json!([]) } else { json!(kept) };
+        deletion.kept = if with_kept { Vec::new() } else { kept };
     }
-    if let (Verb::Create { name, .. }, false) = (verb, json) {
-        // Scripts take the connection string, which has the password unless the key may not know it.
-        let has_password = Url::parse(&shown(&value["connection_string"])).is_ok_and(|url| url.password().is_some());
-        let with = if has_password { "with" } else { "without" };
-        let result = match value["created"] == true {
-            true => format!("created branch {name}{place}{}{}", branch_policy::labels(&value), newest(&value)),
-            false => format!("branch {name}{place} already exists"),
-        };
-        say(&format!("{result}; its connection string, {with} the password:"));
+    if let (Outcome::Created(created), false) = (&outcome, json) {
+        say(&announcement(created, &place));
     }
-    print(json, &value, |value| text(verb, value, &place));
+    let text = text(verb, &outcome, &place)?;
+    print(json, &json!(outcome), |_| text);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -122,7 +120,7 @@ async fn ask_before_deleting(layout: &Layout, target: &Target, verb: &Verb, plac
 }
 
 /// None when somebody has interrupted it.
-async fn carry_out(layout: &Layout, target: &Target, verb: &Verb) -> anyhow::Result<Option<Value>> {
+async fn carry_out(layout: &Layout, target: &Target, verb: &Verb) -> anyhow::Result<Option<Outcome>> {
     let (source, at) = match verb {
         Verb::Create { from, at, .. } => (from.as_deref().unwrap_or(MAIN), read(at.as_deref())?),
         Verb::Reset { name, from, to, .. } => (from.as_deref().unwrap_or(name), read(to.as_deref())?),
@@ -133,17 +131,17 @@ async fn carry_out(layout: &Layout, target: &Target, verb: &Verb) -> anyhow::Res
         (Target::Project(project), _) => to_the_end(project_branch::run(project, verb, at), changes).await,
         // From the cache, so that the direct ports can be found while the control plane is down.
         (Target::Local, Verb::List { deleted: false }) => {
-            ask_to_the_end(&mut Client::connect_running(layout).await?, &Request::Branch(BranchRequest::List), false)
-                .await
+            let mut client = Client::connect_running(layout).await?;
+            Ok(ask_to_the_end(&mut client, &Request::Branch(BranchRequest::List), false).await?.map(Outcome::List))
         }
         (Target::Local, _) => to_the_end(with_local_advice(layout, verb, source, at), changes).await,
     }
 }
 
-async fn with_local_advice(layout: &Layout, verb: &Verb, source: &str, at: Option<String>) -> anyhow::Result<Value> {
+async fn with_local_advice(layout: &Layout, verb: &Verb, source: &str, at: Option<String>) -> anyhow::Result<Outcome> {
     let (project, time) = (Project::local(layout).await?, TimeTarget::new(layout, source, at.as_deref()));
     let result = project_branch::run(&project, verb, at).await;
-    let (mut done, left_out) = TimeTarget::check(time, result, |done| done["lsn"].as_str()?.parse().ok()).await?;
+    let (mut done, left_out) = TimeTarget::check(time, result, Outcome::lsn).await?;
     if let Some(left_out @ LeftOut { state, until, .. }) = &left_out {
         say(&match verb {
             Verb::Reset { name, .. } => {
@@ -152,28 +150,32 @@ async fn with_local_advice(layout: &Layout, verb: &Verb, source: &str, at: Optio
             _ => format!("{left_out}; hint: to include them, use --from {state} --at {until}"),
         });
     }
-    if done["created"] == true {
-        done["from"] = source.into();
-    }
-    if let Some(undo) = done["undo"].as_str().map(|undo| on_local_database(undo).into_owned()) {
-        done["undo"] = undo.into();
+    match &mut done {
+        Outcome::Created(Created { created: true, from, .. }) => *from = Some(source.into()),
+        Outcome::Deleted(Deletion { undo: Some(undo), .. }) | Outcome::Reset(Reset { undo: Some(undo), .. }) => {
+            *undo = on_local_database(undo).into_owned();
+        }
+        _ => {}
     }
     Ok(done)
 }
 
 /// The states that resets have kept of a branch, which is named by its name or id.
-fn kept_of(listed: Option<Value>, named: &str, will_delete: bool) -> anyhow::Result<Vec<String>> {
-    let all = listed.as_ref().and_then(|listed| listed["branches"].as_array()).map_or(&[][..], Vec::as_slice);
-    let Some(branch) = all.iter().find(|one| one["name"] == named || one["id"] == named) else { return Ok(Vec::new()) };
-    let kept = all.iter().filter(|one| one["kept_from"] == branch["name"]);
-    if let Some(protected) = kept.clone().find(|one| will_delete && one["protected"] == true) {
+fn kept_of(listed: Option<Outcome>, named: &str, will_delete: bool) -> anyhow::Result<Vec<String>> {
+    let Some(Outcome::List(listed)) = listed else { return Ok(Vec::new()) };
+    let Listing { branches: all } = parse(listed)?;
+    let Some(branch) = all.iter().find(|one| one.name == named || one.id.as_deref() == Some(named)) else {
+        return Ok(Vec::new());
+    };
+    let kept = all.iter().filter(|one| one.kept_from.as_ref() == Some(&branch.name));
+    if let Some(protected) = kept.clone().find(|one| will_delete && one.protected) {
         anyhow::bail!(
             "cannot delete branch {named} with its preserved states: {} is protected; nothing was deleted; hint: omit \
              --with-preserved, or remove the protection with `ogel branch unprotect`",
-            shown(&protected["name"])
+            protected.name
         );
     }
-    Ok(kept.filter_map(|one| one["name"].as_str().map(str::to_owned)).collect())
+    Ok(kept.map(|one| one.name.clone()).collect())
 }
 
 /// What a script deletes that is older than the login was meant for a cluster beside it.
@@ -195,99 +197,111 @@ fn refuse_old_scripts(target: &Target, verb: &Verb) -> anyhow::Result<()> {
 }
 
 /// What tells people how far its history goes.
-fn newest(value: &Value) -> String {
-    match value["newest_commit"].as_str() {
+fn newest(commit: Option<&str>) -> String {
+    match commit {
         Some(time) => format!(" (last commit at {time})"),
         None => " (no commits yet)".to_owned(),
     }
 }
 
+/// What precedes the connection string of a new branch.
+fn announcement(created: &Created, place: &str) -> String {
+    // Scripts take the connection string, which has the password unless the key may not know it.
+    let has_password = Url::parse(&shown(created.connection_string.as_ref())).is_ok_and(|url| url.password().is_some());
+    let (name, with) = (&created.branch, if has_password { "with" } else { "without" });
+    let labels = branch_policy::labels(false, created.own_passwords, created.expires_at);
+    let result = match created.created {
+        true => format!("created branch {name}{place}{labels}{}", newest(created.newest_commit.as_deref())),
+        false => format!("branch {name}{place} already exists"),
+    };
+    format!("{result}; its connection string, {with} the password:")
+}
+
 /// What was done, for people. `place` names the project, if it is one.
-fn text(verb: &Verb, value: &Value, place: &str) -> String {
-    let text = |name: &str| value[name].as_str().unwrap_or_default();
-    let newest = newest(value);
-    match verb {
-        Verb::Create { .. } => shown(&value["connection_string"]),
-        Verb::Protect { name } | Verb::Unprotect { name } | Verb::Expire { name, .. } => {
-            format!("branch {name}{place} {}", branch_policy::describe(value))
+fn text(verb: &Verb, outcome: &Outcome, place: &str) -> anyhow::Result<String> {
+    let name = match verb {
+        Verb::Protect { name }
+        | Verb::Unprotect { name }
+        | Verb::Expire { name, .. }
+        | Verb::Delete { name, .. }
+        | Verb::StartWorkers { name }
+        | Verb::Rename { name, .. }
+        | Verb::Reset { name, .. } => name,
+        Verb::Create { .. } | Verb::List { .. } | Verb::Undelete { .. } => "",
+    };
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    Ok(match outcome {
+        Outcome::Created(created) => shown(created.connection_string.as_ref()),
+        Outcome::Policy(policy) => format!("branch {name}{place} {}", branch_policy::describe(policy)),
+        Outcome::List(listed) => table(&parse::<Listing>(listed.clone())?.branches),
+        Outcome::DeletedList { deleted } => deleted::table(DeletedKind::Branch, deleted),
+        Outcome::Undeleted { branch, connection_string } => {
+            format!("{}\n{}", deleted::is_back(branch, place), text(connection_string)).trim_end().to_owned()
         }
-        Verb::List { deleted: false } => table(&value["branches"]),
-        Verb::List { deleted: true } => {
-            deleted::table(DeletedKind::Branch, &Vec::deserialize(&value["deleted"]).unwrap_or_default())
-        }
-        Verb::Undelete { .. } => {
-            let said = Undeleted::deserialize(value).map(|back| deleted::is_back(&back, place)).unwrap_or_default();
-            format!("{said}\n{}", text("connection_string")).trim_end().to_owned()
-        }
-        Verb::Delete { name, .. } => {
-            let names = |field: &str| {
-                let names = value[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-                names.collect::<Vec<_>>().join(", ")
-            };
-            let mut said =
-                format!("deleted branch {name}{place}{}", deleted::way_back(&value["kept_until"], text("undo")));
-            if !names("read_by").is_empty() {
-                said += &format!("; shared data is retained for the branches that depend on it: {}", names("read_by"));
+        Outcome::Deleted(Deletion { kept_until, undo, read_by, kept, .. }) => {
+            let mut said = format!("deleted branch {name}{place}{}", deleted::way_back(*kept_until, &text(undo)));
+            if !read_by.is_empty() {
+                said +=
+                    &format!("; shared data is retained for the branches that depend on it: {}", read_by.join(", "));
             }
-            if !names("kept").is_empty() {
+            if !kept.is_empty() {
                 said += &format!(
                     "\nthese branches preserve its states before resets, and use storage until you delete them: {}",
-                    names("kept")
+                    kept.join(", ")
                 );
             }
             said
         }
-        Verb::StartWorkers { name } => match Vec::<String>::deserialize(&value["started"]).unwrap_or_default() {
+        Outcome::WorkersStarted(workers) => match workers.started.join(", ") {
             started if started.is_empty() => format!("branch {name}{place} has no paused background workers"),
-            started => format!("started the background workers of {} on branch {name}{place}", started.join(", ")),
+            started => format!("started the background workers of {started} on branch {name}{place}"),
         },
-        Verb::Rename { name, to } => format!("renamed branch {name}{place} to {to}: {}", text("connection_string")),
-        Verb::Reset { name, to, .. } => {
-            let like = match to {
-                Some(_) => format!("was reset to the state of {} at LSN {}", text("from"), text("lsn")),
-                None => format!("was reset to the current state of {} (LSN {})", text("from"), text("lsn")),
+        Outcome::Renamed { branch, connection_string, .. } => {
+            format!("renamed branch {name}{place} to {branch}: {}", text(connection_string))
+        }
+        Outcome::Reset(Reset { from, lsn, kept_as, undo, newest_commit, .. }) => {
+            let lsn = lsn.map(|lsn| lsn.to_string()).unwrap_or_default();
+            let like = match verb {
+                Verb::Reset { to: Some(_), .. } => format!("was reset to the state of {from} at LSN {lsn}"),
+                _ => format!("was reset to the current state of {from} (LSN {lsn})"),
             };
-            let before = match value["kept_as"].as_str() {
-                Some(kept) => format!(
-                    "the previous state is preserved as branch {kept}; to undo the reset, run `{}`",
-                    text("undo")
-                ),
+            let before = match kept_as {
+                Some(kept) => {
+                    format!("the previous state is preserved as branch {kept}; to undo the reset, run `{}`", text(undo))
+                }
                 None => "the previous state was discarded".into(),
             };
-            format!("branch {name}{place} {like}{newest}\n{before}")
+            format!("branch {name}{place} {like}{}\n{before}", newest(newest_commit.as_deref()))
         }
-    }
+    })
 }
 
 /// The branches in the order of a tree, with their depth: those that a reset takes back to a branch stand below it, and so do its earlier states.
-fn in_order(branches: &Value) -> Vec<(usize, &Value)> {
-    let all: Vec<&Value> = branches.as_array().into_iter().flatten().collect();
-    let above = |branch: &Value| {
+fn in_order(all: &[Listed]) -> Vec<(usize, &Listed)> {
+    let above = |branch: &Listed| {
         // A preserved state outlives the branch that it was kept from.
-        let parent = branch["kept_at"].is_string().then_some(&branch["parent"]);
-        let name =
-            [&branch["kept_from"], &branch["resets_to"]].into_iter().chain(parent).find_map(Value::as_str)?.to_owned();
-        all.iter().any(|other| other["name"] == name).then_some(name)
+        let parent = branch.kept_at.as_ref().and(branch.parent.as_ref());
+        let name = branch.kept_from.as_ref().or(branch.resets_to.as_ref()).or(parent)?;
+        all.iter().map(|other| &other.name).find(|other| *other == name)
     };
     let mut ordered = Vec::new();
-    let mut open: Vec<(usize, &Value)> =
-        all.iter().rev().filter(|branch| above(branch).is_none()).map(|branch| (0, *branch)).collect();
+    let mut open: Vec<(usize, &Listed)> =
+        all.iter().rev().filter(|branch| above(branch).is_none()).map(|branch| (0, branch)).collect();
     while let Some((depth, branch)) = open.pop() {
         ordered.push((depth, branch));
-        let children = all.iter().rev().filter(|child| above(child).as_deref() == branch["name"].as_str());
-        open.extend(children.map(|child| (depth + 1, *child)));
+        let children = all.iter().rev().filter(|child| above(child) == Some(&branch.name));
+        open.extend(children.map(|child| (depth + 1, child)));
     }
     // Nobody may take those for lost that hang below one another.
-    let left: Vec<_> =
-        all.iter().filter(|one| !ordered.iter().any(|(_, shown)| shown["name"] == one["name"])).collect();
-    ordered.extend(left.into_iter().map(|one| (0, *one)));
+    let left: Vec<_> = all.iter().filter(|one| !ordered.iter().any(|(_, shown)| shown.name == one.name)).collect();
+    ordered.extend(left.into_iter().map(|one| (0, one)));
     ordered
 }
 
 /// What `ogel branch list` shows.
-fn table(branches: &Value) -> String {
+fn table(branches: &[Listed]) -> String {
     let ordered = in_order(branches);
-    let name = |(depth, branch): &(usize, &Value)| format!("{}{}", "  ".repeat(*depth), short(&shown(&branch["name"])));
+    let name = |(depth, branch): &(usize, &Listed)| format!("{}{}", "  ".repeat(*depth), short(&branch.name));
     let width = ordered.iter().map(|row| name(row).chars().count()).max().unwrap_or_default().max(16);
     let head = format!(
         "{:<width$}  {:<9}  {:>9}  {:<20}  {:<20}  postgres",
@@ -295,23 +309,23 @@ fn table(branches: &Value) -> String {
     );
     let rows = ordered.iter().map(|row| {
         let branch = row.1;
-        let size = branch["logical_size_bytes"].as_u64().map_or("-".into(), |size| format!("{} MiB", size >> 20));
-        let remark = match (branch["kept_from"].as_str(), branch["kept_at"].as_str()) {
+        let size = branch.logical_size_bytes.map_or("-".into(), |size| format!("{} MiB", size >> 20));
+        let remark = match (&branch.kept_from, &branch.kept_at) {
             (Some(name), Some(until)) => format!("was {name} until {}", seconds(until, false)),
-            _ if branch["default"] == true && branch["name"] != MAIN => {
-                format!("{} (default)", shown(&branch["connection_string"]))
+            _ if branch.default && branch.name != MAIN => {
+                format!("{} (default)", shown(branch.connection_string.as_ref()))
             }
-            _ => shown(&branch["connection_string"]),
+            _ => shown(branch.connection_string.as_ref()),
         };
-        let remark = remark + &branch_policy::labels(branch);
-        let time = |field: &str, up| branch[field].as_str().map_or("-".to_owned(), |time| seconds(time, up));
+        let remark = remark + &branch_policy::labels(branch.protected, branch.own_passwords, branch.expires_at);
+        let time = |time: &Option<String>, up| time.as_ref().map_or("-".to_owned(), |time| seconds(time, up));
         format!(
             "{:<width$}  {:<9}  {size:>9}  {:<20}  {:<20}  {:<8}  {remark}",
             name(row),
             compute_state(branch),
-            time("made_at", false),
-            time("first_moment", true),
-            branch["pg_version"].as_u64().map_or("-".into(), |version| version.to_string()),
+            time(&branch.made_at, false),
+            time(&branch.first_moment, true),
+            shown(branch.pg_version),
         )
     });
     [head.trim_end().to_owned()].into_iter().chain(rows).collect::<Vec<_>>().join("\n")
@@ -334,32 +348,32 @@ fn short(name: &str) -> String {
 }
 
 /// The JSON field `compute` has the value `stopped` for a suspended compute too.
-fn compute_state(branch: &Value) -> String {
-    if branch["compute"] == "stopped" && branch["is_off"] == false {
+fn compute_state(branch: &Listed) -> String {
+    if branch.compute.as_deref() == Some("stopped") && branch.is_off == Some(false) {
         "suspended".into()
     } else {
-        shown(&branch["compute"])
+        shown(branch.compute.as_ref())
     }
 }
 
-fn shown(value: &Value) -> String {
-    value.as_str().unwrap_or("-").to_owned()
+fn shown(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
 }
 
 /// The branches with their positions, for `ogel status`.
-pub fn tree(branches: &Value) -> String {
+pub fn tree(branches: &[Listed]) -> String {
     in_order(branches).into_iter().map(|(depth, branch)| line(depth, branch)).collect::<Vec<_>>().join("\n")
 }
 
-fn line(depth: usize, branch: &Value) -> String {
-    let name = format!("{}{}", "  ".repeat(depth), short(&shown(&branch["name"])));
-    let branched = branch["branched_at"].as_str().map_or(String::new(), |lsn| format!("from {lsn}, "));
-    let size = branch["logical_size_bytes"].as_u64().map_or(String::new(), |size| format!(", {} MiB", size >> 20));
+fn line(depth: usize, branch: &Listed) -> String {
+    let name = format!("{}{}", "  ".repeat(depth), short(&branch.name));
+    let branched = branch.branched_at.map_or(String::new(), |lsn| format!("from {lsn}, "));
+    let size = branch.logical_size_bytes.map_or(String::new(), |size| format!(", {} MiB", size >> 20));
     format!(
         "{name:<24} {branched}at {}{size}, compute {}  {}",
-        shown(&branch["last_record_lsn"]),
+        shown(branch.last_record_lsn),
         compute_state(branch),
-        shown(&branch["connection_string"])
+        shown(branch.connection_string.as_ref())
     )
 }
 
@@ -387,6 +401,7 @@ mod tests {
             { "name": "main-before-1", "kept_from": "main", "kept_at": "2026-12-20T08:10:42.5Z",
               "first_moment": "2026-12-19T08:10:42.5Z", "pg_version": 17 },
         ]);
+        let branches: Vec<Listed> = parse(branches).unwrap();
         let expected = ["main", "  dev", "    deep", "  test", "  main-before-1", "orphan"];
         let names = |text: String| text.lines().map(|line| line[..18].trim_end().to_owned()).collect::<Vec<_>>();
         assert_eq!(names(super::tree(&branches)), expected);

@@ -5,7 +5,15 @@ use jiff::{Span, Timestamp, tz::TimeZone};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use crate::{platform::Refused, target::Project};
+use super::branch_outcome::Policy;
+use crate::{
+    platform::{
+        Refused,
+        responses::{BranchFeaturesList, BranchResponse, CreatedBranch},
+    },
+    received::parse,
+    target::Project,
+};
 
 // Options of `ogel branch create`.
 #[derive(clap::Args)]
@@ -56,36 +64,49 @@ pub struct Outcome {
     pub url: Option<String>,
 }
 
-/// Sends a request to create a branch, with the options applied.
-pub async fn create(project: &Project, mut request: Value, options: &CreateOptions) -> anyhow::Result<Outcome> {
-    request["branch"]["expires_at"] = json!(options.expires.and_then(|expiration| expiration.0));
-    request["branch"]["own_passwords"] = options.own_passwords.into();
-    let (path, name) = (format!("/projects/{}/branches", project.id), &request["branch"]["name"]);
+/// Sends a request to create a branch, with the options applied. `branch` has the fields that name its source.
+pub async fn create(
+    project: &Project,
+    name: &str,
+    mut branch: Value,
+    options: &CreateOptions,
+) -> anyhow::Result<Outcome> {
+    branch["name"] = name.into();
+    branch["expires_at"] = json!(options.expires.and_then(|expiration| expiration.0));
+    branch["own_passwords"] = options.own_passwords.into();
+    // A branch of `ogel up` has a port in any case, and starts when somebody connects there.
+    let endpoints = if project.is_local { json!([]) } else { json!([{ "type": "read_write" }]) };
+    let (path, request) =
+        (format!("/projects/{}/branches", project.id), json!({ "branch": branch, "endpoints": endpoints }));
     // Looking only after a failure is safe against a concurrent creation. A full quota is reported before a conflict.
-    let (branch, response) = match project.api.ask(Method::POST, &path, Some(&request)).await {
-        Ok(response) => (response["branch"].clone(), Some(response)),
+    let (branch, uris) = match project.api.ask(Method::POST, &path, Some(&request)).await {
+        Ok(response) => {
+            let CreatedBranch { branch, connection_uris } = parse(response)?;
+            (branch, Some(connection_uris.unwrap_or_default()))
+        }
         Err(error)
             if options.if_not_exists && is_any(&error, [StatusCode::CONFLICT, StatusCode::UNPROCESSABLE_ENTITY]) =>
         {
-            let all = project.api.get(&path).await?;
-            let existing = all["branches"].as_array().into_iter().flatten().find(|branch| branch["name"] == *name);
-            (existing.cloned().ok_or(error)?, None)
+            let BranchFeaturesList { branches } = parse(project.api.get(&path).await?)?;
+            (branches.into_iter().find(|branch| branch.name == name).ok_or(error)?, None)
         }
         Err(error) => return Err(error),
     };
-    if options.own_passwords && branch["own_passwords"] != true {
-        let hint = if branch["own_passwords"].is_null() { "upgrade the cluster, and " } else { "" };
-        bail!("branch {name} exists, but does not have its own passwords; hint: {hint}create a branch with a new name");
+    if options.own_passwords && branch.own_passwords != Some(true) {
+        let hint = if branch.own_passwords.is_none() { "upgrade the cluster, and " } else { "" };
+        bail!(
+            "branch {name:?} exists, but does not have its own passwords; hint: {hint}create a branch with a new name"
+        );
     }
-    let id = branch["id"].as_str().context("the control plane returned no branch ID")?.to_owned();
-    let url = match &response {
-        Some(response) => response["connection_uris"][0]["connection_uri"].as_str().map(str::to_owned),
+    let id = branch.id;
+    let url = match &uris {
+        Some(uris) => uris.first().map(|first| first.connection_uri.clone()),
         None => match project.reach(Some(&id), false).await {
             Err(error) if is_any(&error, [StatusCode::FORBIDDEN, StatusCode::PRECONDITION_FAILED]) => None,
             reached => Some(reached?.connection_string),
         },
     };
-    Ok(Outcome { id, is_new: response.is_some(), url })
+    Ok(Outcome { id, is_new: uris.is_some(), url })
 }
 
 fn is_any(error: &anyhow::Error, statuses: [StatusCode; 2]) -> bool {
@@ -93,19 +114,20 @@ fn is_any(error: &anyhow::Error, statuses: [StatusCode; 2]) -> bool {
 }
 
 /// Changes fields of a branch, and returns its protection and expiration.
-pub async fn update(project: &Project, name: &str, changes: Value) -> anyhow::Result<Value> {
+pub async fn update(project: &Project, name: &str, changes: Value) -> anyhow::Result<Policy> {
     let path = format!("/projects/{}/branches/{}", project.id, project.branch(Some(name)).await?);
-    let branch = project.api.ask(Method::PATCH, &path, Some(&json!({ "branch": changes }))).await?["branch"].take();
-    Ok(json!({ "branch": branch["name"], "protected": branch["protected"], "expires_at": branch["expires_at"] }))
+    let BranchResponse { branch } =
+        parse(project.api.ask(Method::PATCH, &path, Some(&json!({ "branch": changes }))).await?)?;
+    Ok(Policy { branch: branch.name, protected: branch.protected, expires_at: branch.expires_at })
 }
 
-fn expiration(branch: &Value) -> Option<String> {
-    Some(format!("expires at {:.0}", branch["expires_at"].as_str()?.parse::<Timestamp>().ok()?))
+fn expiration(expires_at: Option<Timestamp>) -> Option<String> {
+    expires_at.map(|at| format!("expires at {at:.0}"))
 }
 
 /// Describes the result of [`update`], as the predicate of a sentence.
-pub fn describe(branch: &Value) -> String {
-    match (branch["protected"] == true, expiration(branch)) {
+pub fn describe(policy: &Policy) -> String {
+    match (policy.protected, expiration(policy.expires_at)) {
         (true, Some(expiration)) => format!("is protected; without protection, it {expiration}"),
         (true, None) => "is protected".into(),
         (false, expiration) => format!("is not protected, and {}", expiration.as_deref().unwrap_or("does not expire")),
@@ -113,9 +135,9 @@ pub fn describe(branch: &Value) -> String {
 }
 
 /// The suffix of a branch's row in a list.
-pub fn labels(branch: &Value) -> String {
-    let flags = ["protected", "own_passwords"].into_iter().filter(|field| branch[*field] == true);
-    let labels: Vec<String> = flags.map(|field| field.replace('_', " ")).chain(expiration(branch)).collect();
+pub fn labels(protected: bool, own_passwords: bool, expires_at: Option<Timestamp>) -> String {
+    let flags = [protected.then_some("protected"), own_passwords.then_some("own passwords")];
+    let labels: Vec<String> = flags.into_iter().flatten().map(str::to_owned).chain(expiration(expires_at)).collect();
     if labels.is_empty() { String::new() } else { format!(" ({})", labels.join(", ")) }
 }
 

@@ -4,7 +4,13 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Subcommand;
-use ogel_api::{roles::RoleAccess, v2::NewDatabase};
+use ogel_api::{
+    roles::RoleAccess,
+    v2::{
+        NewDatabase,
+        answers::{Databases, Password, Roles},
+    },
+};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -14,12 +20,13 @@ use super::{
     print,
     privileges::{self, AccessArgs},
     role_branches, say, superuser,
-    text::shown,
 };
 use crate::{
     errors::Code,
     layout::Layout,
     names::instead,
+    platform::responses::{DatabaseResponse, ProjectFeaturesResponse, RoleResponse},
+    received::{Received, parse},
     target::{self, Named, Project},
 };
 
@@ -117,8 +124,8 @@ enum DatabaseVerb {
 async fn path(layout: &Layout, place: &Place) -> anyhow::Result<(Project, String, String)> {
     let project = target::project(layout, place.named.project.as_deref()).await?;
     let branch = branch(&project.api, &project.id, place.branch.as_deref()).await?;
-    let path = format!("/projects/{}/branches/{}", project.id, shown(&branch, "id"));
-    Ok((project, path, shown(&branch, "name")))
+    let path = format!("/projects/{}/branches/{}", project.id, branch.id);
+    Ok((project, path, branch.name))
 }
 
 /// An answer about something that is named. Who has mistyped the name is told the right one; `all` is where they are listed.
@@ -130,18 +137,22 @@ async fn or_meant(
     match answer {
         Err(error) if error.to_string() == format!("{kind} {name} not found") => {
             let listed = project.api.get(all).await?;
-            let names =
-                listed[format!("{kind}s")].as_array().into_iter().flatten().filter_map(|one| one["name"].as_str());
+            let names: Vec<String> = match kind {
+                "role" => parse::<Roles>(listed)?.roles.into_iter().map(|one| one.name).collect(),
+                _ => parse::<Databases>(listed)?.databases.into_iter().map(|one| one.name).collect(),
+            };
             let list = format!("ogel {kind} list -p {}", project.typed());
-            bail!(Code::NotFound.error(format!("there is no {kind} {name:?}{}", instead(name, names, &list))))
+            bail!(Code::NotFound.error(format!(
+                "there is no {kind} {name:?}{}",
+                instead(name, names.iter().map(String::as_str), &list)
+            )))
         }
         answer => answer,
     }
 }
 
-fn names(list: &Value) -> String {
-    let names: Vec<String> = list.as_array().into_iter().flatten().map(|one| shown(one, "name")).collect();
-    names.join("\n")
+fn print_password(json: bool, response: &Value, password: Option<&str>) {
+    print(json, response, |_| password.unwrap_or("-").to_owned());
 }
 
 /// Carries out `ogel role`.
@@ -154,23 +165,26 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
                 superuser::announce(api, Some(&project)).await?;
             }
             let wanted = json!({ "role": { "name": name, "access": access.access() } });
-            let made = api.ask(Method::POST, &roles, Some(&wanted)).await?;
+            let RoleResponse { role } = parse(api.ask(Method::POST, &roles, Some(&wanted)).await?)?;
             // An earlier release ignores the field, and creates an owner.
-            if access.access() != RoleAccess::Owner && made["role"]["privileges"].is_null() {
+            if access.access() != RoleAccess::Owner && role.privileges.is_none() {
                 api.ask(Method::DELETE, &format!("{roles}/{}", segment(name)), None).await?;
                 bail!("could not create role {name:?}: the control plane's release supports only owner roles");
             }
             if !json {
-                say(&format!("created role {name}; privileges: {}", privileges::describe(&made["role"])));
+                say(&format!("created role {name}; privileges: {}", privileges::describe(&role)));
                 if access.access() == RoleAccess::Owner && !project.is_local {
                     say(
                         "it cannot alter the objects of other roles; hint: for migrations, create a role with --co-owner",
                     );
                 }
             }
-            print(json, &made["role"], |role| shown(role, "password"));
+            print_password(json, &role.raw, role.password.as_deref());
         }
-        RoleVerb::List => print(json, &api.get(&roles).await?, |all| privileges::table(&all["roles"])),
+        RoleVerb::List => {
+            let all: Received<Roles> = parse(api.get(&roles).await?)?;
+            print(json, &all.raw, |_| privileges::table(&all.roles));
+        }
         RoleVerb::Password { name, all_branches: true, .. } => {
             return role_branches::replace_password(&project, name, args.place.branch.as_deref(), json).await;
         }
@@ -183,17 +197,20 @@ pub async fn role(layout: &Layout, args: &RoleArgs, json: bool) -> anyhow::Resul
                 true => api.ask(Method::POST, &format!("{role}/reset_password"), None).await,
                 false => api.get(&format!("{role}/reveal_password")).await,
             };
-            let mut answer = or_meant(answer, (&project, &roles), ("role", name)).await?;
-            let answer = if *new { answer["role"].take() } else { answer };
-            print(json, &answer, |answer| shown(answer, "password"));
+            let answer = or_meant(answer, (&project, &roles), ("role", name)).await?;
             if *new {
+                let RoleResponse { role } = parse(answer)?;
+                print_password(json, &role.raw, role.password.as_deref());
                 role_branches::warn_of_others(&project, name, &branch).await;
+            } else {
+                let stored: Received<Password> = parse(answer)?;
+                print_password(json, &stored.raw, Some(&stored.password));
             }
         }
         RoleVerb::Delete { name, .. } => {
             let gone = api.ask(Method::DELETE, &format!("{roles}/{}", segment(name)), None).await;
-            let gone = or_meant(gone, (&project, &roles), ("role", name)).await?;
-            print(json, &gone["role"], |_| format!("deleted role {name}"));
+            let RoleResponse { role } = parse(or_meant(gone, (&project, &roles), ("role", name)).await?)?;
+            print(json, &role.raw, |_| format!("deleted role {name}"));
             role_branches::warn_of_others(&project, name, &branch).await;
         }
     }
@@ -207,22 +224,29 @@ pub async fn database(layout: &Layout, args: &DatabaseArgs, json: bool) -> anyho
     match &args.verb {
         DatabaseVerb::Create { name, owner, locale } => {
             if locale.is_some()
-                && api.get(&format!("/projects/{}", project.id)).await?["project"]["superuser"].is_null()
+                && parse::<ProjectFeaturesResponse>(api.get(&format!("/projects/{}", project.id)).await?)?
+                    .project
+                    .superuser
+                    .is_none()
             {
                 bail!("the control plane's release does not support --locale; hint: update the cluster");
             }
             let wanted = json!({ "database": NewDatabase { name: name.clone(), owner_name: owner.clone(), locale: locale.clone() } });
-            let made = api.ask(Method::POST, &databases, Some(&wanted)).await?;
-            print(json, &made["database"], |_| format!("created database {name}"));
+            let DatabaseResponse { database } = parse(api.ask(Method::POST, &databases, Some(&wanted)).await?)?;
+            print(json, &database.raw, |_| format!("created database {name}"));
         }
-        DatabaseVerb::List => print(json, &api.get(&databases).await?, |all| names(&all["databases"])),
+        DatabaseVerb::List => {
+            let all: Received<Databases> = parse(api.get(&databases).await?)?;
+            print(json, &all.raw, |_| all.databases.iter().map(|one| one.name.as_str()).collect::<Vec<_>>().join("\n"));
+        }
         DatabaseVerb::Delete { name, yes } => {
             if !yes && confirm::can_ask() {
                 confirm::ask(&format!("database {name} of {} permanently", project.name))?;
             }
             let gone = api.ask(Method::DELETE, &format!("{databases}/{}", segment(name)), None).await;
-            let gone = or_meant(gone, (&project, &databases), ("database", name)).await?;
-            print(json, &gone["database"], |_| format!("deleted database {name}"));
+            let DatabaseResponse { database } =
+                parse(or_meant(gone, (&project, &databases), ("database", name)).await?)?;
+            print(json, &database.raw, |_| format!("deleted database {name}"));
         }
     }
     Ok(ExitCode::SUCCESS)

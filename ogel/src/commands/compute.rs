@@ -1,12 +1,16 @@
 //! `ogel compute …`: the PostgreSQL of a branch.
 
-use std::{collections::BTreeMap, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::Subcommand;
-use ogel_api::{branches::SwitchedOff, platform::Why};
+use ogel_api::{
+    branches::SwitchedOff,
+    platform::Why,
+    v2::answers::{ChangedEndpoint, OneEndpoint},
+};
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{ignored_settings, node::act, print, say, to_the_end, why::of_project};
 use crate::{
@@ -16,6 +20,7 @@ use crate::{
     install::Install,
     layout::Layout,
     protocol::{NodeAction, Request, answers::WhyAnswer},
+    received::parse,
     target::{MAIN, Named, Project, Target, local_branch},
 };
 
@@ -168,7 +173,7 @@ async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Resul
 
 /// Tells whether a compute runs.
 fn status(answer: &WhyAnswer, place: &str, url: Option<String>, json: bool) -> anyhow::Result<ExitCode> {
-    let Why { branch, is_awake, trouble, .. } = &answer.why;
+    let Why { branch, is_awake, trouble, .. } = &*answer.why;
     let (runs, wakes) = (*is_awake && trouble.is_none(), answer.wakes);
     let compute = if runs { "running" } else { "stopped" };
     let value = json!({ "branch": branch, "compute": compute, "wakes": wakes, "connection_string": url });
@@ -186,9 +191,8 @@ fn status(answer: &WhyAnswer, place: &str, url: Option<String>, json: bool) -> a
 async fn configure(project: &Project, branch: Option<&str>, changes: &[String], verb: &Verb) -> anyhow::Result<()> {
     let reached = project.reach(branch, false).await?;
     let path = format!("/projects/{}/endpoints/{}", project.id, reached.endpoint);
-    let endpoint = project.api.get(&path).await?["endpoint"].take();
-    let before = endpoint["settings"]["pg_settings"].as_object().cloned().unwrap_or_default();
-    let before: BTreeMap<String, Value> = before.into_iter().collect();
+    let OneEndpoint { endpoint } = parse(project.api.get(&path).await?)?;
+    let before = endpoint.settings.pg_settings;
     let mut settings = before.clone();
     for change in changes {
         match change.split_once('=') {
@@ -199,7 +203,7 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String], 
     if settings == before {
         return Ok(());
     }
-    if endpoint["current_state"] == "active" && !matches!(verb, Verb::Restart { .. }) {
+    if endpoint.current_state == "active" && !matches!(verb, Verb::Restart { .. }) {
         bail!(
             "cannot change settings while the compute of {0} is running; hint: stop it with `ogel compute stop \
              {0}{1}`, then repeat the command, or use `ogel compute restart`",
@@ -215,7 +219,7 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String], 
 
 async fn restart(project: &Project, branch: Option<&str>) -> anyhow::Result<()> {
     let path = format!("/projects/{}/endpoints/{}/restart", project.id, project.reach(branch, false).await?.endpoint);
-    if let Some(warning) = project.api.ask(Method::POST, &path, None).await?["warning"].as_str() {
+    if let Some(warning) = parse::<ChangedEndpoint>(project.api.ask(Method::POST, &path, None).await?)?.warning {
         say(&format!("warning: {warning}"));
     }
     Ok(())

@@ -1,17 +1,18 @@
 //! Connection strings of direct ports, which require a password in a cluster that serves other machines.
 
 use anyhow::{Context, anyhow};
-use ogel_api::{catalog::Catalog, client::http::Http};
+use ogel_api::{catalog::Catalog, client::http::Http, v2::answers::Password};
 use ogel_service::auth::TokenSource;
 use reqwest::{Method, StatusCode, Url};
 
-use super::{say, text::shown};
+use super::say;
 use crate::{
     client::Client,
     cluster::{Branch, Cluster},
     layout::Layout,
-    platform::Refused,
+    platform::{Refused, responses::RoleResponse},
     protocol::{NodeAction, Request, answers::NodeState},
+    received::parse,
     target::Project,
 };
 
@@ -46,7 +47,7 @@ async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> a
     let role = format!("/projects/{}/branches/{id}/roles/{SUPERUSER}", project.id);
     let unknown = match project.api.get(&format!("{role}/reveal_password")).await {
         Err(error) if Refused::is(&error, StatusCode::PRECONDITION_FAILED) => error,
-        stored => return Ok(shown(&stored?, "password")),
+        stored => return Ok(parse::<Password>(stored?)?.password),
     };
     // A starting compute may be about to set the password from these variables.
     let is_given = ["OGEL_PASSWORD", "OGEL_PASSWORD_FILE"].iter().any(|name| std::env::var_os(name).is_some());
@@ -59,9 +60,9 @@ async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> a
     if verifier(layout, cluster, branch).await?.is_some() {
         return Err(unknown);
     }
-    let changed = project.api.ask(Method::POST, &format!("{role}/reset_password"), None).await?;
+    let changed: RoleResponse = parse(project.api.ask(Method::POST, &format!("{role}/reset_password"), None).await?)?;
     say(&format!("generated a password for role {SUPERUSER} on branch {}", branch.name));
-    Ok(shown(&changed["role"], "password"))
+    changed.role.typed.password.context("the control plane returned no password")
 }
 
 /// The superuser's password verifier in a running compute.

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
-use ogel_diagnostics::cluster::{DiagnosticCheck, DiagnosticStatus, Diagnostics};
+use anyhow::bail;
+use ogel_diagnostics::cluster::{DiagnosticCheck, DiagnosticStatus};
 use reqwest::{Method, StatusCode};
 use serde_json::json;
 
@@ -12,7 +12,8 @@ use crate::{
     client::Client,
     cluster::Cluster,
     layout::{CONTROL_PLANE, Layout},
-    platform::{Api, Place, Refused},
+    platform::{Api, Place, Refused, responses::CheckList},
+    received::{Received, parse},
 };
 
 /// Exits with status 3 if a check fails. Warnings do not change the exit status.
@@ -21,14 +22,14 @@ pub async fn run(layout: &Layout, json: bool) -> anyhow::Result<ExitCode> {
     let count = |status| checks.iter().filter(|check| check.status == status).count();
     let (failed, warnings) = (count(DiagnosticStatus::Failed), count(DiagnosticStatus::Warning));
     print(json, &json!({ "healthy": failed == 0, "checks": checks }), |_| {
-        let lines: Vec<String> = checks.iter().map(line).collect();
+        let lines: Vec<String> = checks.iter().map(|check| line(check)).collect();
         format!("{}\n\nchecks: {}, failed: {failed}, warnings: {warnings}", lines.join("\n"), checks.len())
     });
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
 /// Starts no service of a local cluster, so that one that has exited is reported.
-async fn run_checks(layout: &Layout) -> anyhow::Result<Vec<DiagnosticCheck>> {
+async fn run_checks(layout: &Layout) -> anyhow::Result<Vec<Received<DiagnosticCheck>>> {
     let api = if Place::find()?.is_some() {
         Api::open(layout).await?
     } else {
@@ -40,18 +41,20 @@ async fn run_checks(layout: &Layout) -> anyhow::Result<Vec<DiagnosticCheck>> {
             bail!("could not run the checks: the control plane predates 0.4.0; hint: upgrade and restart the cluster")
         }
         Err(error) if api.is_local && !error.is::<Refused>() => {
-            return Ok(vec![DiagnosticCheck {
-                check: "service".into(),
-                subject: CONTROL_PLANE.into(),
-                status: DiagnosticStatus::Failed,
-                detail: "it does not respond, so the other checks were not run".into(),
-                hint: Some("run `ogel up`, and read `ogel logs control-plane` for the cause".into()),
-            }]);
+            return Ok(vec![
+                DiagnosticCheck {
+                    check: "service".into(),
+                    subject: CONTROL_PLANE.into(),
+                    status: DiagnosticStatus::Failed,
+                    detail: "it does not respond, so the other checks were not run".into(),
+                    hint: Some("run `ogel up`, and read `ogel logs control-plane` for the cause".into()),
+                }
+                .into(),
+            ]);
         }
         response => response?,
     };
-    let Diagnostics { checks } = serde_json::from_value(response).context("could not parse the check results")?;
-    Ok(checks)
+    Ok(parse::<CheckList>(response)?.checks)
 }
 
 fn line(check: &DiagnosticCheck) -> String {

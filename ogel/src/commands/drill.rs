@@ -3,14 +3,15 @@
 use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, bail};
-use ogel_api::platform::{Drill, Drills, NewDrill};
+use ogel_api::platform::{Drill, NewDrill};
 use reqwest::Method;
 
-use super::{
-    print, say,
-    text::{shown, size},
+use super::{print, say, text::size};
+use crate::{
+    moment::Moment,
+    platform::{Api, responses::DrillList},
+    received::{Received, parse},
 };
-use crate::{moment::Moment, platform::Api};
 
 const DRILLS: &str = "/ogel/v1/drills";
 /// How often it is asked whether the drill has ended.
@@ -40,11 +41,11 @@ pub async fn run(api: &Api, Args { project, branch, at, oldest }: &Args, json: b
         None => None,
     };
     let project = match project {
-        Some(named) => Some(shown(&api.project(named).await?, "id")),
+        Some(named) => Some(api.project(named).await?.typed.id),
         None => None,
     };
     let wanted = serde_json::to_value(NewDrill { project, branch: branch.clone(), at, oldest: *oldest })?;
-    let mut drill: Drill = serde_json::from_value(api.ask(Method::POST, DRILLS, Some(&wanted)).await?)?;
+    let mut drill: Received<Drill> = parse(api.ask(Method::POST, DRILLS, Some(&wanted)).await?)?;
     say(&format!(
         "restoring {} as of {:.0} to a temporary copy and reading all its data; the test continues if you press \
          Ctrl-C",
@@ -52,7 +53,7 @@ pub async fn run(api: &Api, Args { project, branch, at, oldest }: &Args, json: b
     ));
     while drill.ended_at.is_none() {
         tokio::time::sleep(INTERVAL).await;
-        let Drills { drills } = serde_json::from_value(api.get(DRILLS).await?)?;
+        let DrillList { drills } = parse(api.get(DRILLS).await?)?;
         let same = drills.into_iter().find(|other| other.id == drill.id);
         drill = same
             .context("the restore test was interrupted by a restart of the control plane; hint: repeat the command")?;

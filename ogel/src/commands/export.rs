@@ -1,14 +1,16 @@
 //! `ogel export`: a data folder for stock PostgreSQL. This finds the branch; `compute export` writes the folder.
 
 use std::{
-    collections::BTreeMap,
     os::unix::process::CommandExt,
     path::PathBuf,
     process::{Command, ExitCode},
 };
 
 use anyhow::{Context, bail};
-use ogel_api::branches::{BranchState, BranchStates};
+use ogel_api::{
+    branches::{BranchState, BranchStates},
+    v2::EndpointType,
+};
 use ogel_ids::{TenantId, TimelineId};
 use ogel_service::auth::{Claims, Scope, SigningKey, sign};
 use serde_json::Value;
@@ -162,14 +164,11 @@ fn tell_state(branch: &str, time: jiff::Timestamp, state: &str) {
 
 /// The project's, then those of the branch's compute that takes writes.
 async fn project_settings(project: &Project, branch: &str) -> anyhow::Result<Vec<String>> {
-    let whole = project.api.get(&format!("/projects/{}", project.id)).await?;
-    let endpoints = project.api.get(&format!("/projects/{}/branches/{branch}/endpoints", project.id)).await?;
-    let writer = endpoints["endpoints"].as_array().into_iter().flatten().find(|one| one["type"] == "read_write");
-    let places = [Some(&whole["project"]["default_endpoint_settings"]), writer.map(|writer| &writer["settings"])];
-    let all: BTreeMap<&String, &Value> =
-        places.into_iter().filter_map(|place| place?["pg_settings"].as_object()).flatten().collect();
+    let mut all = project.details().await?.default_endpoint_settings.pg_settings;
+    let primary = project.endpoints(Some(branch)).await?.into_iter().find(|one| one.kind == EndpointType::ReadWrite);
+    all.extend(primary.into_iter().flat_map(|primary| primary.settings.pg_settings));
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    Ok(all.into_iter().map(|(name, value)| format!("{name}={}", text(value))).collect())
+    Ok(all.iter().map(|(name, value)| format!("{name}={}", text(value))).collect())
 }
 
 /// The storage of a cluster elsewhere is open to its own network only.

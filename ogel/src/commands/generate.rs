@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::{Command, ValueEnum};
 use clap_complete::Shell;
 
-use super::{line, replica, text::shown};
+use super::{line, replica};
 use crate::{
     cluster::{Branch, Cluster},
     layout::Layout,
@@ -89,7 +89,7 @@ pub async fn names(layout: &Layout, wanted: Names, named: &target::Named) -> any
         }
         Names::Projects => {
             let projects = Api::open(layout).await?.projects().await?;
-            projects.iter().map(|project| shown(project, "name")).collect()
+            projects.into_iter().map(|project| project.typed.name).collect()
         }
     };
     if !names.is_empty() {
@@ -102,15 +102,14 @@ async fn branches(layout: &Layout, named: &target::Named) -> anyhow::Result<Vec<
     Ok(match Target::find(layout, named.project.as_deref()).await? {
         Target::Local => Cluster::load_existing(layout)?.local.branches.into_iter().map(|branch| branch.name).collect(),
         Target::Project(project) => {
-            let answer = project.api.get(&format!("/projects/{}/branches", project.id)).await?;
-            answer["branches"].as_array().into_iter().flatten().map(|branch| shown(branch, "name")).collect()
+            project.api.branches(&project.id).await?.into_iter().map(|branch| branch.name).collect()
         }
     })
 }
 
 async fn replicas(layout: &Layout, named: &target::Named) -> anyhow::Result<Vec<String>> {
     let all = replica::all(&target::project(layout, named.project.as_deref()).await?).await?;
-    let names: BTreeSet<String> = all.into_iter().flat_map(|one| [one.id, one.branch]).collect();
+    let names: BTreeSet<String> = all.into_iter().flat_map(|one| [one.typed.id, one.typed.branch]).collect();
     Ok(names.into_iter().collect())
 }
 

@@ -8,9 +8,8 @@ use std::{path::Path, process::ExitCode};
 
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
-use ogel_import_api::{
-    Import, ImportAbort, ImportCutover, ImportOptions, ImportState, Imports, NewImport, source_url::is_url,
-};
+use ogel_api::branches::Reached;
+use ogel_import_api::{Import, ImportAbort, ImportCutover, ImportOptions, ImportState, NewImport, source_url::is_url};
 use reqwest::{Method, StatusCode, Url};
 use serde::Serialize;
 use serde_json::json;
@@ -19,7 +18,8 @@ use super::{confirm, import_csv, print, say};
 use crate::{
     errors::Code,
     layout::Layout,
-    platform::{Api, Refused, Unknown},
+    platform::{Api, Refused, Unknown, responses::ImportList},
+    received::{Received, parse},
     target::{self, Named},
 };
 use follow::Follower;
@@ -199,7 +199,7 @@ async fn start(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitC
     let wanted = NewImport { project, parent, new_project, pg_version: dump.pg_version, branch, source: url, options };
     // From here on, Ctrl-C waits until the import exists, so that it can be aborted.
     let mut follower = Follower::new(&api, json)?;
-    let import: Import = serde_json::from_value(api.ask(Method::POST, PATH, Some(&json!(wanted))).await?)?;
+    let import: Received<Import> = parse(api.ask(Method::POST, PATH, Some(&json!(wanted))).await?)?;
     if !dump.check {
         say(&format!("import {}: importing into {}", import.id, report::target(&import)));
     }
@@ -228,10 +228,10 @@ async fn with_password(source: &str) -> anyhow::Result<String> {
     Ok(url.into())
 }
 
-async fn find(api: &Api, id: Option<&str>, project: Option<&str>) -> anyhow::Result<Import> {
-    let Imports { mut imports } = match api.get(PATH).await {
+async fn find(api: &Api, id: Option<&str>, project: Option<&str>) -> anyhow::Result<Received<Import>> {
+    let ImportList { mut imports } = match api.get(PATH).await {
         Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => bail!("the control plane is too old for imports"),
-        answer => serde_json::from_value(answer?)?,
+        answer => parse(answer?)?,
     };
     imports.retain(|import| {
         id.is_none_or(|id| import.id == id)
@@ -243,9 +243,9 @@ async fn find(api: &Api, id: Option<&str>, project: Option<&str>) -> anyhow::Res
     open.first().copied().or(imports.first()).cloned().context(Code::NotFound.error("there is no such import"))
 }
 
-async fn post(api: &Api, import: &Import, action: &str, body: &impl Serialize) -> anyhow::Result<Import> {
+async fn post(api: &Api, import: &Import, action: &str, body: &impl Serialize) -> anyhow::Result<Received<Import>> {
     let path = format!("{PATH}/{}/{action}", import.id);
-    Ok(serde_json::from_value(api.ask(Method::POST, &path, Some(&json!(body))).await?)?)
+    parse(api.ask(Method::POST, &path, Some(&json!(body))).await?)
 }
 
 fn confirm_cutover(import: &Import) -> anyhow::Result<()> {
@@ -264,8 +264,7 @@ fn confirm_cutover(import: &Import) -> anyhow::Result<()> {
 async fn connection_string(api: &Api, import: &Import, pooled: bool) -> anyhow::Result<String> {
     let path = format!("/ogel/v1/projects/{}/branches/{}/reach", import.project, import.branch_id);
     let wanted = json!({ "database": import.progress.databases.first(), "pooled": pooled || api.sql.is_some() });
-    let reached = api.ask(Method::POST, &path, Some(&wanted)).await?;
-    Ok(reached["connection_string"].as_str().context("the control plane returned no connection string")?.to_owned())
+    Ok(parse::<Reached>(api.ask(Method::POST, &path, Some(&wanted)).await?)?.connection_string)
 }
 
 async fn way_back_url(api: &Api, import: &Import, address: Option<&str>) -> anyhow::Result<String> {

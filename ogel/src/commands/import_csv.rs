@@ -21,7 +21,11 @@ use tokio::{
 use super::{print, restore::INTERRUPTED, say, to_the_end};
 use crate::{
     layout::Layout,
-    platform::{Api, Held},
+    platform::{
+        Api, Held,
+        responses::{OpenedSession, SqlLine},
+    },
+    received::parse,
     target,
 };
 
@@ -135,9 +139,9 @@ pub async fn run(
     let input = Input::open(path).with_context(|| format!("could not open {}", path.display()))?;
     let project = target::project(layout, into.project).await?;
     let wanted = json!({ "branch": into.branch, "database": into.database });
-    let opened = project.api.ask(Method::POST, &format!("/ogel/v1/projects/{}/sql", project.id), Some(&wanted)).await?;
-    let id = opened["session"].as_str().context("the control plane returned no session")?;
-    let session = Session { api: &project.api, path: format!("/ogel/v1/sql/{id}") };
+    let opened: OpenedSession =
+        parse(project.api.ask(Method::POST, &format!("/ogel/v1/projects/{}/sql", project.id), Some(&wanted)).await?)?;
+    let session = Session { api: &project.api, path: format!("/ogel/v1/sql/{}", opened.session) };
 
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let outcome = tokio::select! {
@@ -167,7 +171,7 @@ pub async fn run(
     committed?.context("the outcome of the commit is unknown; hint: check the table before you retry")?;
     let CsvReport { creates_table, columns, notes, .. } = &report;
     let result = json!({
-        "table": table, "branch": opened["branch"], "database": opened["database"], "created": creates_table,
+        "table": table, "branch": opened.branch, "database": opened.database, "created": creates_table,
         "rows": rows, "discarded": discarded, "columns": columns, "notes": notes,
     });
     print(json, &result, |_| summary(table, &report, rows, discarded));
@@ -308,15 +312,17 @@ impl Session<'_> {
         let request = json!({ "sql": "COMMIT", "same_connection": true });
         let mut lines = Lines::new(self.api.stream(&format!("{}/run", self.path), &request).await.context(unknown)?);
         loop {
-            let line = lines.next().await.context(unknown)?;
-            if line["error"]["severity"] == "ERROR" || line["complete"]["tag"] == "ROLLBACK" {
-                let cause = line["error"]["message"].as_str().unwrap_or("the transaction had failed");
+            let SqlLine { error, complete, lost } = lines.next().await.and_then(parse).context(unknown)?;
+            let tag = complete.and_then(|complete| complete.tag);
+            let error = error.filter(|error| error.severity.as_deref() == Some("ERROR"));
+            if error.is_some() || tag.as_deref() == Some("ROLLBACK") {
+                let cause = error.and_then(|error| error.message).unwrap_or("the transaction had failed".into());
                 bail!("could not commit, so nothing was imported: {cause}");
             }
-            if let Some(cause) = line["lost"].as_str() {
+            if let Some(cause) = lost {
                 return Err(anyhow::anyhow!("{cause}").context(unknown));
             }
-            if line["complete"]["tag"] == "COMMIT" {
+            if tag.as_deref() == Some("COMMIT") {
                 return Ok(());
             }
         }

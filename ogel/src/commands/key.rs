@@ -7,10 +7,16 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use ogel_api::v2::{CreateApiKey, KeyScope, Right};
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{branch_policy::Expiration, print, text::shown};
-use crate::{errors::Code, layout::Layout, names::instead, platform::Api};
+use super::{branch_policy::Expiration, print};
+use crate::{
+    errors::Code,
+    layout::Layout,
+    names::instead,
+    platform::{Api, responses::ApiKey},
+    received::{Received, parse},
+};
 
 /// Options of `ogel key`.
 #[derive(clap::Args)]
@@ -97,16 +103,16 @@ impl KeyRight {
     }
 }
 
-async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Value> {
+async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Received<ApiKey>> {
     for named in wanted.projects.iter_mut().flatten() {
-        *named = shown(&api.project(named).await?, "id");
+        *named = api.project(named).await?.typed.id;
     }
-    let made = api.ask(Method::POST, "/api_keys", Some(&json!(wanted))).await?;
+    let made: Received<ApiKey> = parse(api.ask(Method::POST, "/api_keys", Some(&json!(wanted))).await?)?;
     // An older control plane ignores the fields that it does not know.
-    if made["right"].is_null() && (wanted.right != Right::All || wanted.projects.is_some())
-        || made["own_branches"].is_null() && (wanted.own_branches || wanted.expires_at.is_some())
+    if made.right.is_none() && (wanted.right != Right::All || wanted.projects.is_some())
+        || made.own_branches.is_none() && (wanted.own_branches || wanted.expires_at.is_some())
     {
-        api.ask(Method::DELETE, &format!("/api_keys/{}", shown(&made, "id")), None).await?;
+        api.ask(Method::DELETE, &format!("/api_keys/{}", made.id), None).await?;
         bail!(
             "could not create the key: the control plane is too old to support limited keys; hint: update the \
              control plane and repeat the command"
@@ -116,24 +122,24 @@ async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Value
 }
 
 /// What a key is limited to, for its line in the list.
-fn limits(key: &Value) -> String {
-    let right = if key["own_branches"] == true { "own branches" } else { key["right"].as_str().unwrap_or("all") };
-    match key["projects"].as_array() {
-        Some(ids) => format!("  ({right} in {})", ids.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", ")),
+fn limits(key: &ApiKey) -> String {
+    let right =
+        if key.own_branches == Some(true) { "own branches".into() } else { key.right.unwrap_or_default().to_string() };
+    match &key.projects {
+        Some(ids) => format!("  ({right} in {})", ids.join(", ")),
         None if right != "all" => format!("  ({right})"),
         None => String::new(),
     }
 }
 
-fn expiration(key: &Value) -> String {
-    let Ok(at) = shown(key, "expires_at").parse::<Timestamp>() else { return String::new() };
+fn expiration(key: &ApiKey) -> String {
+    let Some(at) = key.expires_at else { return String::new() };
     format!("  {} at {at:.0}", if at > Timestamp::now() { "expires" } else { "expired" })
 }
 
 /// The number of a key that is named, or called by its number.
-fn key_id(keys: &Value, named: &str) -> anyhow::Result<String> {
-    let all = || keys.as_array().into_iter().flatten();
-    let mut found = all().filter(|key| key["name"] == named).map(|key| shown(key, "id"));
+fn key_id(keys: &[ApiKey], named: &str) -> anyhow::Result<String> {
+    let mut found = keys.iter().filter(|key| key.name == named).map(|key| key.id.to_string());
     match (found.next(), found.next()) {
         (Some(id), None) => Ok(id),
         (Some(_), Some(_)) => {
@@ -142,7 +148,7 @@ fn key_id(keys: &Value, named: &str) -> anyhow::Result<String> {
         // The control plane knows whether there is one.
         (None, _) if named.parse::<u64>().is_ok() => Ok(named.to_owned()),
         (None, _) => {
-            let names = all().filter_map(|key| key["name"].as_str());
+            let names = keys.iter().map(|key| key.name.as_str());
             bail!(Code::NotFound.error(format!("there is no key {named:?}{}", instead(named, names, "ogel key list"))))
         }
     }
@@ -162,21 +168,17 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
                 own_branches: *own_branches,
             };
             let made = create_key(&api, wanted).await?;
-            print(json, &made, |key| shown(key, "key"));
+            print(json, &made.raw, |_| made.key.clone().unwrap_or_default());
         }
         KeyVerb::List => {
-            let keys = api.get("/api_keys").await?;
-            print(json, &keys, |keys| {
-                let row = |key: &Value| {
-                    format!("{:>4}  {}{}{}", shown(key, "id"), shown(key, "name"), limits(key), expiration(key))
-                };
-                keys.as_array().into_iter().flatten().map(row).collect::<Vec<_>>().join("\n")
-            });
+            let keys: Received<Vec<ApiKey>> = parse(api.get("/api_keys").await?)?;
+            let row = |key: &ApiKey| format!("{:>4}  {}{}{}", key.id, key.name, limits(key), expiration(key));
+            print(json, &keys.raw, |_| keys.iter().map(row).collect::<Vec<_>>().join("\n"));
         }
         KeyVerb::Revoke { key } => {
-            let id = key_id(&api.get("/api_keys").await?, key)?;
-            let revoked = api.ask(Method::DELETE, &format!("/api_keys/{id}"), None).await?;
-            print(json, &revoked, |key| format!("revoked key {id} ({})", shown(key, "name")));
+            let id = key_id(&parse::<Vec<ApiKey>>(api.get("/api_keys").await?)?, key)?;
+            let revoked: Received<ApiKey> = parse(api.ask(Method::DELETE, &format!("/api_keys/{id}"), None).await?)?;
+            print(json, &revoked.raw, |_| format!("revoked key {id} ({})", revoked.name));
         }
     }
     Ok(ExitCode::SUCCESS)

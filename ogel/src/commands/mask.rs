@@ -19,6 +19,7 @@ use super::{line, print, say};
 use crate::{
     layout::Layout,
     platform::Api,
+    received::{Received, parse},
     target::{self, Named},
 };
 use follow::{Masked, NEEDS_ATTENTION, path};
@@ -139,12 +140,12 @@ async fn check(
     project: &str,
     branch: Option<String>,
     rules: Option<String>,
-) -> anyhow::Result<MaskingCheck> {
+) -> anyhow::Result<Received<MaskingCheck>> {
     Ok(api.stream(&path(project, "/check"), &json!(CheckMasking { branch, rules })).await?.json().await?)
 }
 
 /// Prints the problems of rules that are about to be used, and returns whether there are any.
-fn is_refused(check: &MaskingCheck, json: bool) -> bool {
+fn is_refused(check: &Received<MaskingCheck>, json: bool) -> bool {
     if !check.problems.is_empty() {
         print(json, &json!(check), |_| report::check(check) + " Nothing was changed.");
     }
@@ -180,7 +181,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         Verb::Create(wanted) => return create(layout, wanted, json).await,
         Verb::Refresh { target, rules, full } => {
             let (rules, masked) = (rules.as_deref().map(read_rules).transpose()?, open(layout, target).await?);
-            if let Some(source) = masked.status().await?.source.filter(|_| rules.is_some())
+            if let Some(source) = masked.status().await?.typed.source.filter(|_| rules.is_some())
                 && is_refused(&check(&masked.api, &source.project, source.branch, rules.clone()).await?, json)
             {
                 return Ok(NEEDS_ATTENTION.into());
@@ -222,7 +223,7 @@ async fn create(layout: &Layout, args: &Create, json: bool) -> anyhow::Result<Ex
         NewMasking { name: args.name.clone(), branch, rules, schema_only: args.schema_only, every_s: args.every };
     say(&format!("creating {}; the copy continues if you interrupt this command", args.name));
     let created = source.api.ask(Method::POST, &path(&source.id, "/copies"), Some(&json!(wanted))).await?;
-    let created: ogel_import_api::masking::Masking = serde_json::from_value(created)?;
+    let created: Received<ogel_import_api::masking::Masking> = parse(created)?;
     let masked = Masked { api: source.api, id: created.project.clone(), name: created.project_name.clone() };
     masked.follow(created, json).await
 }

@@ -4,6 +4,7 @@ pub mod api;
 pub mod audit;
 pub mod backup;
 pub mod branch;
+mod branch_outcome;
 mod branch_policy;
 mod branch_verb;
 pub mod catalog;

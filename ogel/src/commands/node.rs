@@ -14,6 +14,7 @@ use crate::{
         NodeAction, Request,
         answers::{NodeState, Status},
     },
+    received::Received,
 };
 
 /// Options of `ogel chaos`.
@@ -94,7 +95,8 @@ pub async fn act(
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let mut client = Client::connect_running(layout).await?;
-    let Some(done) = ask_to_the_end::<NodeState>(&mut client, &Request::Node { node, action }, true).await? else {
+    let Some(done) = ask_to_the_end::<Received<NodeState>>(&mut client, &Request::Node { node, action }, true).await?
+    else {
         return Ok(ExitCode::from(130));
     };
     let mut value = serde_json::to_value(&done)?;

@@ -15,13 +15,13 @@ use ogel_api::pageservers::{MoveStep, NewMove, Pageserver, PageserverState, Page
 use ogel_ids::NodeId;
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use tokio::time::sleep;
 
-use super::{print, say, text::shown};
+use super::{print, say};
 use crate::{
     layout::Layout,
-    platform::{Api, Refused},
+    platform::{Api, Refused, responses::PageserverList},
+    received::{Received, parse},
 };
 
 const ALL: &str = "/ogel/v1/pageservers";
@@ -92,30 +92,26 @@ enum Verb {
 /// Carries out `ogel pageserver`.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let api = &Api::open(layout).await?;
-    let all: Pageservers = match api.get(ALL).await {
+    let all: Received<Pageservers> = match api.get(ALL).await {
         Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => {
             bail!(
                 "the control plane is too old to manage several pageservers; nothing was changed; hint: update the \
                  control plane"
             )
         }
-        answer => read(answer?)?,
+        answer => parse(answer?)?,
     };
     match &args.verb {
         Verb::List => print(json, &serde_json::to_value(&all)?, |_| report::list(&all)),
         Verb::Move { project, number, waiting } => return move_project(api, project, *number, waiting, json).await,
-        Verb::Drain { number, waiting } => return shift(api, (*number, "drain"), all, waiting, json).await,
-        Verb::Fill { number, waiting } => return shift(api, (*number, "fill"), all, waiting, json).await,
+        Verb::Drain { number, waiting } => return shift(api, (*number, "drain"), all.typed, waiting, json).await,
+        Verb::Fill { number, waiting } => return shift(api, (*number, "fill"), all.typed, waiting, json).await,
         Verb::Forget { number } => {
             let gone = api.ask(Method::DELETE, &format!("{ALL}/{number}"), None).await?;
             print(json, &gone, |_| format!("unregistered pageserver {number}"));
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn read<T: DeserializeOwned>(answer: Value) -> anyhow::Result<T> {
-    serde_json::from_value(answer).context("could not parse the response of the control plane")
 }
 
 /// Asks at `path` again and again, until `end` makes something of an answer. None after Ctrl-C.
@@ -128,7 +124,7 @@ async fn follow<T: DeserializeOwned, E>(
         let mut heard_at = Instant::now();
         loop {
             match api.get(path).await {
-                Ok(answer) => match end(read(answer)?) {
+                Ok(answer) => match end(parse(answer)?) {
                     Some(ended) => return Ok(ended),
                     None => heard_at = Instant::now(),
                 },
@@ -153,15 +149,15 @@ async fn follow<T: DeserializeOwned, E>(
 
 async fn move_project(api: &Api, named: &str, to: NodeId, waiting: &Waiting, json: bool) -> anyhow::Result<ExitCode> {
     let project = api.project(named).await?;
-    let (name, path) = (shown(&project, "name"), format!("/ogel/v1/projects/{}/pageserver", shown(&project, "id")));
+    let (name, path) = (&project.name, format!("/ogel/v1/projects/{}/pageserver", project.id));
     let wanted = serde_json::to_value(NewMove { pageserver: to })?;
-    let begun: Served = read(api.ask(Method::PUT, &path, Some(&wanted)).await?)?;
+    let begun: Received<Served> = parse(api.ask(Method::PUT, &path, Some(&wanted)).await?)?;
     if waiting.no_wait && begun.pageserver != to {
         print(json, &serde_json::to_value(&begun)?, |_| format!("{name} is moving to pageserver {to}"));
         return Ok(ExitCode::SUCCESS);
     }
     let mut told = String::new();
-    let ended = follow(api, &path, |served: Served| {
+    let ended = follow(api, &path, |served: Received<Served>| {
         let Some(under_way) = served.last_move.as_ref().filter(|one| !one.step.has_ended()) else {
             return Some(served);
         };
@@ -174,8 +170,9 @@ async fn move_project(api: &Api, named: &str, to: NodeId, waiting: &Waiting, jso
     });
     let Some(served) = ended.await? else { return Ok(ExitCode::from(INTERRUPTED)) };
     if served.pageserver != to {
-        let why = served.last_move.and_then(|one| one.error).unwrap_or_else(|| "the move was aborted".into());
-        bail!("could not move {name}, which remains intact on pageserver {}: {why}", served.pageserver);
+        let on = served.pageserver;
+        let why = served.typed.last_move.and_then(|one| one.error).unwrap_or_else(|| "the move was aborted".into());
+        bail!("could not move {name}, which remains intact on pageserver {on}: {why}");
     }
     print(json, &serde_json::to_value(&served)?, |_| format!("pageserver {to} serves {name}"));
     Ok(ExitCode::SUCCESS)
@@ -189,14 +186,14 @@ async fn shift(
     waiting: &Waiting,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let begun: Pageserver = read(api.ask(Method::POST, &format!("{ALL}/{number}/{verb}"), None).await?)?;
+    let begun: Received<Pageserver> = parse(api.ask(Method::POST, &format!("{ALL}/{number}/{verb}"), None).await?)?;
     if waiting.no_wait {
         print(json, &serde_json::to_value(&begun)?, |_| format!("pageserver {number} is being {verb}ed"));
         return Ok(ExitCode::SUCCESS);
     }
     let mut told: BTreeSet<_> = before.moves.iter().map(|one| (one.tenant, one.began_at, one.error.clone())).collect();
     let mut trouble = None;
-    let ended = follow(api, ALL, |all: Pageservers| {
+    let ended = follow(api, ALL, |all: Received<Pageservers>| {
         let own = || all.moves.iter().rev().filter(|one| one.from == number || one.to == number);
         for one in own().filter(|one| one.step == MoveStep::Done || one.error.is_some()) {
             if told.insert((one.tenant, one.began_at, one.error.clone())) {
@@ -210,10 +207,11 @@ async fn shift(
             trouble = hindrance;
         }
         let is_due = if begun.is_draining { now.is_draining && now.projects > 0 } else { now.is_filling };
-        (!is_due && own().all(|one| one.step.has_ended())).then(|| Some(now.clone()))
+        (!is_due && own().all(|one| one.step.has_ended())).then_some(Some(all.raw))
     });
     let Some(ended) = ended.await? else { return Ok(ExitCode::from(INTERRUPTED)) };
-    let ended = ended.filter(|ended| ended.is_draining == begun.is_draining);
+    let mut listed = ended.map(parse::<PageserverList>).transpose()?.into_iter().flat_map(|all| all.pageservers);
+    let ended = listed.find(|one| one.number == number && one.is_draining == begun.is_draining);
     let ended = ended
         .with_context(|| format!("the {verb} was cancelled by another request; hint: see `ogel pageserver list`"))?;
     print(json, &serde_json::to_value(&ended)?, |_| match ended.is_draining {

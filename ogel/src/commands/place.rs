@@ -1,27 +1,27 @@
 //! Where a command about a project works: its branch, and how a program of PostgreSQL connects there.
 
 use anyhow::{Context, bail};
+use ogel_api::v2::{
+    Branch, Database,
+    answers::{Databases, Uri},
+};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
 
-use super::text::shown;
 use crate::{
     errors::Code,
     names::instead,
     platform::{Api, Sql},
+    received::parse,
 };
 
 /// The branch with this name or id, or the default one.
-pub async fn branch(api: &Api, project: &str, named: Option<&str>) -> anyhow::Result<Value> {
-    let answer = api.get(&format!("/projects/{project}/branches")).await?;
-    let all = answer["branches"].as_array().cloned().unwrap_or_default();
-    let is_wanted =
-        |one: &&Value| named.map_or(one["default"] == true, |name| one["name"] == name || one["id"] == name);
-    if let Some(branch) = all.iter().find(is_wanted) {
+pub async fn branch(api: &Api, project: &str, named: Option<&str>) -> anyhow::Result<Branch> {
+    let all = api.branches(project).await?;
+    if let Some(branch) = all.iter().find(|one| named.map_or(one.default, |name| one.name == name || one.id == name)) {
         return Ok(branch.clone());
     }
     let Some(name) = named else { bail!("project {project} has no default branch") };
-    let names = all.iter().filter_map(|branch| branch["name"].as_str());
+    let names = all.iter().map(|branch| branch.name.as_str());
     bail!(Code::NotFound.error(format!(
         "the project has no branch {name:?}{}",
         instead(name, names, "ogel branch list --project PROJECT")
@@ -30,20 +30,18 @@ pub async fn branch(api: &Api, project: &str, named: Option<&str>) -> anyhow::Re
 
 /// The connection string of a branch's first database, for its owner.
 pub async fn connection_string(api: &Api, project: &str, named: Option<&str>) -> anyhow::Result<String> {
-    let id = shown(&api.project(project).await?, "id");
-    let branch = shown(&branch(api, &id, named).await?, "id");
-    let databases = api.get(&format!("/projects/{id}/branches/{branch}/databases")).await?;
-    let database = &databases["databases"][0];
-    if database.is_null() {
+    let id = api.project(project).await?.typed.id;
+    let branch = branch(api, &id, named).await?.id;
+    let Databases { databases } = parse(api.get(&format!("/projects/{id}/branches/{branch}/databases")).await?)?;
+    let Some(Database { name, owner_name, .. }) = databases.first() else {
         bail!(
             "the branch has no database; hint: create one with `ogel database create NAME --owner ROLE --project \
              {project}`"
         );
-    }
-    let (name, owner) = (shown(database, "name"), shown(database, "owner_name"));
+    };
     let mut path = reqwest::Url::parse(&format!("http://x/projects/{id}/connection_uri"))?;
-    path.query_pairs_mut().extend_pairs([("branch_id", &branch), ("database_name", &name), ("role_name", &owner)]);
-    Ok(shown(&api.get(&format!("{}?{}", path.path(), path.query().unwrap_or_default())).await?, "uri"))
+    path.query_pairs_mut().extend_pairs([("branch_id", &branch), ("database_name", name), ("role_name", owner_name)]);
+    Ok(parse::<Uri>(api.get(&format!("{}?{}", path.path(), path.query().unwrap_or_default())).await?)?.uri)
 }
 
 /// A name as a part of a path.

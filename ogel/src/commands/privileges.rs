@@ -1,10 +1,6 @@
 //! The privileges of roles on the command line.
 
-use ogel_api::roles::{Privileges, RoleAccess};
-use serde::Deserialize;
-use serde_json::Value;
-
-use super::text::shown;
+use ogel_api::{roles::RoleAccess, v2::Role};
 
 // Options of `ogel role create`.
 #[derive(clap::Args)]
@@ -37,8 +33,8 @@ impl AccessArgs {
 }
 
 /// Summarizes the privileges of a role in an API response.
-pub fn describe(role: &Value) -> String {
-    let Ok(has) = Privileges::deserialize(&role["privileges"]) else { return "unknown until the compute runs".into() };
+pub fn describe(role: &Role) -> String {
+    let Some(has) = &role.privileges else { return "unknown until the compute runs".into() };
     let labels = [
         (has.read_all_data, "read all data"),
         (has.write_all_data, "write all data"),
@@ -62,10 +58,8 @@ pub fn describe(role: &Value) -> String {
 }
 
 /// One line for each role.
-pub fn table(roles: &Value) -> String {
-    let roles = || roles.as_array().into_iter().flatten();
-    let width = roles().map(|role| shown(role, "name").chars().count()).max().unwrap_or_default();
-    let row =
-        |role: &Value| format!("{:width$}  {}", shown(role, "name"), describe(role)).replace(char::is_control, " ");
-    roles().map(row).collect::<Vec<_>>().join("\n")
+pub fn table(roles: &[Role]) -> String {
+    let width = roles.iter().map(|role| role.name.chars().count()).max().unwrap_or_default();
+    let row = |role: &Role| format!("{:width$}  {}", role.name, describe(role)).replace(char::is_control, " ");
+    roles.iter().map(row).collect::<Vec<_>>().join("\n")
 }

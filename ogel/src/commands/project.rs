@@ -7,26 +7,22 @@ use std::{process::ExitCode, str::FromStr};
 use clap::Subcommand;
 use ogel_api::{
     deleted::DeletedKind,
-    platform::{Limits, Why},
+    platform::{Budget, Limits, Why},
+    v2,
 };
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{
-    confirm, drill,
-    place::connection_string,
-    print,
-    text::{columns, shown},
-    to_the_end,
-    why::told,
-};
+use super::{confirm, drill, place::connection_string, print, text::columns, to_the_end, why::told};
 use crate::{
     layout::Layout,
     platform::{
         Api, Unknown,
         deleted::{self, Bin},
         is_of_ogel_up,
+        responses::ProjectResponse,
     },
+    received::{Received, parse},
     target::{self, Project},
 };
 
@@ -146,10 +142,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     match &args.verb {
         Verb::Create(args) => return create::run(&api, args, json).await,
         Verb::Set { project, bare_names } => {
-            let path = format!("/projects/{}", shown(&api.project(project).await?, "id"));
-            let changed =
-                api.ask(Method::PATCH, &path, Some(&json!({ "project": { "bare_names": bare_names } }))).await?;
-            print(json, &json!({ "project": changed["project"] }), |_| {
+            let path = format!("/projects/{}", api.project(project).await?.typed.id);
+            let changed: ProjectResponse =
+                parse(api.ask(Method::PATCH, &path, Some(&json!({ "project": { "bare_names": bare_names } }))).await?)?;
+            print(json, &json!({ "project": changed.project.raw }), |_| {
                 format!("set bare names of {project} to {bare_names}")
             });
         }
@@ -159,7 +155,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
         Verb::List { deleted: false } => {
             let projects = api.projects().await?;
-            print(json, &json!({ "projects": projects }), |_| table(&projects));
+            let raw: Vec<_> = projects.iter().map(|project| &project.raw).collect();
+            print(json, &json!({ "projects": raw }), |_| table(&projects));
         }
         Verb::Url { project, branch } => {
             let url = connection_string(&api, &selected(project)?, branch.as_deref()).await?;
@@ -213,7 +210,7 @@ async fn why(project: Project, json: bool) -> anyhow::Result<()> {
 
 /// Shows them as they are after a `change`.
 async fn limits(api: &Api, project: &str, change: impl FnOnce(&mut Limits), json: bool) -> anyhow::Result<()> {
-    let root = format!("/ogel/v1/projects/{}", shown(&api.project(project).await?, "id"));
+    let root = format!("/ogel/v1/projects/{}", api.project(project).await?.typed.id);
     let path = format!("{root}/limits");
     let before: Limits = serde_json::from_value(api.get(&path).await?)?;
     let mut limits = before.clone();
@@ -224,7 +221,9 @@ async fn limits(api: &Api, project: &str, change: impl FnOnce(&mut Limits), json
     let text = |limit: Option<u32>| limit.map_or_else(|| "unlimited".into(), |limit| limit.to_string());
     let from = if limits.addresses.is_empty() { "anywhere".into() } else { limits.addresses.join(", ") };
     let cost = match &limits.cost {
-        Some(cost) => format!("{} {}", money(cost), shown(&api.get(&format!("{root}/budget")).await?, "currency")),
+        Some(cost) => {
+            format!("{} {}", money(cost), parse::<Budget>(api.get(&format!("{root}/budget")).await?)?.currency)
+        }
         None => "unlimited".into(),
     };
     let then = if limits.stops { "connections are refused" } else { "idle computes are suspended sooner" };
@@ -248,7 +247,7 @@ fn money(amount: &str) -> String {
 }
 
 async fn delete(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result<ExitCode> {
-    let id = shown(&api.project(named).await?, "id");
+    let id = api.project(named).await?.typed.id;
     if !yes {
         confirm::require_terminal(format!(
             "this command deletes all data of the project {named}; hint: confirm with `ogel project delete {named} \
@@ -259,7 +258,7 @@ async fn delete(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result
     }
     let gone = to_the_end(api.ask(Method::DELETE, &format!("/projects/{id}"), None), true).await?;
     let Some(gone) = gone else { return Ok(ExitCode::from(130)) };
-    let kept_until = &gone["project"]["recoverable_until"];
+    let kept_until = parse::<ProjectResponse>(gone)?.project.recoverable_until;
     let way_back = deleted::way_back(kept_until, &format!("ogel project undelete {id}"));
     print(json, &json!({ "deleted": id, "kept_until": kept_until }), |_| format!("deleted project {named}{way_back}"));
     Ok(ExitCode::SUCCESS)
@@ -269,7 +268,7 @@ async fn delete_for_good(api: &Api, named: &str, yes: bool, json: bool) -> anyho
     let bin = Bin::open(api, DeletedKind::Project, None).await?;
     let live = match api.project(named).await {
         Err(error) if !error.is::<Unknown>() => return Err(error),
-        found => found.map(|project| shown(&project, "id")),
+        found => found.map(|project| project.typed.id),
     };
     let hidden = bin.meant(named, live.as_deref().ok())?;
     let id = hidden.map_or(live, |hidden| Ok(hidden.id.clone()))?;
@@ -287,11 +286,10 @@ async fn delete_for_good(api: &Api, named: &str, yes: bool, json: bool) -> anyho
     Ok(ExitCode::SUCCESS)
 }
 
-fn table(projects: &[Value]) -> String {
-    let row = |project: &Value| {
-        let [name, id, version, created] =
-            ["name", "id", "pg_version", "created_at"].map(|field| shown(project, field));
-        [name, id, version, created + if is_of_ogel_up(project) { " by ogel up" } else { "" }]
+fn table(projects: &[Received<v2::Project>]) -> String {
+    let row = |project: &Received<v2::Project>| {
+        let created = project.created_at.to_string() + if is_of_ogel_up(project) { " by ogel up" } else { "" };
+        [project.name.clone(), project.id.clone(), project.pg_version.to_string(), created]
     };
     columns(["project", "id", "postgres", "created"], projects.iter().map(row))
 }

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use ogel_api::{branches::WasReset, deleted::DeletedKind};
+use ogel_api::{
+    branches::{DeletedBranch, WasReset},
+    deleted::DeletedKind,
+    v2::BareNames,
+};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use super::{
+    branch_outcome::{Created, Deletion, Outcome, Reset},
     branch_policy::{self, CreateOptions},
     branch_verb::Verb,
     paused_jobs, say,
@@ -17,40 +22,44 @@ use crate::{
         Refused,
         deleted::{self, Bin},
     },
+    received::parse,
     target::Project,
 };
 
 /// Carries it out. `at` is the recovery target, resolved once: "5 minutes ago" changes each time it is read.
-pub async fn run(project: &Project, verb: &Verb, at: Option<String>) -> anyhow::Result<Value> {
+pub async fn run(project: &Project, verb: &Verb, at: Option<String>) -> anyhow::Result<Outcome> {
+    let update = async |name, changes| branch_policy::update(project, name, changes).await.map(Outcome::Policy);
     Ok(match verb {
         Verb::Create { name, from, options, .. } => {
-            create(project, name, from.as_deref(), at.as_deref(), options).await?
+            Outcome::Created(create(project, name, from.as_deref(), at.as_deref(), options).await?)
         }
-        Verb::Protect { name } => branch_policy::update(project, name, json!({ "protected": true })).await?,
-        Verb::Unprotect { name } => branch_policy::update(project, name, json!({ "protected": false })).await?,
-        Verb::Expire { name, when } => branch_policy::update(project, name, json!({ "expires_at": when.0 })).await?,
-        Verb::List { deleted: false } => json!({ "branches": project.states().await? }),
-        Verb::List { deleted: true } => json!({ "deleted": bin(project).await?.deleted }),
-        Verb::Delete { name, for_good, .. } => delete(project, name, *for_good).await?,
+        Verb::Protect { name } => update(name, json!({ "protected": true })).await?,
+        Verb::Unprotect { name } => update(name, json!({ "protected": false })).await?,
+        Verb::Expire { name, when } => update(name, json!({ "expires_at": when.0 })).await?,
+        Verb::List { deleted: false } => Outcome::List(json!({ "branches": project.states().await? })),
+        Verb::List { deleted: true } => Outcome::DeletedList { deleted: bin(project).await?.deleted },
+        Verb::Delete { name, for_good, .. } => Outcome::Deleted(delete(project, name, *for_good).await?),
         Verb::Undelete { name } => {
             let list = format!("ogel branch list --deleted{}", project.option());
             let back = bin(project).await?.undelete(name, &list).await?;
-            let mut told = json!(back);
-            told["connection_string"] = project.state(&back.id).await?.connection_string.into();
-            told
+            Outcome::Undeleted { connection_string: project.state(&back.id).await?.connection_string, branch: back }
         }
-        Verb::StartWorkers { name } => {
-            project.tell(&project.branch(Some(name)).await?, "start-workers", &json!({})).await?
-        }
+        Verb::StartWorkers { name } => Outcome::WorkersStarted(
+            project.tell(&project.branch(Some(name)).await?, "start-workers", &json!({})).await?,
+        ),
         Verb::Rename { name, to } => {
             let id = project.branch(Some(name)).await?;
             let path = format!("/projects/{}/branches/{id}", project.id);
             project.api.ask(Method::PATCH, &path, Some(&json!({ "branch": { "name": to } }))).await?;
-            json!({ "branch": to, "was": name, "connection_string": project.state(&id).await?.connection_string })
+            Outcome::Renamed {
+                branch: to.clone(),
+                was: name.clone(),
+                connection_string: project.state(&id).await?.connection_string,
+            }
         }
         Verb::Reset { name, from, keep, .. } => {
             let wanted = json!({ "from": from, "at": at, "keep": keep == "yes" });
-            reset(project, name, from.as_deref(), &wanted).await?
+            Outcome::Reset(reset(project, name, from.as_deref(), &wanted).await?)
         }
     })
 }
@@ -60,13 +69,13 @@ pub async fn bin(project: &Project) -> anyhow::Result<Bin<'_>> {
     Bin::open(&project.api, DeletedKind::Branch, Some(&project.id)).await
 }
 
-async fn delete(project: &Project, name: &str, for_good: bool) -> anyhow::Result<Value> {
+async fn delete(project: &Project, name: &str, for_good: bool) -> anyhow::Result<Deletion> {
     let all = project.states().await?;
     if for_good {
         let (bin, live) = (bin(project).await?, all.iter().find(|one| one.name == name || one.id == name));
         if let Some(hidden) = bin.meant(name, live.map(|one| one.id.as_str()))? {
             bin.purge(hidden).await?;
-            return Ok(json!({ "branch": name, "id": hidden.id, "read_by": [], "kept_until": null }));
+            return Ok(Deletion { branch: name.into(), id: hidden.id.clone(), ..Deletion::default() });
         }
     }
     let id = project.branch(Some(name)).await?;
@@ -76,12 +85,10 @@ async fn delete(project: &Project, name: &str, for_good: bool) -> anyhow::Result
         None => one.name.clone(),
     });
     let path = format!("/ogel/v1/projects/{}/branches/{id}{}", project.id, deleted::query(for_good));
-    let gone = project.api.ask(Method::DELETE, &path, None).await?;
-    let undo = gone["kept_until"].is_string().then(|| format!("ogel branch undelete {name}{}", project.option()));
-    Ok(json!({
-        "branch": name, "id": id, "deleted": gone["deleted"], "read_by": readers.collect::<Vec<_>>(),
-        "kept_until": gone["kept_until"], "undo": undo,
-    }))
+    let DeletedBranch { deleted, kept_until, .. } = parse(project.api.ask(Method::DELETE, &path, None).await?)?;
+    let undo = kept_until.map(|_| format!("ogel branch undelete {name}{}", project.option()));
+    let read_by = readers.collect();
+    Ok(Deletion { branch: name.into(), id, deleted: Some(deleted), read_by, kept_until, undo, kept: Vec::new() })
 }
 
 async fn create(
@@ -90,7 +97,7 @@ async fn create(
     from: Option<&str>,
     at: Option<&str>,
     options: &CreateOptions,
-) -> anyhow::Result<Value> {
+) -> anyhow::Result<Created> {
     let mut wanted = match at.map(Moment::parse_now).transpose()? {
         None => json!({}),
         Some(Moment::Lsn(lsn)) => json!({ "parent_lsn": lsn.to_string() }),
@@ -99,13 +106,9 @@ async fn create(
             json!({ "parent_timestamp": time.to_string() })
         }
     };
-    wanted["name"] = name.into();
     if from.is_some() {
         wanted["parent_id"] = project.branch(from).await?.into();
     }
-    // A branch of `ogel up` has a port in any case, and starts when somebody connects there.
-    let endpoints = if project.is_local { json!([]) } else { json!([{ "type": "read_write" }]) };
-    let wanted = json!({ "branch": wanted, "endpoints": endpoints });
     if !project.is_local && would_be_ambiguous(project).await? {
         say(&format!(
             "warning: with a second branch, connections to {0} that specify only the database name are ambiguous and \
@@ -115,7 +118,7 @@ async fn create(
             project.typed()
         ));
     }
-    let outcome = branch_policy::create(project, wanted, options).await?;
+    let outcome = branch_policy::create(project, name, wanted, options).await?;
     let state = project.state(&outcome.id).await?;
     if outcome.is_new && outcome.url.is_none() && !options.own_passwords && !project.api.is_local {
         let reached = project.reach(Some(&outcome.id), false).await;
@@ -126,24 +129,28 @@ async fn create(
             ));
         }
     }
-    let url = outcome.url.or(state.connection_string);
-    let from = from.filter(|_| outcome.is_new);
-    Ok(json!({
-        "branch": name, "from": from.or(state.parent.as_deref()), "timeline": state.timeline, "lsn": state.branched_at,
-        "ancestor": state.ancestor, "newest_commit": state.newest_commit, "connection_string": url,
-        "created": outcome.is_new, "expires_at": state.expires_at, "own_passwords": state.own_passwords,
-    }))
+    Ok(Created {
+        branch: name.into(),
+        from: from.filter(|_| outcome.is_new).map(str::to_owned).or(state.parent),
+        timeline: state.timeline,
+        lsn: state.branched_at,
+        ancestor: state.ancestor,
+        newest_commit: state.newest_commit,
+        connection_string: outcome.url.or(state.connection_string),
+        created: outcome.is_new,
+        expires_at: state.expires_at,
+        own_passwords: state.own_passwords,
+    })
 }
 
 /// Whether another branch with a compute would make bare names ambiguous for the first time.
 async fn would_be_ambiguous(project: &Project) -> anyhow::Result<bool> {
-    let answer = project.api.get(&format!("/projects/{}/endpoints", project.id)).await?;
-    let endpoints = answer["endpoints"].as_array().into_iter().flatten();
-    Ok(endpoints.filter_map(|endpoint| endpoint["branch_id"].as_str()).collect::<BTreeSet<_>>().len() == 1
-        && project.api.get(&format!("/projects/{}", project.id)).await?["project"]["bare_names"] == "single")
+    let endpoints = project.endpoints(None).await?;
+    Ok(endpoints.iter().map(|endpoint| &endpoint.branch_id).collect::<BTreeSet<_>>().len() == 1
+        && project.details().await?.bare_names == BareNames::Single)
 }
 
-async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value) -> anyhow::Result<Value> {
+async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value) -> anyhow::Result<Reset> {
     let id = project.branch(Some(name)).await?;
     if from.is_some() {
         project.branch(from).await?; // whoever mistypes it is told the right name
@@ -175,10 +182,19 @@ async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value
         ));
     }
     let undo = done.kept_as.as_ref().map(|kept| format!("ogel branch reset {name}{} --from {kept}", project.option()));
-    Ok(json!({
-        "paused": done.paused,
-        "branch": done.branch, "timeline": state.timeline, "lsn": state.branched_at, "kept_as": done.kept_as, "from": done.from,
-        "newest_commit": state.newest_commit, "undo": undo, "connection_string": state.connection_string,
-        "revived_roles": done.revived_roles, "added_roles": done.added_roles, "roles_error": done.roles_error,
-    }))
+    let WasReset { branch, from, kept_as, paused, revived_roles, added_roles, roles_error, .. } = done;
+    Ok(Reset {
+        branch,
+        from,
+        timeline: state.timeline,
+        lsn: state.branched_at,
+        kept_as,
+        newest_commit: state.newest_commit,
+        undo,
+        connection_string: state.connection_string,
+        paused,
+        revived_roles,
+        added_roles,
+        roles_error,
+    })
 }

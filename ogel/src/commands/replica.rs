@@ -7,18 +7,19 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use ogel_api::{
-    replicas::{ReachedReplica, Replica, ReplicaKind, Replicas},
-    v2::{CreateEndpoint, EndpointType, NewEndpoint, NewEndpointOptions},
+    replicas::{ReachedReplica, Replica, ReplicaKind},
+    v2::{CreateEndpoint, EndpointType, NewEndpoint, NewEndpointOptions, answers::OneEndpoint},
 };
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
-use super::{confirm, print, text::shown, to_the_end};
+use super::{confirm, print, to_the_end};
 use crate::{
     errors::Code,
     layout::Layout,
-    platform::{Api, Refused},
+    platform::{Api, Refused, responses::ReplicaList},
     protocol::Request,
+    received::{Received, parse},
     target::{self, Named, Project},
 };
 pub use table::table;
@@ -100,7 +101,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         Verb::List { branch } => Some(list(&project, all, branch.as_deref()).await?),
         Verb::Url { replica } => {
             let reached = reach(&project, &to_read(&project, all, replica.as_deref()).await?.id).await?;
-            Some((json!(reached), reached.connection_string))
+            Some((json!(reached), reached.typed.connection_string))
         }
         Verb::Restart { replica } => to_the_end(restart(&project, only(&project, all, replica).await?), true).await?,
         Verb::Delete { replica, yes } => {
@@ -133,11 +134,11 @@ pub async fn connect(layout: &Layout, typed: Option<&str>, named: Option<&str>) 
     let project = project(layout, typed).await?;
     let replica = to_read(&project, all(&project).await?, named).await?;
     let reached = reach(&project, &replica.id).await?;
-    Ok((project, reached.connection_string))
+    Ok((project, reached.typed.connection_string))
 }
 
 /// All replicas of a project.
-pub async fn all(project: &Project) -> anyhow::Result<Vec<Replica>> {
+pub async fn all(project: &Project) -> anyhow::Result<Vec<Received<Replica>>> {
     let answer = match project.api.get(&format!("/ogel/v1/projects/{}/replicas", project.id)).await {
         Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) && error.to_string().contains("route") => {
             bail!(
@@ -146,13 +147,15 @@ pub async fn all(project: &Project) -> anyhow::Result<Vec<Replica>> {
         }
         answer => answer?,
     };
-    Ok(serde_json::from_value::<Replicas>(answer)
-        .context("could not parse the response of the control plane")?
-        .replicas)
+    Ok(parse::<ReplicaList>(answer)?.replicas)
 }
 
 /// The replica with this id, or those of this branch: one at least.
-async fn meant(project: &Project, mut all: Vec<Replica>, named: Option<&str>) -> anyhow::Result<Vec<Replica>> {
+async fn meant(
+    project: &Project,
+    mut all: Vec<Received<Replica>>,
+    named: Option<&str>,
+) -> anyhow::Result<Vec<Received<Replica>>> {
     if let Some(at) = all.iter().position(|one| Some(one.id.as_str()) == named) {
         return Ok(vec![all.swap_remove(at)]);
     }
@@ -176,23 +179,23 @@ async fn meant(project: &Project, mut all: Vec<Replica>, named: Option<&str>) ->
 }
 
 /// Who names a branch wants its present, if a replica has that.
-async fn to_read(project: &Project, all: Vec<Replica>, named: Option<&str>) -> anyhow::Result<Replica> {
+async fn to_read(project: &Project, all: Vec<Received<Replica>>, named: Option<&str>) -> anyhow::Result<Replica> {
     let mut all = meant(project, all, named).await?;
-    Ok(all.swap_remove(all.iter().position(|one| one.kind == ReplicaKind::Follow).unwrap_or_default()))
+    Ok(all.swap_remove(all.iter().position(|one| one.kind == ReplicaKind::Follow).unwrap_or_default()).typed)
 }
 
 /// Sessions end by what follows, so nothing is guessed.
-async fn only(project: &Project, all: Vec<Replica>, named: &str) -> anyhow::Result<Replica> {
+async fn only(project: &Project, all: Vec<Received<Replica>>, named: &str) -> anyhow::Result<Replica> {
     let mut all = meant(project, all, Some(named)).await?;
     let ids = all.iter().map(|one| one.id.as_str()).collect::<Vec<_>>().join(", ");
     ensure!(all.len() == 1, "branch {named} has several replicas, so nothing was changed; hint: specify one of {ids}");
-    Ok(all.swap_remove(0))
+    Ok(all.swap_remove(0).typed)
 }
 
-async fn reach(project: &Project, id: &str) -> anyhow::Result<ReachedReplica> {
+async fn reach(project: &Project, id: &str) -> anyhow::Result<Received<ReachedReplica>> {
     let path = format!("/ogel/v1/projects/{}/replicas/{id}/reach", project.id);
     let answer = project.api.ask(Method::POST, &path, None).await?;
-    serde_json::from_value(answer).context("could not parse the response of the control plane")
+    parse(answer)
 }
 
 async fn create(project: &Project, wanted: &Wanted) -> anyhow::Result<Done> {
@@ -204,7 +207,7 @@ async fn create(project: &Project, wanted: &Wanted) -> anyhow::Result<Done> {
     options.settings.pg_settings.extend(wanted.pg_settings.iter().map(|(name, value)| (name.clone(), json!(value))));
     let body = json!(CreateEndpoint { endpoint: NewEndpoint { branch_id: branch.id, options } });
     let made = project.api.ask(Method::POST, &format!("/projects/{}/endpoints", project.id), Some(&body)).await?;
-    let (id, option) = (shown(&made["endpoint"], "id"), project.option());
+    let (id, option) = (parse::<OneEndpoint>(made)?.endpoint.id, project.option());
     let changes: Vec<_> = wanted.pg_settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let checked = super::ignored_settings::check_endpoint(project, &id, &changes).await;
     checked.with_context(|| format!("created replica {id}"))?;
@@ -213,7 +216,7 @@ async fn create(project: &Project, wanted: &Wanted) -> anyhow::Result<Done> {
             "created replica {id}, but could not get its connection string; hint: run `ogel replica url {id}{option}`"
         )
     };
-    let url = reach(project, &id).await.with_context(unreached)?.connection_string;
+    let url = reach(project, &id).await.with_context(unreached)?.typed.connection_string;
     let shows = match kind {
         ReplicaKind::Follow => format!("follows {}", branch.name),
         ReplicaKind::Moment => format!("shows {} as of the replica's start", branch.name),
@@ -222,7 +225,7 @@ async fn create(project: &Project, wanted: &Wanted) -> anyhow::Result<Done> {
     Ok((json!({ "replica": id, "branch": branch.name, "kind": kind, "connection_string": url }), text))
 }
 
-async fn list(project: &Project, mut all: Vec<Replica>, branch: Option<&str>) -> anyhow::Result<Done> {
+async fn list(project: &Project, mut all: Vec<Received<Replica>>, branch: Option<&str>) -> anyhow::Result<Done> {
     if branch.is_some() {
         let id = project.branch(branch).await?;
         all.retain(|one| one.branch_id == id);

@@ -2,13 +2,16 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use ogel_api::roles::{RevocationState, RevokedRole, RoleBranches};
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{place::segment, print, say, text::shown};
-use crate::target::Project;
+use super::{place::segment, print, say};
+use crate::{
+    received::{Received, parse},
+    target::Project,
+};
 
 fn path(project: &Project, role: &str) -> String {
     format!("/ogel/v1/projects/{}/roles/{}", project.id, segment(role))
@@ -16,9 +19,9 @@ fn path(project: &Project, role: &str) -> String {
 
 pub async fn delete(project: &Project, role: &str, branch: Option<&str>, json: bool) -> anyhow::Result<ExitCode> {
     ensure!(branch.is_none(), "cannot combine --branch with --all-branches");
-    let response = project.api.ask(Method::DELETE, &path(project, role), None).await?;
-    print(json, &response, |_| format!("removed role {role} from all branches"));
-    report(response, "dropped")
+    let response: Received<RevokedRole> = parse(project.api.ask(Method::DELETE, &path(project, role), None).await?)?;
+    print(json, &response.raw, |_| format!("removed role {role} from all branches"));
+    Ok(report(&response, "dropped"))
 }
 
 pub async fn replace_password(
@@ -28,15 +31,14 @@ pub async fn replace_password(
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let path = format!("{}/reset_password", path(project, role));
-    let response = project.api.ask(Method::POST, &path, Some(&json!({ "branch": branch }))).await?;
-    print(json, &response, |response| shown(response, "password"));
-    report(response, "password replaced")
+    let response: Received<RevokedRole> =
+        parse(project.api.ask(Method::POST, &path, Some(&json!({ "branch": branch }))).await?)?;
+    print(json, &response.raw, |_| response.password.clone().unwrap_or("-".into()));
+    Ok(report(&response, "password replaced"))
 }
 
-fn report(response: Value, applied: &str) -> anyhow::Result<ExitCode> {
-    let RevokedRole { branches, .. } =
-        serde_json::from_value(response).context("could not parse the control plane's response")?;
-    for result in &branches {
+fn report(RevokedRole { branches, .. }: &RevokedRole, applied: &str) -> ExitCode {
+    for result in branches {
         let text = match (&result.error, result.state) {
             (Some(error), _) => {
                 &format!("the proxy refuses the old password, but could not change the compute: {error}")
@@ -51,12 +53,12 @@ fn report(response: Value, applied: &str) -> anyhow::Result<ExitCode> {
         };
         say(&format!("{}: {text}", result.branch));
     }
-    Ok(if branches.iter().any(|result| result.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    if branches.iter().any(|result| result.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 /// After a change to a role on the branch with this name, lists the other branches that have the role.
 pub async fn warn_of_others(project: &Project, role: &str, changed: &str) {
-    let found = project.api.get(&path(project, role)).await.and_then(|response| Ok(serde_json::from_value(response)?));
+    let found = project.api.get(&path(project, role)).await.and_then(parse);
     let others = match found {
         Ok(RoleBranches { branches }) => Vec::from_iter(branches.into_iter().filter(|name| name != changed)).join(", "),
         // Earlier releases have no such route.

@@ -3,10 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use ogel_api::server_log::{DEFAULT_LIMIT, MAX_LIMIT, ServerLog, ServerLogEntry, ServerLogFilter, ServerLogQuery};
+use ogel_api::{
+    server_log::{DEFAULT_LIMIT, MAX_LIMIT, ServerLog, ServerLogEntry, ServerLogFilter, ServerLogQuery},
+    v2::EndpointType,
+};
 use serde::Deserialize;
 
-use super::{line, place, say, text::shown};
+use super::{line, place, say};
 use crate::{
     layout::Layout,
     target::{self, Named, Project},
@@ -61,9 +64,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 async fn primary(project: &Project, branch: Option<&str>) -> anyhow::Result<String> {
     let branch = place::branch(&project.api, &project.id, branch).await?;
-    let all = project.api.get(&format!("/projects/{}/branches/{}/endpoints", project.id, shown(&branch, "id"))).await?;
-    let primary = all["endpoints"].as_array().into_iter().flatten().find(|endpoint| endpoint["type"] == "read_write");
-    Ok(shown(primary.with_context(|| format!("branch {} has no compute", branch["name"]))?, "id"))
+    let primary =
+        project.endpoints(Some(&branch.id)).await?.into_iter().find(|one| one.kind == EndpointType::ReadWrite);
+    Ok(primary.with_context(|| format!("branch {:?} has no compute", branch.name))?.id)
 }
 
 /// Any client can put text into the log, so control characters must not reach the terminal.

@@ -4,20 +4,25 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use ogel_api::slots::{Slot, SlotState, Slots};
+use ogel_api::{
+    platform::Why,
+    slots::{Slot, SlotState, Slots},
+};
 use reqwest::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     confirm,
     place::{branch, segment},
     print,
-    text::{columns, shown},
+    text::columns,
 };
 use crate::{
     errors::Code,
     layout::Layout,
     names::instead,
+    platform::responses::ProjectResponse,
+    received::parse,
     target::{self, Named, Project},
 };
 
@@ -56,7 +61,7 @@ enum Verb {
 /// Carries out `ogel slot`.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let project = target::project(layout, args.named.project.as_deref()).await?;
-    let branch = shown(&branch(&project.api, &project.id, args.branch.as_deref()).await?, "id");
+    let branch = branch(&project.api, &project.id, args.branch.as_deref()).await?.id;
     let path = format!("/ogel/v1/projects/{}/branches/{branch}/slots", project.id);
     let listed = project.api.get(&path).await?;
     let slots: Slots =
@@ -83,14 +88,14 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 /// Carries out `ogel project publish`.
 pub async fn publish(project: Project, json: bool) -> anyhow::Result<()> {
-    let computes = project.api.get(&format!("/ogel/v1/projects/{}/why", project.id)).await?;
-    for warning in computes.as_array().into_iter().flatten().filter_map(|why| why["stop_warning"].as_str()) {
+    let computes: Vec<Why> = parse(project.api.get(&format!("/ogel/v1/projects/{}/why", project.id)).await?)?;
+    for warning in computes.into_iter().filter_map(|why| why.stop_warning) {
         super::say(&format!("warning: unless it publishes already, a compute restarts: {warning}"));
     }
     let wanted = json!({ "project": { "settings": { "enable_logical_replication": true } } });
     let answer = project.api.ask(Method::PATCH, &format!("/projects/{}", project.id), Some(&wanted)).await?;
     // An older one ignores fields that it does not know.
-    if answer["project"]["settings"]["enable_logical_replication"] != Value::Bool(true) {
+    if parse::<ProjectResponse>(answer.clone())?.project.settings.enable_logical_replication != Some(true) {
         bail!(
             "the control plane is too old to enable logical replication; nothing was changed; hint: update the \
              control plane"

@@ -2,26 +2,23 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::Subcommand;
-use ogel_api::{
-    deleted::DeletedKind,
-    v2::answers::{Snapshot, Snapshots},
-};
+use ogel_api::{deleted::DeletedKind, v2::answers::Snapshot};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use super::{
-    confirm, print,
-    text::{columns, shown},
-    to_the_end,
-};
+use super::{confirm, print, text::columns, to_the_end};
 use crate::{
     errors::Code,
     layout::Layout,
     names::instead,
-    platform::deleted::{self, Bin},
+    platform::{
+        deleted::{self, Bin},
+        responses::{BranchResponse, SnapshotList, SnapshotResponse},
+    },
+    received::{Received, parse},
     target::{self, Named, Project},
 };
 
@@ -103,15 +100,13 @@ async fn bin(project: &Project) -> anyhow::Result<Bin<'_>> {
     Bin::open(&project.api, DeletedKind::Snapshot, Some(&project.id)).await
 }
 
-async fn all(project: &Project) -> anyhow::Result<Vec<Snapshot>> {
+async fn all(project: &Project) -> anyhow::Result<Vec<Received<Snapshot>>> {
     let answer = project.api.get(&format!("/projects/{}/snapshots", project.id)).await?;
-    Ok(serde_json::from_value::<Snapshots>(answer)
-        .context("could not parse the response of the control plane")?
-        .snapshots)
+    Ok(parse::<SnapshotList>(answer)?.snapshots)
 }
 
 /// The one with this id, or the only one with this name.
-fn find<'a>(project: &Project, all: &'a [Snapshot], named: &str) -> anyhow::Result<&'a Snapshot> {
+fn find<'a>(project: &Project, all: &'a [Received<Snapshot>], named: &str) -> anyhow::Result<&'a Snapshot> {
     let list = format!("ogel snapshot list{}", project.option());
     match all.iter().filter(|one| one.id == named || one.name == named).collect::<Vec<_>>()[..] {
         [one] => Ok(one),
@@ -127,9 +122,9 @@ async fn create(project: &Project, name: &str, from: Option<&str>) -> anyhow::Re
     let branch = project.state(&project.branch(from).await?).await?;
     let query = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let path = format!("/projects/{}/branches/{}/snapshot?name={query}", project.id, branch.id);
-    let made = project.api.ask(Method::POST, &path, None).await?;
-    let text = format!("created snapshot {name} ({}) of branch {}", shown(&made["snapshot"], "id"), branch.name);
-    Ok((json!({ "snapshot": made["snapshot"] }), text))
+    let SnapshotResponse { snapshot } = parse(project.api.ask(Method::POST, &path, None).await?)?;
+    let text = format!("created snapshot {name} ({}) of branch {}", snapshot.id, branch.name);
+    Ok((json!({ "snapshot": snapshot.raw }), text))
 }
 
 async fn list(project: &Project, deleted: bool) -> anyhow::Result<Done> {
@@ -146,10 +141,10 @@ async fn list(project: &Project, deleted: bool) -> anyhow::Result<Done> {
 async fn restore(project: &Project, named: &str, branch: &str) -> anyhow::Result<Done> {
     let all = all(project).await?;
     let path = format!("/projects/{}/snapshots/{}/restore", project.id, find(project, &all, named)?.id);
-    let made = project.api.ask(Method::POST, &path, Some(&json!({ "name": branch }))).await?;
+    let made: BranchResponse = parse(project.api.ask(Method::POST, &path, Some(&json!({ "name": branch }))).await?)?;
     let text =
         format!("created branch {branch} from snapshot {named}; connect with `ogel psql {branch}{}`", project.option());
-    Ok((json!({ "branch": branch, "id": made["branch"]["id"] }), text))
+    Ok((json!({ "branch": branch, "id": made.branch.id }), text))
 }
 
 async fn delete(project: &Project, named: &str, yes: bool, for_good: bool) -> anyhow::Result<Option<Done>> {
@@ -172,8 +167,8 @@ async fn delete(project: &Project, named: &str, yes: bool, for_good: bool) -> an
             Some(hidden) => before.purge(hidden).await?,
             None => drop(project.api.ask(Method::DELETE, &path, None).await?),
         }
-        let kept_until = json!(bin(project).await?.deleted.iter().find(|one| one.id == *id).map(|one| one.kept_until));
-        let way_back = deleted::way_back(&kept_until, &format!("ogel snapshot undelete {id}{}", project.option()));
+        let kept_until = bin(project).await?.deleted.iter().find(|one| one.id == *id).map(|one| one.kept_until);
+        let way_back = deleted::way_back(kept_until, &format!("ogel snapshot undelete {id}{}", project.option()));
         Ok((json!({ "deleted": id, "kept_until": kept_until }), format!("deleted {what}{way_back}")))
     };
     to_the_end(deleted, true).await

@@ -21,7 +21,9 @@ use crate::{
     protocol::{
         Request,
         answers::{BranchStatus, BringingOver, Following, NodeStatus, Status},
+        backups::BackupStatus,
     },
+    received::{Received, parse},
 };
 
 /// So many letters of a branch's name are shown; `--json` has them all.
@@ -41,7 +43,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         return projects::run(&Api::open(layout).await?, json).await;
     }
     let cluster = Cluster::load_existing(layout)?;
-    let Some(status) = Client::ask_if_running::<Status>(layout, &Request::Status, say).await? else {
+    let Some(status) = Client::ask_if_running::<Received<Status>>(layout, &Request::Status, say).await? else {
         let branches: Vec<_> = cluster
             .local
             .branches
@@ -69,8 +71,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let (encryption, encryption_lines) = super::encryption::summary(layout, &cluster).await;
     value["encryption"] = encryption;
     let addresses = add_addresses(&cluster, &mut value);
+    let mut shown = if args.verbose { positions(&status)? } else { overview(&status) };
     print(json, &value, |_| {
-        let mut shown = if args.verbose { positions(&status) } else { overview(&status) };
         shown.extend(projects.iter().map(|table| format!("\n\n{table}")));
         shown += &projects::replica_table(&replicas);
         // To be behind is no fault of the cluster's: the exit code does not tell.
@@ -78,21 +80,20 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             .postgres
             .as_ref()
             .map(|newer| format!("\n{newer}; update OgelBase when a release includes that version"));
-        let copy = copy_line(&status.second_store) + &source_lines(&status) + &encryption_lines;
+        let copy = copy_line(&status.backups()) + &source_lines(&status) + &encryption_lines;
         format!("{shown}\n\n{addresses}{}{copy}{}{}", versions.line(), status.health, newer.unwrap_or_default())
     });
     Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
 /// How old the newest whole copy is, where there is one.
-fn copy_line(second: &Value) -> String {
-    let Some(age_s) = second["age_s"].as_i64() else { return String::new() };
-    let lock = if second["is_locked"] == true { ", locked" } else { "" };
-    let passed = second["last_drill"]["ended_at"].as_str().filter(|_| second["last_drill"]["problem"].is_null());
-    let tested =
-        passed.and_then(|time| time.get(..10)).map_or(String::new(), |day| format!("; restore tested on {day}"));
-    let state = if second["lacks"].as_array().is_none_or(Vec::is_empty) { "complete" } else { "incomplete" };
-    format!("backup repository: {}{lock}; latest {state} backup taken {}{tested}\n", text(&second["store"]), ago(age_s))
+fn copy_line(backups: &BackupStatus) -> String {
+    let Some(age_s) = backups.age_s else { return String::new() };
+    let lock = if backups.is_locked == Some(true) { ", locked" } else { "" };
+    let passed = backups.last_drill.as_ref().filter(|last| last.problem.is_none());
+    let tested = passed.map_or(String::new(), |last| format!("; restore tested on {:.10}", last.ended_at.to_string()));
+    let state = if backups.lacks.is_empty() { "complete" } else { "incomplete" };
+    format!("backup repository: {}{lock}; latest {state} backup taken {}{tested}\n", backups.store, ago(age_s))
 }
 
 /// Which other cluster's copies it serves, or still needs.
@@ -146,11 +147,12 @@ fn complains(node: &NodeStatus) -> bool {
 }
 
 /// All processes with their positions, and the tree of branches.
-fn positions(status: &Status) -> String {
+fn positions(status: &Status) -> anyhow::Result<String> {
     let mut lines = vec![format!("{:<16} {:<12} {:>8} {:>9}  {}", "node", "state", "pid", "restarts", "positions")];
     lines.extend(status.nodes.iter().map(node_line));
-    lines.push(format!("\n{}", super::branch::tree(&json!(status.branches))));
-    lines.join("\n")
+    let branches: Vec<_> = parse(json!(status.branches))?;
+    lines.push(format!("\n{}", super::branch::tree(&branches)));
+    Ok(lines.join("\n"))
 }
 
 fn node_line(node: &NodeStatus) -> String {

@@ -1,12 +1,13 @@
 //! The warning before a command marks a project as one with a superuser.
 
 use anyhow::ensure;
+use ogel_api::v2::Right;
 use reqwest::StatusCode;
-use serde_json::Value;
 
-use super::{confirm, say, text::shown};
+use super::{confirm, say};
 use crate::{
-    platform::{Api, Refused},
+    platform::{Api, Refused, responses::ApiKey},
+    received::parse,
     target::Project,
 };
 
@@ -17,16 +18,15 @@ pub async fn announce(api: &Api, project: Option<&Project>) -> anyhow::Result<Ve
     let keys = keys
         .map_err(|error| Refused::with_hint(error, StatusCode::FORBIDDEN, "superusers require an unrestricted key"))?;
     if let Some(project) = project
-        && api.get(&format!("/projects/{}", project.id)).await?["project"]["superuser"] == true
+        && project.details().await?.superuser
     {
         return Ok(Vec::new());
     }
-    let loses_access = |key: &&Value| match key["projects"].as_array() {
-        Some(ids) => project.is_some_and(|project| ids.iter().any(|id| *id == project.id.as_str())),
-        None => key["right"].as_str().is_some_and(|right| right != "all"),
+    let loses_access = |key: &ApiKey| match &key.projects {
+        Some(ids) => project.is_some_and(|project| ids.contains(&project.id)),
+        None => key.right.is_some_and(|right| right != Right::All),
     };
-    let names: Vec<_> =
-        keys.as_array().into_iter().flatten().filter(loses_access).map(|key| shown(key, "name")).collect();
+    let names: Vec<_> = parse::<Vec<ApiKey>>(keys)?.into_iter().filter(loses_access).map(|key| key.name).collect();
     say(
         "this permanently marks the project: its SQL, passwords, role changes, row history and imports require an unrestricted key",
     );

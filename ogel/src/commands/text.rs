@@ -9,15 +9,6 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
-/// A field as text.
-pub fn shown(value: &Value, field: &str) -> String {
-    match &value[field] {
-        Value::String(text) => text.clone(),
-        Value::Null => "-".into(),
-        other => other.to_string(),
-    }
-}
-
 /// Aligns the columns. A column is right-aligned if its heading begins with `>`.
 pub fn columns<const N: usize>(headings: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let head = headings.map(|heading| heading.trim_start_matches('>').to_owned());

@@ -9,14 +9,13 @@ use fleet_sim::replay::replay;
 use jiff::tz::TimeZone;
 use ogel_api::platform::{Budget, BudgetStage, ComputeTier, Histories, SetTier, Tier, Why};
 use reqwest::Method;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::{
     print,
-    text::{columns, sentence, shown},
+    text::{columns, sentence},
 };
-use crate::{layout::Layout, platform::Api, target};
+use crate::{layout::Layout, platform::Api, received::parse, target};
 
 /// Options of `ogel tier`.
 #[derive(clap::Args)]
@@ -94,19 +93,19 @@ fn name(tier: Tier) -> &'static str {
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let api = Api::open(layout).await?;
     let root = async |project: &Option<String>| {
-        let id = shown(&api.project(&target::name_or_id(layout, project.as_deref())?).await?, "id");
+        let id = api.project(&target::name_or_id(layout, project.as_deref())?).await?.typed.id;
         anyhow::Ok(format!("/ogel/v1/projects/{id}"))
     };
     match &args.verb {
         Verb::Show { project } => {
             let tiers = api.get(&(root(project).await? + "/tier")).await?;
-            let shown = table(&read::<Vec<ComputeTier>>(&tiers)?);
+            let shown = table(&parse::<Vec<ComputeTier>>(tiers.clone())?);
             print(json, &tiers, |_| shown);
         }
         Verb::Set { project, tier, branch } => {
             let wanted = serde_json::to_value(SetTier { level: tier.tier(), branch: branch.clone() })?;
             let tiers = api.ask(Method::PUT, &(root(project).await? + "/tier"), Some(&wanted)).await?;
-            let shown = table(&read::<Vec<ComputeTier>>(&tiers)?);
+            let shown = table(&parse::<Vec<ComputeTier>>(tiers.clone())?);
             print(json, &tiers, |_| shown);
         }
         Verb::Explain { project } => {
@@ -114,19 +113,16 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             let tiers = api.get(&format!("{root}/tier")).await?;
             let why = api.get(&format!("{root}/why")).await?;
             let budget = api.get(&format!("{root}/budget")).await?;
-            let text = explain(&read::<Vec<_>>(&tiers)?, &read::<Vec<_>>(&why)?, &read(&budget)?);
+            let text =
+                explain(&parse::<Vec<_>>(tiers.clone())?, &parse::<Vec<_>>(why.clone())?, &parse(budget.clone())?);
             print(json, &json!({ "tiers": tiers, "why": why, "budget": budget }), |_| text);
         }
         Verb::Replay { policy } => {
-            let histories: Histories = read(&api.get("/ogel/v1/habits").await?)?;
+            let histories: Histories = parse(api.get("/ogel/v1/habits").await?)?;
             show_replay(&histories, policy.as_ref(), json)?;
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn read<T: DeserializeOwned>(answer: &serde_json::Value) -> anyhow::Result<T> {
-    serde_json::from_value(answer.clone()).context("could not parse the response of the control plane")
 }
 
 fn table(tiers: &[ComputeTier]) -> String {

@@ -8,10 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use ogel_api::{
     branches::BranchState,
-    upgrades::{NewUpgrade, Upgrade, UpgradeState, Upgrades},
+    upgrades::{NewUpgrade, Upgrade, UpgradeState},
 };
 use reqwest::{Method, StatusCode};
 use serde_json::json;
@@ -23,7 +23,8 @@ use tokio::{
 use super::{confirm, print, say};
 use crate::{
     layout::Layout,
-    platform::Refused,
+    platform::{Refused, responses::UpgradeList},
+    received::{Received, parse},
     target::{self, Named, Project},
 };
 
@@ -74,7 +75,7 @@ pub struct Args {
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let project = target::project(layout, args.named.project.as_deref()).await?;
     let branch = project.state(&project.branch(Some(&args.branch)).await?).await?;
-    let Upgrades { upgrades, newest } = list(&project).await?;
+    let UpgradeList { upgrades, newest } = list(&project).await?;
     let has = branch.pg_version.0;
     let to = args.to.or(newest.max(Some(has))).unwrap_or(has);
     let is_same = |one: &Upgrade| one.branch_id == branch.id && one.rehearsal == args.rehearsal && one.to == to;
@@ -113,7 +114,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     })
 }
 
-async fn list(project: &Project) -> anyhow::Result<Upgrades> {
+async fn list(project: &Project) -> anyhow::Result<UpgradeList> {
     match project.api.get(&format!("/ogel/v1/projects/{}/upgrades", project.id)).await {
         Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => {
             bail!(
@@ -121,7 +122,7 @@ async fn list(project: &Project) -> anyhow::Result<Upgrades> {
                  control plane"
             )
         }
-        answer => serde_json::from_value(answer?).context("could not parse the response of the control plane"),
+        answer => parse(answer?),
     }
 }
 
@@ -147,7 +148,7 @@ fn path(upgrade: &Upgrade) -> String {
 }
 
 /// Tells each step, until the upgrade has ended. The first Ctrl-C cancels it, and the second one does not wait: None.
-async fn follow(project: &Project, begun: Upgrade) -> anyhow::Result<Option<Upgrade>> {
+async fn follow(project: &Project, begun: Received<Upgrade>) -> anyhow::Result<Option<Received<Upgrade>>> {
     let (mut interrupts, path) = (signal(SignalKind::interrupt())?, path(&begun));
     let cancel = async {
         interrupts.recv().await;
@@ -170,7 +171,11 @@ async fn follow(project: &Project, begun: Upgrade) -> anyhow::Result<Option<Upgr
     }
 }
 
-async fn until_ended(project: &Project, mut upgrade: Upgrade, path: &str) -> anyhow::Result<Upgrade> {
+async fn until_ended(
+    project: &Project,
+    mut upgrade: Received<Upgrade>,
+    path: &str,
+) -> anyhow::Result<Received<Upgrade>> {
     let (mut told, mut heard_at) = (0, Instant::now());
     loop {
         upgrade.steps.iter().skip(told).for_each(|begun| say(&report::doing(begun.step, &upgrade)));
@@ -180,7 +185,7 @@ async fn until_ended(project: &Project, mut upgrade: Upgrade, path: &str) -> any
         }
         sleep(INTERVAL).await;
         match project.api.get(path).await {
-            Ok(answer) => (upgrade, heard_at) = (serde_json::from_value(answer)?, Instant::now()),
+            Ok(answer) => (upgrade, heard_at) = (parse(answer)?, Instant::now()),
             Err(error) if heard_at.elapsed() > AWAY_PATIENCE || Refused::is(&error, StatusCode::NOT_FOUND) => {
                 return Err(error
                     .context(format!("could not determine the result of the upgrade; hint: see `ogel api {path}`")));

@@ -10,6 +10,7 @@ use crate::{
     client::Client,
     layout::Layout,
     protocol::{Request, answers::WhyAnswer},
+    received::{Received, parse},
     target::{MAIN, Named, Project, Target, local_branch},
 };
 
@@ -54,7 +55,7 @@ pub fn told(why: &Why, wakes: bool, place: &str) -> String {
 pub async fn of_project(project: &Project, named: Option<&str>) -> anyhow::Result<WhyAnswer> {
     let state = project.state(&project.branch(named).await?).await?;
     let all = project.api.get(&format!("/ogel/v1/projects/{}/why", project.id)).await?;
-    let all: Vec<Why> = serde_json::from_value(all).context("could not parse the response of the control plane")?;
+    let all: Vec<Received<Why>> = parse(all)?;
     let why = all.into_iter().find(|why| !why.is_read_only && why.branch == state.name);
     let missing = || {
         format!(

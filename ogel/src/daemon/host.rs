@@ -26,7 +26,7 @@ use super::{Daemon, bring_up::local};
 use crate::{
     cluster::Branch,
     layout::HOST,
-    protocol::answers::{Address, WhyAnswer},
+    protocol::answers::{Address, Stopped, WhyAnswer},
 };
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -147,7 +147,7 @@ impl Daemon {
                 .map(|mb| format!("{mb} MB of unlogged tables exceed ogel.unlogged_save_limit")),
             trouble: None,
         };
-        Ok(WhyAnswer { why, wakes: !is_awake && door.wakes })
+        Ok(WhyAnswer { why: why.into(), wakes: !is_awake && door.wakes })
     }
 
     /// Reports what a stop of this compute, or of all, will lose.
@@ -183,8 +183,8 @@ impl Daemon {
             return Vec::new();
         }
         let path = format!("/v1/doors?immediate={immediate}");
-        match self.http.delete::<Value>(&local(self.host.port), &path).await {
-            Ok(mut ended) => serde_json::from_value(ended["cut_short"].take()).unwrap_or_default(),
+        match self.http.delete::<Stopped>(&local(self.host.port), &path).await {
+            Ok(stopped) => stopped.cut_short,
             Err(refusal) => {
                 eprintln!("ogel: could not stop the computes; they will stop with their host: {}", refusal.error);
                 Vec::new()

@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use tokio::{process::Command, time::sleep};
 
 use super::{Daemon, bring_up::local};
-use crate::{last_drill::LastDrill, layout::COPIER, restore::signal_when_parent_exits};
+use crate::{
+    last_drill::LastDrill, layout::COPIER, protocol::backups::BackupStatus, restore::signal_when_parent_exits,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A manual test that passes ends the failure of a scheduled one within this time.
@@ -55,7 +57,7 @@ impl Daemon {
     async fn has_backup(&self) -> bool {
         let Ok(copier) = self.node(COPIER) else { return false };
         let status = self.http.get::<Value>(&local(copier.spec.http_port), "/v1/status").await;
-        status.is_ok_and(|status| status["newest_copy_at"].is_string())
+        status.is_ok_and(|status| BackupStatus::of(&status).newest_copy_at.is_some())
     }
 
     /// The command records its own result, unless it is killed.
@@ -72,13 +74,12 @@ impl Daemon {
 
     /// Adds the last restore test to the copier's status. A failure is a problem until a test passes.
     pub(super) fn with_restore_test(&self, mut copier: Value) -> Value {
-        let Some(last) = copier["store"].as_str().and_then(|store| LastDrill::load(&self.layout, store)) else {
-            return copier;
-        };
-        if let (Some(problem), Some(troubles)) = (&last.problem, copier["troubles"].as_array_mut()) {
+        let BackupStatus { store, mut troubles, .. } = BackupStatus::of(&copier);
+        let Some(last) = LastDrill::load(&self.layout, &store) else { return copier };
+        if let Some(problem) = &last.problem {
             let at = last.ended_at;
-            troubles
-                .push(format!("the restore test of {at:.0} failed: {problem}; `ogel backup test` repeats it").into());
+            troubles.push(format!("the restore test of {at:.0} failed: {problem}; `ogel backup test` repeats it"));
+            copier["troubles"] = troubles.into();
         }
         copier["last_drill"] = json!(last);
         copier

@@ -1,20 +1,23 @@
 //! What was deleted, as commands find it, show it and take it back.
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use jiff::Timestamp;
-use ogel_api::deleted::{AllDeleted, Deleted, DeletedKind, Undeleted};
+use ogel_api::deleted::{Deleted, DeletedKind, Undeleted};
 use reqwest::{Method, StatusCode};
-use serde_json::Value;
 
-use super::{Api, NOT_UNDERSTOOD, Refused};
-use crate::{errors::Code, names::instead};
+use super::{Api, Refused, responses::DeletedList};
+use crate::{
+    errors::Code,
+    names::instead,
+    received::{Received, parse},
+};
 
 /// The deleted projects of a cluster, or the deleted branches or snapshots of a project.
 pub struct Bin<'a> {
     api: &'a Api,
     kind: DeletedKind,
     /// What was deleted last comes first.
-    pub deleted: Vec<Deleted>,
+    pub deleted: Vec<Received<Deleted>>,
     /// For how long something is kept that is deleted now.
     keep_s: u32,
 }
@@ -23,9 +26,9 @@ impl<'a> Bin<'a> {
     /// Asks for it. That of an older control plane is empty, and keeps nothing.
     pub async fn open(api: &'a Api, kind: DeletedKind, project: Option<&str>) -> anyhow::Result<Self> {
         let of = project.map(|id| format!("&project={id}")).unwrap_or_default();
-        let AllDeleted { deleted, keep_s } = match api.get(&format!("/ogel/v1/deleted?kind={kind}{of}")).await {
-            Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => AllDeleted { deleted: Vec::new(), keep_s: 0 },
-            answer => serde_json::from_value(answer?).context(NOT_UNDERSTOOD)?,
+        let DeletedList { deleted, keep_s } = match api.get(&format!("/ogel/v1/deleted?kind={kind}{of}")).await {
+            Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => DeletedList { deleted: Vec::new(), keep_s: 0 },
+            answer => parse(answer?)?,
         };
         Ok(Self { api, kind, deleted, keep_s })
     }
@@ -43,11 +46,11 @@ impl<'a> Bin<'a> {
     }
 
     fn named(&self, named: &str) -> impl Iterator<Item = &Deleted> {
-        self.deleted.iter().filter(move |one| one.id == named || one.name == named)
+        self.deleted.iter().map(|one| &one.typed).filter(move |one| one.id == named || one.name == named)
     }
 
     /// Takes back the one with this id, or the last one that had this name. `list` is the command that shows them.
-    pub async fn undelete(&self, named: &str, list: &str) -> anyhow::Result<Undeleted> {
+    pub async fn undelete(&self, named: &str, list: &str) -> anyhow::Result<Received<Undeleted>> {
         let Some(Deleted { id, project, .. }) = self.named(named).next() else {
             let names = self.deleted.iter().map(|one| one.name.as_str());
             bail!(Code::NotFound.error(format!(
@@ -57,7 +60,7 @@ impl<'a> Bin<'a> {
             )));
         };
         let path = format!("/ogel/v1/projects/{project}/deleted/{id}/undelete");
-        serde_json::from_value(self.api.ask(Method::POST, &path, None).await?).context(NOT_UNDERSTOOD)
+        parse(self.api.ask(Method::POST, &path, None).await?)
     }
 
     /// The deleted one that `--for-good` means, if it means one. `live` is the id of one that is there under this name. Nothing goes for good by a
@@ -88,8 +91,8 @@ pub fn query(for_good: bool) -> &'static str {
 }
 
 /// How a sentence ends that says "… is deleted". `kept_until` is what the control plane has answered, `undo` the command.
-pub fn way_back(kept_until: &Value, undo: &str) -> String {
-    match kept_until.as_str().and_then(|until| until.parse::<Timestamp>().ok()) {
+pub fn way_back(kept_until: Option<Timestamp>, undo: &str) -> String {
+    match kept_until {
         Some(until) => format!("; you can undo this until {until:.0} with `{undo}`"),
         None => " permanently".into(),
     }
@@ -104,7 +107,7 @@ pub fn is_back(Undeleted { kind, name, was, .. }: &Undeleted, place: &str) -> St
 }
 
 /// What `list --deleted` shows.
-pub fn table(kind: DeletedKind, all: &[Deleted]) -> String {
+pub fn table(kind: DeletedKind, all: &[Received<Deleted>]) -> String {
     if all.is_empty() {
         return format!("there is no deleted {kind} that can be undeleted");
     }

@@ -16,6 +16,9 @@ use ogel_ids::{Lsn, TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::backups::BackupStatus;
+use crate::received::Received;
+
 /// The daemon's side of all answers. No name of a variant is sent: who has asked knows which one comes.
 #[derive(Serialize)]
 #[serde(untagged)]
@@ -63,7 +66,7 @@ pub struct Address {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WhyAnswer {
-    pub why: Why,
+    pub why: Received<Why>,
     /// Whether the compute sleeps, and a client would wake it.
     pub wakes: bool,
 }
@@ -151,6 +154,10 @@ pub struct BringingOver {
 }
 
 impl Status {
+    pub fn backups(&self) -> BackupStatus {
+        BackupStatus::of(&self.second_store)
+    }
+
     /// Whether there is a node of this name, and its process runs.
     pub fn is_running(&self, node: &str) -> bool {
         self.nodes.iter().any(|one| one.name == node && one.process.phase == Phase::Running)

@@ -2,6 +2,7 @@
 //! A request is answered by any number of `progress` lines and one `done` or `failed`.
 
 pub mod answers;
+pub mod backups;
 
 use serde::{Deserialize, Serialize};
 

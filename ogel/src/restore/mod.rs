@@ -229,7 +229,7 @@ async fn serve(
             "the data was restored, but the control plane or the proxy could not start; hint: retry with `ogel \
              project list`",
         )?;
-        report.keep_listed(&listed);
+        report.keep_listed(&listed.into_iter().map(|project| project.typed.id).collect::<Vec<_>>());
     }
     Ok(())
 }

@@ -2,8 +2,11 @@
 
 use anyhow::{Context, bail};
 use jiff::Timestamp;
-use ogel_api::branches::{BranchState, BranchStates, LookAtBranch, ReachBranch, Reached, SeenBranch};
-use ogel_api::postgres::PgMajor;
+use ogel_api::branches::{BranchState, LookAtBranch, ReachBranch, Reached, SeenBranch};
+use ogel_api::{
+    postgres::PgMajor,
+    v2::{self, answers::Endpoints},
+};
 use reqwest::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -13,9 +16,13 @@ use crate::{
     errors::Code,
     layout::Layout,
     names::instead,
-    platform::{Api, Held, Refused, is_of_ogel_up},
+    platform::{
+        Api, Held, Refused, is_of_ogel_up,
+        responses::{BranchStateList, ProjectResponse},
+    },
     progress::say,
     protocol::Request,
+    received::{Received, parse},
 };
 
 /// Stands for the default branch.
@@ -41,37 +48,44 @@ fn typed<'a>(name: &'a str, id: &'a str, is_local: bool) -> &'a str {
     if is_plain && !name.starts_with('-') && (name != MAIN || !is_local) { name } else { id }
 }
 
-fn read<T: DeserializeOwned>(answer: Value) -> anyhow::Result<T> {
-    serde_json::from_value(answer).context("could not parse the response of the control plane")
-}
-
 impl Project {
     /// Finds it by its name or id.
     pub async fn find(api: Api, named: &str) -> anyhow::Result<Project> {
         let found = api.project(named).await?;
-        Self::of(api, &found)
+        Ok(Self::of(api, &found))
     }
 
     /// The database of the cluster in this folder.
     pub async fn local(layout: &Layout) -> anyhow::Result<Project> {
         let api = Api::of_folder(layout, &Request::ControlPlane).await?;
-        let found = api.projects_like(MAIN).await?.into_iter().find(is_of_ogel_up);
-        Self::of(
-            api,
-            &found.context(
-                "the project main is not registered in the control plane yet; hint: see `ogel logs control-plane`",
-            )?,
-        )
+        let found = api.projects_like(MAIN).await?.into_iter().find(|project| is_of_ogel_up(project));
+        let found = found.context(
+            "the project main is not registered in the control plane yet; hint: see `ogel logs control-plane`",
+        )?;
+        Ok(Self::of(api, &found))
     }
 
-    fn of(api: Api, found: &Value) -> anyhow::Result<Project> {
-        let text = |field: &str| {
-            found[field]
-                .as_str()
-                .map(str::to_owned)
-                .context("the control plane returned a project without a name or ID")
-        };
-        Ok(Project { id: text("id")?, name: text("name")?, api, is_chosen: false, is_local: is_of_ogel_up(found) })
+    fn of(api: Api, found: &v2::Project) -> Project {
+        Project {
+            id: found.id.clone(),
+            name: found.name.clone(),
+            api,
+            is_chosen: false,
+            is_local: is_of_ogel_up(found),
+        }
+    }
+
+    /// The project's settings and properties.
+    pub async fn details(&self) -> anyhow::Result<v2::Project> {
+        let ProjectResponse { project } = parse(self.api.get(&format!("/projects/{}", self.id)).await?)?;
+        Ok(project.typed)
+    }
+
+    /// The computes of the branch with this ID, or of all branches.
+    pub async fn endpoints(&self, branch: Option<&str>) -> anyhow::Result<Vec<v2::Endpoint>> {
+        let branch = branch.map(|id| format!("/branches/{id}")).unwrap_or_default();
+        let Endpoints { endpoints } = parse(self.api.get(&format!("/projects/{}{branch}/endpoints", self.id)).await?)?;
+        Ok(endpoints)
     }
 
     /// Whether it is the database of the cluster in the folder.
@@ -92,13 +106,11 @@ impl Project {
     /// Id of the branch with this name, or what stands for the default one.
     pub async fn branch(&self, named: Option<&str>) -> anyhow::Result<String> {
         let Some(name) = named else { return Ok(DEFAULT.into()) };
-        let answer = self.api.get(&format!("/projects/{}/branches", self.id)).await?;
-        let all = || answer["branches"].as_array().into_iter().flatten();
-        if let Some(id) = all().find(|one| one["name"] == name || one["id"] == name).and_then(|one| one["id"].as_str())
-        {
-            return Ok(id.to_owned());
+        let all = self.api.branches(&self.id).await?;
+        if let Some(found) = all.iter().find(|one| one.name == name || one.id == name) {
+            return Ok(found.id.clone());
         }
-        let names = all().filter_map(|one| one["name"].as_str());
+        let names = all.iter().map(|one| one.name.as_str());
         let instead = instead(name, names, &format!("ogel branch list{}", self.option()));
         if self.is_here() {
             bail!(Code::NotFound.error(format!("there is no branch {name:?}{instead}")));
@@ -108,16 +120,14 @@ impl Project {
 
     /// The major version of the branch with this name or id. An older control plane tells none, and has 17.
     pub async fn pg_version(&self, name: &str) -> anyhow::Result<PgMajor> {
-        let answer = self.api.get(&format!("/projects/{}/branches", self.id)).await?;
-        let found =
-            answer["branches"].as_array().into_iter().flatten().find(|one| one["name"] == name || one["id"] == name);
-        Ok(found.and_then(|one| serde_json::from_value(one["pg_version"].clone()).ok()).unwrap_or_default())
+        let found = self.api.branches(&self.id).await?.into_iter().find(|one| one.name == name || one.id == name);
+        Ok(found.map(|one| one.pg_version).unwrap_or_default())
     }
 
     /// Does something with a branch: a POST of `/ogel/v1`.
     pub async fn tell<T: DeserializeOwned>(&self, branch: &str, what: &str, wanted: &Value) -> anyhow::Result<T> {
         let path = format!("/ogel/v1/projects/{}/branches/{branch}/{what}", self.id);
-        read(self.api.ask(Method::POST, &path, Some(wanted)).await?)
+        parse(self.api.ask(Method::POST, &path, Some(wanted)).await?)
     }
 
     /// How the owner connects to a branch. Its compute is started if somebody `starts` it.
@@ -133,7 +143,7 @@ impl Project {
         let query = format!(", or run read-only queries with `ogel psql{branch} --at now{}`", self.option());
         let hint = format!("use a key with the level `write`{}", if self.is_local { "" } else { &query });
         reached.map_err(|error| match error.downcast_ref() {
-            Some(Refused { code, .. }) if code == ogel_api::v2::NOT_OWN_BRANCH => error,
+            Some(Refused { code, .. }) if code == v2::NOT_OWN_BRANCH => error,
             _ => Refused::with_hint(error, StatusCode::FORBIDDEN, &hint),
         })
     }
@@ -144,7 +154,7 @@ impl Project {
         // With `--listen`, a direct port would require the password that the role had at that time.
         let direct = self.is_here() && self.api.sql.is_none();
         let (seen, held) = self.api.hold(&path, &json!(LookAtBranch { at: at.to_owned(), direct })).await?;
-        Ok((read(seen)?, held))
+        Ok((parse(seen)?, held))
     }
 
     /// Direct ports are reachable only on the server.
@@ -157,22 +167,22 @@ impl Project {
     }
 
     /// All branches, as they are and were.
-    pub async fn states(&self) -> anyhow::Result<Vec<BranchState>> {
+    pub async fn states(&self) -> anyhow::Result<Vec<Received<BranchState>>> {
         let answer = self.api.get(&self.states_path()).await?;
-        Ok(read::<BranchStates>(answer)?.branches)
+        Ok(parse::<BranchStateList>(answer)?.branches)
     }
 
     /// Says so when the state that a branch had at a time is deleted: what its present state went back to is seen then.
     pub async fn warn_if_gone(&self, named: Option<&str>, at: &str) -> anyhow::Result<()> {
         let Ok(time) = at.parse::<Timestamp>() else { return Ok(()) };
-        let (states, answer) = (self.states().await?, self.api.get(&format!("/projects/{}/branches", self.id)).await?);
-        let is_meant = |one: &&BranchState| named.map_or(one.default, |name| one.name == name || one.id == name);
+        let (states, branches) = (self.states().await?, self.api.branches(&self.id).await?);
+        let is_meant =
+            |one: &&Received<BranchState>| named.map_or(one.default, |name| one.name == name || one.id == name);
         let Some(branch) = states.iter().find(is_meant).filter(|one| one.kept_at.is_none()) else { return Ok(()) };
         let later =
             states.iter().filter(|one| one.kept_from.as_ref() == Some(&branch.name) && one.kept_at > Some(time));
         let state = later.min_by_key(|one| one.kept_at).unwrap_or(branch);
-        let entry = answer["branches"].as_array().into_iter().flatten().find(|one| one["id"] == state.id.as_str());
-        let began = entry.and_then(|one| one["last_reset_at"].as_str()?.parse::<Timestamp>().ok());
+        let began = branches.iter().find(|one| one.id == state.id).and_then(|one| one.last_reset_at);
         if began.is_some_and(|began| began > time) {
             say(&format!(
                 "the state of {} at {time} was deleted after a reset; using the history of its current state instead",
@@ -185,7 +195,11 @@ impl Project {
     /// One of them, by its id.
     pub async fn state(&self, branch: &str) -> anyhow::Result<BranchState> {
         let answer = self.api.get(&format!("{}&branch={branch}", self.states_path())).await?;
-        read::<BranchStates>(answer)?.branches.pop().context("the branch was deleted concurrently")
+        parse::<BranchStateList>(answer)?
+            .branches
+            .pop()
+            .map(|one| one.typed)
+            .context("the branch was deleted concurrently")
     }
 }
 

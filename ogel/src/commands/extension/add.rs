@@ -128,9 +128,9 @@ async fn versions(place: &Place<'_>) -> anyhow::Result<Vec<PgMajor>> {
         return Ok(all);
     }
     let projects = place.api.as_ref().context("the cluster is not running")?.projects().await?;
-    let used: BTreeSet<_> = projects.iter().filter_map(|project| project["pg_version"].as_u64()).collect();
+    let used: BTreeSet<_> = projects.iter().map(|project| project.pg_version).collect();
     let mut all = PgMajor::ALL.to_vec();
-    all.sort_by_key(|version| std::cmp::Reverse((used.contains(&version.0.into()), *version)));
+    all.sort_by_key(|version| std::cmp::Reverse((used.contains(&version.0), *version)));
     Ok(all)
 }
 

@@ -17,6 +17,7 @@ use super::{PATH, connection_string, post, report, upload::Input};
 use crate::{
     commands::{print, say},
     platform::Api,
+    received::{Received, parse},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -53,7 +54,7 @@ impl<'a> Follower<'a> {
         })
     }
 
-    pub async fn upload(&mut self, import: Import, file: Input) -> anyhow::Result<Import> {
+    pub async fn upload(&mut self, import: Received<Import>, file: Input) -> anyhow::Result<Received<Import>> {
         let (api, step) = (self.api, &mut self.step);
         let send = async {
             let (total_bytes, mut parts, mut size_bytes) = (file.size_bytes(), file.parts(), 0);
@@ -86,18 +87,18 @@ impl<'a> Follower<'a> {
         Err(error.context("nothing was imported"))
     }
 
-    async fn abort(&mut self, import: &Import) -> anyhow::Result<Import> {
+    async fn abort(&mut self, import: &Import) -> anyhow::Result<Received<Import>> {
         self.was_interrupted = true;
         say("aborting the import");
         post(self.api, import, "abort", &ImportAbort::default()).await
     }
 
-    async fn poll(&self, import: &Import) -> anyhow::Result<Import> {
+    async fn poll(&self, import: &Import) -> anyhow::Result<Received<Import>> {
         sleep(POLL_INTERVAL).await;
-        Ok(serde_json::from_value(self.api.get(&format!("{PATH}/{}", import.id)).await?)?)
+        parse(self.api.get(&format!("{PATH}/{}", import.id)).await?)
     }
 
-    pub async fn follow(&mut self, mut import: Import) -> anyhow::Result<ExitCode> {
+    pub async fn follow(&mut self, mut import: Received<Import>) -> anyhow::Result<ExitCode> {
         let mut available_at = Instant::now();
         loop {
             let progress = &import.progress;
@@ -171,7 +172,7 @@ impl<'a> Follower<'a> {
         show_step(&mut self.step, &progress.step, progress.done_bytes, progress.total_bytes);
     }
 
-    async fn finish(&self, import: &Import) -> anyhow::Result<ExitCode> {
+    async fn finish(&self, import: &Received<Import>) -> anyhow::Result<ExitCode> {
         let progress = &import.progress;
         let is_complete =
             progress.left_out.is_empty() && progress.mismatches.is_empty() && progress.warnings.is_empty();

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use ogel_import_api::masking::{Masking, MaskingStatus, RefreshMasking, RefreshState};
+use ogel_import_api::masking::{Masking, RefreshMasking, RefreshState};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -15,7 +15,8 @@ use super::report;
 use crate::{
     commands::{import::follow::show_step, print, say},
     errors::Code,
-    platform::{Api, Refused},
+    platform::{Api, Refused, responses::MaskingResponse},
+    received::{Received, parse},
 };
 
 pub const NEEDS_ATTENTION: u8 = 3;
@@ -35,19 +36,19 @@ pub struct Masked {
 }
 
 impl Masked {
-    pub async fn status(&self) -> anyhow::Result<Masking> {
-        let status: MaskingStatus = serde_json::from_value(self.api.get(&path(&self.id, "")).await?)?;
+    pub async fn status(&self) -> anyhow::Result<Received<Masking>> {
+        let status: MaskingResponse = parse(self.api.get(&path(&self.id, "")).await?)?;
         let plain =
             format!("project {} is not masked; hint: name a project that `ogel mask create` created", self.name);
         status.masking.context(Code::NotFound.error(plain))
     }
 
-    pub async fn send(&self, method: Method, action: &str, body: &Value) -> anyhow::Result<Masking> {
-        Ok(serde_json::from_value(self.api.ask(method, &path(&self.id, action), Some(body)).await?)?)
+    pub async fn send(&self, method: Method, action: &str, body: &Value) -> anyhow::Result<Received<Masking>> {
+        parse(self.api.ask(method, &path(&self.id, action), Some(body)).await?)
     }
 
     /// A refresh that is already running may have missed the latest changes, so this waits for it and starts another.
-    pub async fn start(&self, wanted: &RefreshMasking) -> anyhow::Result<Masking> {
+    pub async fn start(&self, wanted: &RefreshMasking) -> anyhow::Result<Received<Masking>> {
         loop {
             match self.send(Method::POST, "/refresh", &json!(wanted)).await {
                 Err(error) if Refused::is(&error, StatusCode::CONFLICT) => sleep(POLL_INTERVAL).await,
@@ -61,7 +62,7 @@ impl Masked {
         }
     }
 
-    pub async fn wait(&self, mut masking: Masking) -> anyhow::Result<Masking> {
+    pub async fn wait(&self, mut masking: Received<Masking>) -> anyhow::Result<Received<Masking>> {
         let (mut shown, mut heard_at) = ((String::new(), Instant::now()), Instant::now());
         while masking.refresh.state == RefreshState::Running {
             match masking.refresh.details.as_ref().map(|details| &details.progress) {
@@ -80,7 +81,7 @@ impl Masked {
         Ok(masking)
     }
 
-    pub async fn follow(&self, started: Masking, json: bool) -> anyhow::Result<ExitCode> {
+    pub async fn follow(&self, started: Received<Masking>, json: bool) -> anyhow::Result<ExitCode> {
         let masking = tokio::select! {
             ended = self.wait(started) => ended?,
             _ = tokio::signal::ctrl_c() => {

@@ -28,8 +28,8 @@ fn row(one: &Pageserver) -> [String; 6] {
     [one.number.to_string(), address.into(), format!("{}{shift}", one.state), projects, awake, disk]
 }
 
-pub fn table(all: &[Pageserver]) -> String {
-    columns(["pageserver", "address", "state", "projects", "running", "disk needed"], all.iter().map(row))
+pub fn table<'a>(all: impl IntoIterator<Item = &'a Pageserver>) -> String {
+    columns(["pageserver", "address", "state", "projects", "running", "disk needed"], all.into_iter().map(row))
 }
 
 /// The table, the last moves, and what is wrong.

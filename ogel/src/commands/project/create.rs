@@ -8,9 +8,10 @@ use reqwest::Method;
 use serde_json::json;
 
 use crate::{
-    commands::{print, say, superuser, text::shown, to_the_end},
+    commands::{print, say, superuser, to_the_end},
     errors::Code,
-    platform::{Api, is_of_ogel_up},
+    platform::{Api, is_of_ogel_up, responses::CreatedProject},
+    received::parse,
 };
 
 pub const BARE_NAMES: [&str; 2] = ["single", "default"];
@@ -40,7 +41,7 @@ pub struct Args {
 pub async fn run(api: &Api, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let name = args.name.trim();
     let existing = api.projects().await?;
-    if existing.iter().any(|project| project["name"] == name && !is_of_ogel_up(project)) {
+    if existing.iter().any(|project| project.name == name && !is_of_ogel_up(project)) {
         bail!(Code::AlreadyExists.error(format!(
             "project {name:?} already exists; hint: run `ogel project url {name}` for its connection string"
         )));
@@ -64,25 +65,23 @@ pub async fn run(api: &Api, args: &Args, json: bool) -> anyhow::Result<ExitCode>
         ));
         return Ok(ExitCode::from(130));
     };
-    if let Some((option, _)) = options.find(|(option, value)| made["project"][option] != *value) {
+    let made: CreatedProject = parse(made)?;
+    if let Some((option, _)) = options.find(|(option, value)| made.project.raw[option] != *value) {
         bail!(
             "project {name} was created without the option {option}, which the control plane's release does not support"
         );
     }
-    let mut others = existing.iter().filter(|project| !is_of_ogel_up(project)).map(|project| shown(project, "name"));
+    let mut others = existing.iter().filter(|project| !is_of_ogel_up(project)).map(|project| &project.name);
     if let Some(other) = others.find(|other| as_identifier(other) == as_identifier(name)) {
         say(&format!(
             "warning: project {other:?} has the same default database name; connect with full connection strings"
         ));
     }
-    let url = made["connection_uris"][0]["connection_uri"].as_str().unwrap_or_default();
+    let url = made.connection_uris.first().map_or("", |first| &first.connection_uri);
     if !json {
-        say(&format!(
-            "created project {} ({name}); connection string, with the password:",
-            shown(&made["project"], "id")
-        ));
+        say(&format!("created project {} ({name}); connection string, with the password:", made.project.id));
     }
-    let answer = json!({ "project": made["project"], "branch": made["branch"], "connection_string": url });
+    let answer = json!({ "project": made.project.raw, "branch": made.branch.raw, "connection_string": url });
     print(json, &answer, |_| url.to_owned());
     Ok(ExitCode::SUCCESS)
 }

@@ -2,13 +2,16 @@
 
 use ogel_api::{host::Lag, replicas::Replica};
 
-use crate::commands::text::{columns, size};
+use crate::{
+    commands::text::{columns, size},
+    received::Received,
+};
 
 /// So many letters of a query are shown; `--json` has what the host tells.
 const LONGEST_QUERY: usize = 120;
 
 /// A line for each replica, then what holds some of them up. `branch` says what its branch is called here.
-pub fn table(all: &[Replica], branch: impl Fn(&Replica) -> String) -> String {
+pub fn table(all: &[Received<Replica>], branch: impl Fn(&Replica) -> String) -> String {
     let rows = all.iter().map(|one| {
         let state = match (one.trouble.is_some(), one.is_awake) {
             (true, _) => "failed",
@@ -18,7 +21,7 @@ pub fn table(all: &[Replica], branch: impl Fn(&Replica) -> String) -> String {
         [one.id.clone(), branch(one), one.kind.to_string(), state.into(), one.lag.as_ref().map_or("-".into(), lag)]
     });
     let table = columns(["replica", "branch", "kind", "compute", "lag"], rows);
-    [table].into_iter().chain(all.iter().filter_map(hindrance)).collect::<Vec<_>>().join("\n")
+    [table].into_iter().chain(all.iter().filter_map(|one| hindrance(one))).collect::<Vec<_>>().join("\n")
 }
 
 fn lag(Lag { bytes, seconds, .. }: &Lag) -> String {

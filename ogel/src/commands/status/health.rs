@@ -12,7 +12,10 @@ use ogel_diagnostics::{
 use reqwest::StatusCode;
 
 use super::projects::ask;
-use crate::platform::{Api, Refused};
+use crate::{
+    platform::{Api, Refused},
+    received::Received,
+};
 
 /// Returns `None` if the control plane is of a release that lacks the route.
 pub async fn read(api: &Api) -> anyhow::Result<Option<ClusterHealth>> {
@@ -25,8 +28,8 @@ pub async fn read(api: &Api) -> anyhow::Result<Option<ClusterHealth>> {
 /// What an earlier control plane can report, with a warning that names the rest.
 pub async fn of_earlier_release(
     api: &Api,
-    hosts: &[KnownHost],
-    pageservers: &[Pageserver],
+    hosts: &[Received<KnownHost>],
+    pageservers: &[Received<Pageserver>],
     has_no_sizes: bool,
 ) -> anyhow::Result<ClusterHealth> {
     let Troubles { troubles, slots, upgrades, settings, .. } = ask(api, "troubles").await?;

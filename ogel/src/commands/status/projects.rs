@@ -2,12 +2,10 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use anyhow::Context;
 use ogel_api::{
-    host::KnownHosts,
-    overview::{Overview, ProjectCard, ProjectState},
-    pageservers::{Pageserver, Pageservers},
-    replicas::{Replica, Replicas},
+    overview::{ProjectCard, ProjectState},
+    pageservers::Pageserver,
+    replicas::Replica,
 };
 use ogel_diagnostics::cluster::DiagnosticStatus;
 use reqwest::StatusCode;
@@ -18,21 +16,24 @@ use super::{health, print, shortened, versions::Versions};
 use crate::{
     commands::{encryption, pageserver, replica},
     daemon::health::Health,
-    platform::{Api, Refused},
+    platform::{
+        Api, Refused,
+        responses::{HostList, OverviewPage, PageserverList, ReplicaList},
+    },
+    received::{Received, parse},
 };
 
 /// The state of a local cluster is told without its projects when the control plane takes longer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 pub async fn ask<T: DeserializeOwned>(api: &Api, path: &str) -> anyhow::Result<T> {
-    serde_json::from_value(api.get(&format!("/ogel/v1/{path}")).await?)
-        .context("could not parse the response of the control plane")
+    parse(api.get(&format!("/ogel/v1/{path}")).await?)
 }
 
-async fn list(api: &Api, only_awake: bool) -> anyhow::Result<Vec<ProjectCard>> {
+async fn list(api: &Api, only_awake: bool) -> anyhow::Result<Vec<Received<ProjectCard>>> {
     let (mut projects, mut after) = (Vec::new(), String::new());
     loop {
-        let page: Overview = ask(api, &format!("overview?limit=400&awake={only_awake}{after}")).await?;
+        let page: OverviewPage = ask(api, &format!("overview?limit=400&awake={only_awake}{after}")).await?;
         projects.extend(page.projects);
         let Some(next) = page.next else { return Ok(projects) };
         after = format!("&after={next}");
@@ -40,26 +41,26 @@ async fn list(api: &Api, only_awake: bool) -> anyhow::Result<Vec<ProjectCard>> {
 }
 
 /// Those that are awake. An older control plane tells of none.
-async fn replicas(api: &Api) -> Vec<Replica> {
-    let asked = tokio::time::timeout(PATIENCE, ask::<Replicas>(api, "replicas")).await;
+async fn replicas(api: &Api) -> Vec<Received<Replica>> {
+    let asked = tokio::time::timeout(PATIENCE, ask::<ReplicaList>(api, "replicas")).await;
     asked.ok().and_then(Result::ok).map_or_else(Vec::new, |all| all.replicas)
 }
 
 /// Those of a cluster that has several. An older control plane tells of none, nor does any to a key with limits.
-async fn pageservers(api: &Api) -> Vec<Pageserver> {
-    let asked = tokio::time::timeout(PATIENCE, ask::<Pageservers>(api, "pageservers")).await;
+async fn pageservers(api: &Api) -> Vec<Received<Pageserver>> {
+    let asked = tokio::time::timeout(PATIENCE, ask::<PageserverList>(api, "pageservers")).await;
     let all = asked.ok().and_then(Result::ok).map(|all| all.pageservers);
     all.filter(|all| all.len() > 1).unwrap_or_default()
 }
 
 /// What follows the other tables; nothing where no replica is awake.
-pub fn replica_table(all: &[Replica]) -> String {
+pub fn replica_table(all: &[Received<Replica>]) -> String {
     let name = |one: &Replica| format!("{}/{}", shortened(one.project.clone()), shortened(one.branch.clone()));
     if all.is_empty() { String::new() } else { format!("\n\n{}", replica::table(all, name)) }
 }
 
 /// What is awake in a local cluster: a table of the projects, if that is wanted and `main` is not the only one, and the replicas.
-pub async fn awake(api: Option<&Api>, with_table: bool) -> (Option<String>, Vec<Replica>) {
+pub async fn awake(api: Option<&Api>, with_table: bool) -> (Option<String>, Vec<Received<Replica>>) {
     let Some(api) = api else { return (None, Vec::new()) };
     let projects = async {
         let projects = tokio::time::timeout(PATIENCE, with_table.then(|| list(api, true))?).await.ok()?.ok()?;
@@ -71,7 +72,7 @@ pub async fn awake(api: Option<&Api>, with_table: bool) -> (Option<String>, Vec<
 /// Shows the projects of a cluster elsewhere, and says whether all is well: else it ends with 3.
 pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     let (projects, model) = tokio::try_join!(list(api, false), health::read(api))?;
-    let hosts = match ask::<KnownHosts>(api, "hosts").await {
+    let hosts = match ask::<HostList>(api, "hosts").await {
         // A key with limits sees its projects only.
         Err(error) if Refused::is(&error, StatusCode::FORBIDDEN) => Vec::new(),
         known => known?.hosts,
@@ -95,16 +96,16 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     let mut tables = table(&projects) + &replica_table(&replicas);
     if !pageservers.is_empty() {
         value["pageservers"] = json!(pageservers);
-        tables = format!("{tables}\n\n{}", pageserver::report::table(&pageservers));
+        tables = format!("{tables}\n\n{}", pageserver::report::table(pageservers.iter().map(|one| &one.typed)));
     }
     print(json, &value, |_| format!("{tables}\n\n{}{encryption_lines}{health}", versions.line()));
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
-fn table(projects: &[ProjectCard]) -> String {
+fn table(projects: &[Received<ProjectCard>]) -> String {
     let name = |project: &ProjectCard| shortened(project.name.clone());
     let width = projects.iter().map(|project| name(project).chars().count()).max().unwrap_or_default().max(16);
-    let row = |project: &ProjectCard| {
+    let row = |project: &Received<ProjectCard>| {
         let state = match (project.trouble.is_some(), project.state) {
             (true, _) => "failed",
             (false, ProjectState::Awake) => "running",
