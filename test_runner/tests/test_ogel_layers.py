@@ -55,3 +55,4 @@ def test_the_client_and_the_daemon_are_separate() -> None:
     found = imports()
     assert {("commands", "client"), ("client", "protocol"), ("daemon", "protocol")} <= found
     assert {used for user, used in found if user == "daemon"} & {"client", "platform", "target"} == set()
+    assert {user for user, used in found if used == "daemon"} == set()

@@ -1,5 +1,6 @@
 """`ogel status` says whether all is well, and what to do; `ogel psql` finds its own cluster or none."""
 
+import json
 import socket
 import subprocess
 
@@ -59,6 +60,23 @@ def test_status_tells_what_is_wrong(cluster: Cluster):
     cluster.ogel("safekeeper", "replace", "2")
     wait_until(lambda: says("is healthy"), "it is well again")
     cluster.ogel("chaos", "wipe", "safekeeper-1")
+
+
+def test_the_shared_rules_apply_while_the_control_plane_is_down(cluster: Cluster) -> None:
+    def failed_checks() -> list[tuple[str, str]]:
+        done = cluster.run("--json", "status")
+        status = json.loads(done.stdout)
+        failed = [(one["check"], one["subject"].split()[0]) for one in status["findings"] if one["status"] == "failed"]
+        assert (done.returncode, len(status["problems"])) == (3, len(failed))
+        assert {"daemon", "pageserver", "safekeeper"} <= {one["service"].split()[0] for one in status["jobs"]}
+        return sorted(one for one in failed if one[0] in ("service", "quorum", "health"))
+
+    cluster.chaos("kill", "safekeeper-1")
+    cluster.chaos("kill", "safekeeper-2")
+    storage = [("quorum", "cluster"), ("service", "safekeeper"), ("service", "safekeeper")]
+    assert failed_checks() == storage
+    cluster.chaos("kill", "control-plane")
+    assert failed_checks() == sorted([*storage, ("health", "control-plane"), ("service", "control-plane")])
 
 
 def test_a_reader_that_goes_away_is_no_error(cluster: Cluster):

@@ -117,7 +117,7 @@ async fn examine(service: &Service) -> Vec<DiagnosticCheck> {
         }
         Ok::<_, ApiError>(found)
     };
-    examined.await.unwrap_or_else(|error| vec![health::findings::unresponsive(name, &error.error)])
+    examined.await.unwrap_or_else(|error| vec![ogel_health::findings::unresponsive(name, &error.error)])
 }
 
 /// Opens the store again, because an open store tests conditional writes only once.

@@ -12,13 +12,11 @@ use ogel_api::{
     storage::{restore::Writes, safekeeper::Status},
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
+use ogel_health::findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts};
 use ogel_ids::TimelineId;
 use serde::de::DeserializeOwned;
 
-use super::{
-    findings::{BackupFacts, ClusterFacts, ProjectFacts, SafekeeperFacts, ServiceFacts},
-    services::{self, Kind, OWN_NAME, Service},
-};
+use super::services::{self, OWN_NAME, Service};
 
 /// Long enough for a machine under load, and shorter than the timeouts of `ogel status` and Prometheus.
 const TIMEOUT: Duration = Duration::from_secs(4);

@@ -5,19 +5,10 @@ use std::time::Duration;
 use control_plane_catalog::problem::Problem;
 use control_plane_operations::Parts;
 use ogel_api::client::http::Http;
+use ogel_health::findings::Kind;
 use ogel_service::auth::TokenSource;
 
 pub const OWN_NAME: &str = "control-plane";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Safekeeper,
-    Pageserver,
-    Host,
-    ControlPlane,
-    Proxy,
-    Backup,
-}
 
 /// A service other than this control plane.
 pub struct Service {
@@ -40,17 +31,17 @@ pub fn list(parts: &Parts, timeout: Duration) -> Result<Vec<Service>, Problem> {
     let (config, anonymous) = (&parts.config, &Http::new(&TokenSource::None).map_err(Problem::internal)?);
     let hosts = parts.hosts.known().into_iter().map(|host| host.address).collect();
     let kinds = [
-        (Kind::Safekeeper, "safekeeper", config.safekeepers.clone(), &parts.storage.http),
-        (Kind::Pageserver, "pageserver", parts.pageservers.addresses(), &parts.storage.http),
-        (Kind::Host, "host", hosts, parts.hosts.http()),
-        (Kind::ControlPlane, OWN_NAME, Vec::from_iter(config.standby.clone()), anonymous),
-        (Kind::Proxy, "proxy", config.proxy_http.clone(), anonymous),
-        (Kind::Backup, "copier", Vec::from_iter(config.backup_http.clone()), anonymous),
+        (Kind::Safekeeper, config.safekeepers.clone(), &parts.storage.http),
+        (Kind::Pageserver, parts.pageservers.addresses(), &parts.storage.http),
+        (Kind::Host, hosts, parts.hosts.http()),
+        (Kind::ControlPlane, Vec::from_iter(config.standby.clone()), anonymous),
+        (Kind::Proxy, config.proxy_http.clone(), anonymous),
+        (Kind::Backup, Vec::from_iter(config.backup_http.clone()), anonymous),
     ];
-    let all = kinds.into_iter().flat_map(|(kind, name, addresses, http)| {
+    let all = kinds.into_iter().flat_map(|(kind, addresses, http)| {
         addresses.into_iter().map(move |address| Service {
             kind,
-            name: format!("{name} {address}"),
+            name: kind.at(&address),
             address,
             http: http.within(timeout),
         })

@@ -75,7 +75,7 @@ pub async fn chaos(layout: &Layout, args: &ChaosArgs, json: bool) -> anyhow::Res
 /// trust alone.
 async fn refuse_second_loss(layout: &Layout, node: &str) -> anyhow::Result<()> {
     let status: Status = Client::connect_running(layout).await?.ask(&Request::Status, say).await?;
-    if let Some(lost) = status.nodes.iter().find(|other| other.name != node && other.has_lost_its_data()) {
+    if let Some(lost) = status.nodes.iter().find(|other| other.name != node && other.report().lost) {
         let lost = &lost.name;
         bail!(
             "cannot wipe {node}: {lost} has lost its data and was not replaced yet, so commits would become \

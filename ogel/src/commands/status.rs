@@ -117,7 +117,9 @@ fn source_lines(status: &Status) -> String {
 fn overview(status: &Status) -> String {
     let of_branch = |branch: &BranchStatus| {
         let node = status.nodes.iter().find(|node| node.branch.as_ref() == Some(&branch.name));
-        let state = node.map_or("-".into(), |node| node.says("state").map_or_else(|| phase(node), str::to_owned));
+        let state = node.map_or("-".into(), |node| {
+            Some(node.report().state).filter(|state| !state.is_empty()).unwrap_or_else(|| phase(node))
+        });
         let state = if state == "stopped" && branch.is_off == Some(false) { "suspended".into() } else { state };
         let size = branch.logical_size_bytes.map_or("-".into(), |size| format!("{} MiB", size >> 20));
         [shortened(branch.name.clone()), state, size, branch.pg_version.to_string(), branch.connection_string.clone()]

@@ -25,7 +25,7 @@ use crate::{
     restore,
 };
 
-use super::{Daemon, health::Health, platform::Needs};
+use super::{Daemon, platform::Needs};
 
 /// For a pageserver that has to ask its store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -108,9 +108,8 @@ impl Daemon {
         {
             has_run = false;
             say("starting the compute");
-            let health = Health::of(&self.status().await?);
-            if health.is_lost {
-                bail!("could not start main. {}", health.text());
+            if let Some(loss) = self.lost_majority().await? {
+                bail!("could not start main. {loss}");
             }
         }
         // Its ports stay closed: whoever connects would wake a branch that has still to be made.

@@ -13,6 +13,7 @@ use ogel_api::{
     platform::Why,
     reasons::ComputeReason,
 };
+use ogel_health::process::ProcessReport;
 use ogel_process::{node::Phase, tree};
 use ogel_service::shared_memory;
 use parking_lot::Mutex;
@@ -111,7 +112,7 @@ impl Daemon {
         // looking.
         let status: Value =
             self.http.within(ANSWER_TIMEOUT).get(&local(http_port), "/v1/status").await.unwrap_or_default();
-        if status["state"] != "running" {
+        if ProcessReport::of(&status).state != "running" {
             if !start {
                 bail!("the compute of {} is not ready yet", branch.name);
             }

@@ -3,8 +3,8 @@
 mod bring_up;
 mod console_door;
 mod copies;
+mod facts;
 mod follow;
-pub mod health;
 mod host;
 mod jobs;
 mod keys;

@@ -11,7 +11,7 @@ use ogel_process::node::Phase;
 use ogel_util::size;
 use tokio::{sync::mpsc::UnboundedSender, time::sleep};
 
-use super::{Daemon, bring_up::local, health::Health};
+use super::{Daemon, bring_up::local};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -29,9 +29,8 @@ impl Daemon {
             node.start().await?;
         }
         self.wait_until_ready(&name).await?;
-        let health = Health::of(&self.status().await?);
-        if health.is_lost {
-            bail!("cannot replace {name}: there is no majority of safekeepers to copy from. {}", health.text());
+        if let Some(loss) = self.lost_majority().await? {
+            bail!("cannot replace {name}: there is no majority of safekeepers to copy from. {loss}");
         }
         let address = local(node.spec.http_port);
         self.http.within(WRITE_TIMEOUT).post::<Rejoining>(&address, "/v1/rejoin", &()).await?;

@@ -18,6 +18,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Least time between two tests, in case a result cannot be recorded.
 const RETRY_PAUSE: Duration = Duration::from_secs(3_600);
 
+/// Describes a restore test that has failed.
+pub fn failure(test: &LastDrill) -> Option<String> {
+    let (at, problem) = (test.ended_at, test.problem.as_ref()?);
+    Some(format!("the restore test of {at:.0} failed: {problem}; `ogel backup test` repeats it"))
+}
+
 impl Daemon {
     pub(super) async fn run_restore_tests(self: Arc<Self>) {
         let environment = self.cluster.lock().await.environment();
@@ -76,9 +82,8 @@ impl Daemon {
     pub(super) fn with_restore_test(&self, mut copier: Value) -> Value {
         let BackupStatus { store, mut troubles, .. } = BackupStatus::of(&copier);
         let Some(last) = LastDrill::load(&self.layout, &store) else { return copier };
-        if let Some(problem) = &last.problem {
-            let at = last.ended_at;
-            troubles.push(format!("the restore test of {at:.0} failed: {problem}; `ogel backup test` repeats it"));
+        if let Some(failure) = failure(&last) {
+            troubles.push(failure);
             copier["troubles"] = troubles.into();
         }
         copier["last_drill"] = json!(last);

@@ -13,10 +13,7 @@ use ogel_api::{
         restore::{Writes, stop_of},
     },
 };
-use ogel_diagnostics::{
-    cluster::{DiagnosticCheck, DiagnosticStatus},
-    health::ClusterHealth,
-};
+use ogel_health::local::{Assessment, assess};
 use ogel_ids::TimelineId;
 use ogel_process::node::{Phase, State};
 use ogel_service::{auth::TokenSource, disk_space, http::ErrorCode};
@@ -29,7 +26,7 @@ use crate::{
     protocol::answers::{BranchStatus, ListedBranch, NodeStatus, Status},
 };
 
-use super::{Daemon, bring_up::local, health::Health, specs, takeover};
+use super::{Daemon, bring_up::local, facts, specs, takeover};
 
 /// A node that does not answer within this time has trouble; long enough for a machine under load.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,11 +36,23 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const TIME_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Daemon {
-    /// Every node's process, and what it says of the timeline of `main`.
     pub async fn status(&self) -> anyhow::Result<Status> {
+        let (status, Assessment { summary, findings, jobs, .. }) = self.observe().await?;
+        let (healthy, health) = (summary.is_healthy(), summary.text());
+        Ok(Status { healthy, health, problems: summary.problems, warnings: summary.warnings, findings, jobs, ..status })
+    }
+
+    /// Describes the loss, if a majority of the safekeepers has lost the WAL of `main`.
+    pub(super) async fn lost_majority(&self) -> anyhow::Result<Option<String>> {
+        let (_, assessment) = self.observe().await?;
+        Ok(assessment.is_majority_lost.then(|| assessment.summary.text()))
+    }
+
+    /// Every node's process, what it reports of the timeline of `main`, and the result of the health rules.
+    async fn observe(&self) -> anyhow::Result<(Status, Assessment)> {
         let cluster = self.current().await;
-        let main = cluster.branch("main")?;
-        let timeline = format!("/v1/tenant/{}/timeline/{}", cluster.tenant, main.timeline);
+        let main = cluster.branch("main")?.timeline;
+        let timeline = format!("/v1/tenant/{}/timeline/{main}", cluster.tenant);
         let mut asks: Vec<(String, u16, String)> = cluster
             .safekeepers
             .iter()
@@ -84,9 +93,12 @@ impl Daemon {
             };
             anyhow::Ok(NodeStatus { name: name.clone(), branch: branch.cloned(), process, http_port: *port, detail })
         }));
-        let (answers, writes, model) = tokio::join!(answers, self.writes(cluster), self.model(&cluster.platform));
+        let (answers, writes, services, reported) =
+            tokio::join!(answers, self.writes(cluster), self.services(), self.reported_health(&cluster.platform));
         let nodes = answers.into_iter().collect::<anyhow::Result<_>>()?;
-        Ok(self.judge(cluster, (nodes, &writes, model), self.branch_list(cluster, doors).await).await)
+        let status = self.describe(cluster, nodes, &writes, self.branch_list(cluster, doors).await).await;
+        let assessment = assess(&facts::collect(&status, main, &services, writes), reported);
+        Ok((status, assessment))
     }
 
     async fn timeline_state(&self, cluster: &Cluster, id: TimelineId) -> anyhow::Result<Timeline> {
@@ -145,11 +157,12 @@ impl Daemon {
         .await
     }
 
-    /// Adds what is known of the cluster as a whole, and whether all is well.
-    async fn judge(
+    /// Adds what is known of the cluster as a whole.
+    async fn describe(
         &self,
         cluster: &Cluster,
-        (nodes, writes, model): (Vec<NodeStatus>, &[Option<Writes>], ClusterHealth),
+        nodes: Vec<NodeStatus>,
+        writes: &[Option<Writes>],
         branches: Vec<BranchStatus>,
     ) -> Status {
         let mut told = self.troubles(&cluster.platform).await;
@@ -163,7 +176,7 @@ impl Daemon {
         let postgres = Newer::most_urgent(used.map(|(_, release)| release.as_str()));
         // The control plane knows the versions of projects, too.
         let postgres = serde_json::from_value(take("postgres")).ok().or(postgres);
-        let status = Status {
+        Status {
             follows: self.following(cluster.follows.as_ref()),
             bringing_over: self.still_bringing_over(),
             writes_stopped: stop_of(writes),
@@ -181,38 +194,8 @@ impl Daemon {
             slot_troubles,
             upgrade_troubles,
             setting_problems: take("settings"),
-            findings: model.findings,
-            jobs: model.jobs,
             ..Status::default()
-        };
-        let health = Health::of(&status);
-        Status {
-            healthy: health.is_good(),
-            health: health.text(),
-            problems: health.problems,
-            warnings: health.warnings,
-            ..status
         }
-    }
-
-    /// The control plane's assessment of the cluster, or a failure if there is none.
-    async fn model(&self, platform: &Platform) -> ClusterHealth {
-        let read = async {
-            let http = Http::new(&TokenSource::File(self.layout.data(CONTROL_PLANE).join("api.key")))?;
-            // The control plane itself waits for services that do not respond.
-            let http = http.within(3 * ANSWER_TIMEOUT);
-            anyhow::Ok(http.get(&local(platform.control_plane_port), "/ogel/v1/health").await?)
-        };
-        read.await.unwrap_or_else(|error| {
-            let findings = vec![DiagnosticCheck {
-                check: "health".into(),
-                subject: CONTROL_PLANE.into(),
-                status: DiagnosticStatus::Failed,
-                detail: format!("the projects and background jobs were not checked: {error:#}"),
-                hint: Some("see `ogel logs control-plane`".into()),
-            }];
-            ClusterHealth { findings, ..ClusterHealth::default() }
-        })
     }
 
     /// The release of each installed PostgreSQL, such as `18.6`.

@@ -12,6 +12,7 @@ use ogel_api::{
     storage::{restore::TakenOver, safekeeper::Rejoining},
 };
 use ogel_diagnostics::{cluster::DiagnosticCheck, health::ServiceJobs};
+use ogel_health::process::ProcessReport;
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -124,7 +125,7 @@ pub struct Status {
     /// What puts durability or availability at risk.
     pub problems: Vec<String>,
     pub warnings: Vec<String>,
-    /// The findings of the control plane's health model.
+    /// The findings of the health rules, from the facts of the daemon and of the control plane.
     pub findings: Vec<DiagnosticCheck>,
     pub jobs: Vec<ServiceJobs>,
 }
@@ -176,13 +177,8 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// A text of `detail`, unless it is empty.
-    pub fn says(&self, field: &str) -> Option<&str> {
-        self.detail[field].as_str().filter(|text| !text.is_empty())
-    }
-
-    pub fn has_lost_its_data(&self) -> bool {
-        self.detail["lost"] == true
+    pub fn report(&self) -> ProcessReport {
+        ProcessReport::of(&self.detail)
     }
 }
 

@@ -11,10 +11,9 @@ use ogel_diagnostics::{
     },
     measure::{Latency, Measurements},
 };
+use ogel_health::findings::unresponsive;
 use ogel_object_store::StoreError;
 use serde::Deserialize;
-
-use crate::health::findings::unresponsive;
 
 /// Recovery targets are given in seconds, so a larger offset can select the wrong commits.
 const MAX_CLOCK_OFFSET_US: i64 = 1_000_000;

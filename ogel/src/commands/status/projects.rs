@@ -8,6 +8,7 @@ use ogel_api::{
     replicas::Replica,
 };
 use ogel_diagnostics::cluster::DiagnosticStatus;
+use ogel_health::summary::Summary;
 use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -15,7 +16,6 @@ use serde_json::json;
 use super::{health, print, shortened, versions::Versions};
 use crate::{
     commands::{encryption, pageserver, replica},
-    daemon::health::Health,
     platform::{
         Api, Refused,
         responses::{HostList, OverviewPage, PageserverList, ReplicaList},
@@ -85,7 +85,7 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
         None => health::of_earlier_release(api, &hosts, &pageservers, has_no_sizes).await?,
     };
     let (problems, warnings) = (model.lines(DiagnosticStatus::Failed), model.lines(DiagnosticStatus::Warning));
-    let summary = Health { problems, warnings, ..Health::default() };
+    let summary = Summary { consequence: None, problems, warnings };
     let (is_healthy, health) = (model.healthy, summary.text());
     let mut value = json!({
         "address": api.root(), "running": true, "healthy": is_healthy, "health": health, "projects": projects, "hosts": hosts,

@@ -15,7 +15,7 @@ use ogel_diagnostics::{
         DiagnosticCheck,
         DiagnosticStatus::{self, Failed, Warning},
     },
-    health::{LOW_DISK_BYTES, ServiceHealth},
+    health::{LOW_DISK_BYTES, ServiceHealth, ServiceJobs},
 };
 use ogel_ids::TimelineId;
 use ogel_service::health::{
@@ -24,13 +24,36 @@ use ogel_service::health::{
 };
 use serde::Deserialize;
 
-use super::services::Kind;
-
 /// Five times the default age at which autovacuum freezes a table.
 const WRAPAROUND_WARNING: u64 = 1_000_000_000;
 /// PostgreSQL refuses new transaction IDs at about 2.14 billion.
 const WRAPAROUND_FAILURE: u64 = 1_800_000_000;
 const DAY_S: i64 = 24 * 3600;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Safekeeper,
+    Pageserver,
+    Host,
+    ControlPlane,
+    Proxy,
+    Backup,
+}
+
+impl Kind {
+    /// The name of the service at this HTTP address, which is the subject of its findings.
+    pub fn at(self, address: &str) -> String {
+        let kind = match self {
+            Self::Safekeeper => "safekeeper",
+            Self::Pageserver => "pageserver",
+            Self::Host => "host",
+            Self::ControlPlane => "control-plane",
+            Self::Proxy => "proxy",
+            Self::Backup => "copier",
+        };
+        format!("{kind} {address}")
+    }
+}
 
 #[derive(Default)]
 pub struct ClusterFacts {
@@ -53,6 +76,17 @@ pub struct ClusterFacts {
     pub failed_restore_test: Option<(String, String)>,
 }
 
+impl ClusterFacts {
+    /// The background jobs of the services that responded.
+    pub fn jobs(&self) -> Vec<ServiceJobs> {
+        let jobs = |one: &ServiceFacts| {
+            Some(ServiceJobs { jobs: one.health.as_ref().ok()?.jobs.clone(), service: one.name.clone() })
+        };
+        self.services.iter().filter_map(jobs).collect()
+    }
+}
+
+#[derive(Clone)]
 pub struct ServiceFacts {
     /// `None` for this control plane and for the daemon of a local cluster.
     pub kind: Option<Kind>,
@@ -69,10 +103,10 @@ pub struct SafekeeperFacts {
 }
 
 /// Part of the backup service's `/v1/status`.
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 pub struct BackupFacts {
-    store: String,
-    troubles: Vec<String>,
+    pub store: String,
+    pub troubles: Vec<String>,
 }
 
 #[derive(Default)]
@@ -151,7 +185,7 @@ fn missing_votes<'a>(facts: &'a ClusterFacts, held: &'a HashMap<TimelineId, Stri
     facts.branches.keys().filter_map(|timeline| Some((*timeline, reason(timeline)?))).collect()
 }
 
-fn of_quorum(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
+pub(crate) fn of_quorum(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     if facts.is_follower {
         return Vec::new();
     }
