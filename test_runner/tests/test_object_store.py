@@ -66,6 +66,7 @@ def requests_to_come_back(project: Project, aid: int) -> float:
     project.cluster.chaos("wipe", "pageserver")
     assert project.sql(f"SELECT count(*) FROM pgbench_accounts WHERE aid = {aid}") == [(1,)]
     counted = metrics.read(project.cluster.http("pageserver", "/metrics").decode())
+    print({k: v for n in ("pageserver_object_store_requests_total", "pageserver_cache_hits_total") for k, v in counted[n].values.items() if v})
     return sum(counted["pageserver_object_store_requests_total"].values.values())
 
 

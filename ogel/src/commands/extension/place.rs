@@ -1,7 +1,7 @@
 //! The cluster whose extensions a command changes.
 
 use crate::{
-    client::Client,
+    client::Ended,
     cluster::Cluster,
     layout::Layout,
     platform::{self, Api},
@@ -23,9 +23,9 @@ impl<'a> Place<'a> {
             return Ok(Self { layout, local: None, api: Some(Api::open(layout).await?) });
         }
         let local = Some(Cluster::load_existing(layout)?);
-        let api = match Client::connect(layout).await? {
-            Some(_) => Some(Api::of_folder(layout, &Request::ControlPlane).await?),
-            None => None,
+        let api = match Api::of_folder(layout, &Request::ControlPlane).await {
+            Err(error) if matches!(error.downcast_ref(), Some(Ended::Before(_))) => None,
+            api => Some(api?),
         };
         Ok(Self { layout, local, api })
     }
