@@ -91,9 +91,12 @@ impl Restore<'_> {
 
     /// A masked project inherits the extensions that an operator has enabled in its source.
     fn create_enabled_extension(&mut self, statement: &Statement) -> anyhow::Result<bool> {
+        // This comes first, because `value` copies its token, which in another statement can have a gigabyte.
+        if !statement.starts_with("CREATE EXTENSION IF NOT EXISTS") {
+            return Ok(false);
+        }
         let (name, schema) = (statement.value(5), statement.value(8));
-        let is_enabled = self.target.job.order.masking.iter().any(|order| order.privileged_extensions.contains(&name));
-        if !is_enabled || !statement.starts_with("CREATE EXTENSION IF NOT EXISTS") {
+        if !self.target.job.order.masking.iter().any(|order| order.privileged_extensions.contains(&name)) {
             return Ok(false);
         }
         let mut supervisor = self.target.supervisor_in(&self.database)?;
