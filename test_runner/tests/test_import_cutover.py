@@ -291,13 +291,13 @@ def test_a_second_import_does_not_copy_the_fence(move: Move) -> None:
 @slow
 def test_the_check_names_objects_that_need_a_missing_extension(move: Move) -> None:
     move.sql(
-        """CREATE EXTENSION file_fdw; CREATE SERVER files FOREIGN DATA WRAPPER file_fdw; CREATE EXTENSION moddatetime;
-           CREATE SCHEMA "Own"; CREATE TABLE "Own".t (at timestamptz);
-           CREATE TRIGGER stamp_row BEFORE UPDATE ON "Own".t FOR EACH ROW EXECUTE FUNCTION moddatetime(at)"""
+        """CREATE EXTENSION file_fdw; CREATE SERVER files FOREIGN DATA WRAPPER file_fdw; CREATE EXTENSION refint;
+           CREATE SCHEMA "Own"; CREATE TABLE "Own".t (id int);
+           CREATE TRIGGER check_row AFTER UPDATE ON "Own".t FOR EACH ROW EXECUTE FUNCTION check_primary_key(id, t, id)"""
     )
     check = [move.source.url(move.name), "-p", move.name, "--check"]
     status, result = run_import(move.ogel, *check)
-    assert (status, "stamp_row" in result["progress"]["error"]) == (1, True), result
+    assert (status, "check_row" in result["progress"]["error"]) == (1, True), result
     assert run_import(move.ogel, *check, "--exclude-schema", "Own")[0] == 3
 
 
