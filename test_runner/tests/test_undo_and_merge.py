@@ -498,9 +498,9 @@ def test_an_undo_follows_each_migration_by_itself(shop: Project, db: psycopg.Con
 
 @pytest.mark.slow
 def test_an_open_insert_does_not_block_an_undo(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE visits (id serial PRIMARY KEY); INSERT INTO visits DEFAULT VALUES")
-    xid = commit(db, "DELETE FROM visits")
+    db.execute("CREATE TABLE arrivals (id serial PRIMARY KEY); INSERT INTO arrivals DEFAULT VALUES")
+    xid = commit(db, "DELETE FROM arrivals")
     with db.transaction():
-        db.execute("INSERT INTO visits DEFAULT VALUES")
+        db.execute("INSERT INTO arrivals DEFAULT VALUES")
         shop.undo(xid)
-    assert rows(db, "visits") == [(1,), (2,)]
+    assert rows(db, "arrivals") == [(1,), (2,)]
