@@ -1,9 +1,9 @@
-// `node test/database-import.mjs TABLES_URL TABLES_URL DIRECTORY SOURCE`: imports dumps into one project of a real
+// `node test/database-import.mjs TABLES_URL TABLES_URL DIRECTORY SOURCE KEY`: imports dumps into one project of a real
 // cluster, and a running server into another. test_runner/tests/test_import.py starts it, and checks the rows.
 import assert from "node:assert/strict";
 import { faults, launch } from "../browser.mjs";
 
-const [forFiles, forServer, directory, source] = process.argv.slice(2);
+const [forFiles, forServer, directory, source, key] = process.argv.slice(2);
 const browser = await launch();
 const page = await browser.newPage({ viewport: { width: 1366, height: 768 }, reducedMotion: "reduce" });
 page.setDefaultTimeout(90_000);
@@ -22,6 +22,11 @@ async function importFile(name) {
 }
 
 try {
+  await page.goto(forFiles);
+  await page.getByLabel("API key").fill(key);
+  await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "Import", exact: true }).waitFor();
+
   await importFile("truncated.sql");
   await dialog.getByText("Nothing was imported").waitFor();
   await dialog.getByText(/dump is truncated/).waitFor();

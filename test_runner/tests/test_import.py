@@ -413,7 +413,7 @@ def test_the_console_imports_a_dump_and_a_server(
     written(tmp_path / "truncated.sql", cut_plain(source))
     console = ogel.ogel("console", "--print")["console"].rstrip("/")
     pages = [f"{console}/projects/{api.create(name)['project']['id']}/tables" for name in ("filled", "followed")]
-    command = ["node", "test/database-import.mjs", *pages, str(tmp_path), source.url(database)]
+    command = ["node", "test/database-import.mjs", *pages, str(tmp_path), source.url(database), api.key]
     done = subprocess.run(command, cwd=CONSOLE, capture_output=True, text=True, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     filled, followed = (ogel.ogel("url", "-p", name)["connection_string"] for name in ("filled", "followed"))
