@@ -34,7 +34,7 @@ try {
 
   await importFile("shop.dump");
   await dialog.getByText("1,475 rows were imported").waitFor();
-  await dialog.getByRole("region", { name: "Left out" }).getByText("CREATE EVENT TRIGGER").waitFor();
+  await dialog.getByRole("region", { name: "Left out" }).getByText("CREATE FOREIGN DATA WRAPPER").waitFor();
   if (process.env.OGEL_SCREENSHOT) await page.screenshot({ path: process.env.OGEL_SCREENSHOT });
   assert.deepEqual(await faults(page), []);
   await press("Reset main to this branch");
