@@ -448,6 +448,37 @@ impl Change<'_> {
             ))),
         }
     }
+
+    /// `source` has the pairs of the differences, and `catalog` describes its state.
+    pub(super) async fn write(
+        &self,
+        catalog: &Catalog,
+        [source, target]: [&mut Connection; 2],
+        request: &ApplyRequest,
+        is_whole: bool,
+    ) -> Result<ApplyReport, Problem> {
+        self.check_enums(&catalog.enum_labels, target).await?;
+        check_kept_columns(&request.keep_columns, target).await?;
+        let tables = &self.differences.tables;
+        for (comparison, _) in tables {
+            let pairs = comparison.pairs();
+            target.execute(&plan::create_tables(comparison)).await?;
+            source.copy_to(&format!("TABLE {pairs}"), target, &pairs).await?;
+        }
+        let named = tables.iter().map(|(comparison, _)| comparison.table.name.clone());
+        let mut writer = Writer {
+            change: self,
+            connection: target,
+            request,
+            contention: Contention::default(),
+            relations: (!is_whole).then(|| named.collect()),
+            reinserted: BTreeSet::new(),
+            current: (String::new(), false),
+            report: self.report(),
+        };
+        writer.run().await?;
+        writer.finish(request.dry_run).await
+    }
 }
 
 async fn check_kept_columns(names: &[String], target: &mut Connection) -> Result<(), Problem> {
@@ -470,33 +501,13 @@ impl Request {
         request: &ApplyRequest,
         output: &Output,
     ) -> Result<ApplyReport, Problem> {
-        let tables = &change.differences.tables;
-        if tables.is_empty() && change.schema.is_empty() && change.reversal.is_empty() {
+        if change.differences.tables.is_empty() && change.schema.is_empty() && change.reversal.is_empty() {
             return Ok(ApplyReport { outcome: ApplyOutcome::NoChanges, ..change.report() });
         }
         let step = if request.dry_run { "testing the changes on a copy of" } else { "applying the changes to" };
         output.progress(format!("{step} {}", change.target_name)).await;
         let connection = self.connect(target).await?;
-        change.check_enums(&source.catalog.enum_labels, connection).await?;
-        check_kept_columns(&request.keep_columns, connection).await?;
-        for (comparison, _) in tables {
-            let pairs = comparison.pairs();
-            connection.execute(&plan::create_tables(comparison)).await?;
-            source.session.connection.copy_to(&format!("TABLE {pairs}"), connection, &pairs).await?;
-        }
-        let named = tables.iter().map(|(comparison, _)| comparison.table.name.clone());
-        let relations = (!self.is_whole()).then(|| named.collect());
-        let mut writer = Writer {
-            change,
-            connection,
-            request,
-            contention: Contention::default(),
-            relations,
-            reinserted: BTreeSet::new(),
-            current: (String::new(), false),
-            report: change.report(),
-        };
-        writer.run().await?;
-        writer.finish(request.dry_run).await
+        let connections = [&mut source.session.connection, connection];
+        change.write(&source.catalog, connections, request, self.is_whole()).await
     }
 }

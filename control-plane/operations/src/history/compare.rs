@@ -8,7 +8,7 @@ use ogel_api::{
     storage::history::{BlockChanges, ChangesRequest, ChangesResponse},
 };
 use row_history::{
-    catalog::{DATABASE_SIZE, EnumLabel, Selection, Table, renamed_labels},
+    catalog::{Catalog, DATABASE_SIZE, EnumLabel, Selection, Table, renamed_labels},
     compare::{CLEAR_WORK_TABLES, CREATE_WORK_TABLES, Comparison, NEW, OLD, OLD_ROWS, THEIR_VERSIONS},
     output::short_name,
     pairing::{Pairing, Purpose},
@@ -60,6 +60,54 @@ async fn compare_table(
     Ok(TableChanges { table: table.table.name.clone(), ..new.json(&table.pair_rows()).await? })
 }
 
+impl Differences {
+    /// Adds what the catalogs show, and returns the tables whose rows may differ.
+    pub(super) fn pair_tables(
+        &mut self,
+        purpose: Purpose,
+        [old, new]: [&Catalog; 2],
+        changes: Option<&BlockChanges>,
+        selection: &Selection,
+        includes: &dyn Fn(&Table) -> bool,
+    ) -> Vec<Comparison> {
+        let mut pairing = Pairing::new(purpose, [old, new], changes, selection);
+        pairing.pairs.retain(|(old, new)| new.or(*old).is_some_and(includes));
+        self.considered.extend(pairing.pairs.iter().map(|(old, new)| [old.cloned(), new.cloned()]));
+        self.not_compared.extend(pairing.not_compared());
+        self.may_differ_in_schema |= new.may_differ_in_schema(old, changes);
+        self.renamed_labels.extend(renamed_labels(&new.enum_labels, &old.enum_labels, purpose != Purpose::Diff));
+        let comparisons = pairing.comparisons(self.used_numbers);
+        self.used_numbers += comparisons.len();
+        comparisons
+    }
+
+    /// Adds the tables whose rows differ.
+    pub(super) async fn compare_rows(
+        &mut self,
+        comparisons: Vec<Comparison>,
+        [old, new]: [&mut Connection; 2],
+        output: &Output,
+    ) -> Result<(), Problem> {
+        if !comparisons.is_empty() {
+            try_join!(old.execute(CREATE_WORK_TABLES), new.execute(CREATE_WORK_TABLES))?;
+        }
+        for comparison in comparisons {
+            output.progress(format!("comparing {}", short_name(&comparison.table.name))).await;
+            let counts = compare_table(old, new, &comparison).await?;
+            if counts.inserted + counts.updated + counts.deleted > 0 {
+                self.tables.push((comparison, counts));
+            }
+        }
+        Ok(())
+    }
+
+    /// The OIDs of the tables in which rows are inserted or updated.
+    pub(super) fn receiving_tables(&self) -> Vec<u32> {
+        let receiving = self.tables.iter().filter(|(_, counts)| counts.inserted + counts.updated > 0);
+        receiving.map(|(comparison, _)| comparison.table.oid).collect()
+    }
+}
+
 impl Request {
     /// Returns `None` if entire tables must be compared.
     async fn changed_blocks(&self, old: &mut State, new: &mut State) -> Result<Option<BlockChanges>, Problem> {
@@ -91,29 +139,11 @@ impl Request {
             .map_err(Problem::rule)?;
         output.progress("reading the WAL".to_owned()).await;
         let changes = self.changed_blocks(old, new).await?;
-        let (changes, [from, to]) = (changes.as_ref(), [&old.catalog, &new.catalog]);
-        let mut pairing = Pairing::new(purpose, [from, to], changes, &selection);
-        pairing.pairs.retain(|(old, new)| new.or(*old).is_some_and(includes));
-        differences.considered.extend(pairing.pairs.iter().map(|(old, new)| [old.cloned(), new.cloned()]));
-        differences.not_compared.extend(pairing.not_compared());
-        differences.may_differ_in_schema |= to.may_differ_in_schema(from, changes);
-        differences.large_objects_changed |= self.tables.is_empty() && to.differs_in_large_objects(from, changes);
-        differences.renamed_labels.extend(renamed_labels(&to.enum_labels, &from.enum_labels, purpose != Purpose::Diff));
-
-        let comparisons = pairing.comparisons(differences.used_numbers);
-        differences.used_numbers += comparisons.len();
-        let (old, new) = (&mut old.session.connection, &mut new.session.connection);
-        if !comparisons.is_empty() {
-            try_join!(old.execute(CREATE_WORK_TABLES), new.execute(CREATE_WORK_TABLES))?;
-        }
-        for comparison in comparisons {
-            output.progress(format!("comparing {}", short_name(&comparison.table.name))).await;
-            let counts = compare_table(old, new, &comparison).await?;
-            if counts.inserted + counts.updated + counts.deleted > 0 {
-                differences.tables.push((comparison, counts));
-            }
-        }
-        Ok(())
+        let (changes, catalogs) = (changes.as_ref(), [&old.catalog, &new.catalog]);
+        differences.large_objects_changed |=
+            self.tables.is_empty() && new.catalog.differs_in_large_objects(&old.catalog, changes);
+        let comparisons = differences.pair_tables(purpose, catalogs, changes, &selection, includes);
+        differences.compare_rows(comparisons, [&mut old.session.connection, &mut new.session.connection], output).await
     }
 
     /// Dumps both schemas with the same `pg_dump` (R8). With `others`, each is divided by the entries of the other.

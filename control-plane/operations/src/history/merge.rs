@@ -41,7 +41,7 @@ pub(super) struct Merge {
 }
 
 /// A merge matches names. Only at the fork are the OIDs and column numbers of both branches known to agree.
-fn check_names(differences: &Differences, parent: &Catalog, parent_name: &str) -> Result<(), Problem> {
+pub(super) fn check_names(differences: &Differences, parent: &Catalog, parent_name: &str) -> Result<(), Problem> {
     for pair in &differences.considered {
         if let [Some(fork), Some(tip)] = pair
             && differences.tables.iter().any(|(comparison, _)| comparison.table.oid == tip.oid)

@@ -150,10 +150,8 @@ impl Request {
             return Err(already_undone(xid, entry));
         }
         let later_values = self.values_of_later_columns(&differences, &present, lsn).await?;
-        let receiving = differences.tables.iter().filter(|(_, counts)| counts.inserted + counts.updated > 0);
-        let receiving: Vec<u32> = receiving.map(|(comparison, _)| comparison.table.oid).collect();
-        let sequences =
-            before.session.connection.json(&sequences::linked(&receiving, &schema.restored_relations())).await?;
+        let linked = sequences::linked(&differences.receiving_tables(), &schema.restored_relations());
+        let sequences = before.session.connection.json(&linked).await?;
         let (source_name, target_name) = ("the undo", self.branch.name.as_str());
         let change = Change {
             operation,
