@@ -11,7 +11,7 @@ from operator import itemgetter
 import psycopg
 import pytest
 
-from harness.cluster import PG_MAJOR, Cluster, pg_bin, row, wait_until
+from harness.cluster import Cluster, pg_bin, row, wait_until
 from harness.peak_memory import growth, largest_backend_mb
 from harness.row_history import Failed, Project, commit, current_xid, position, rows
 
@@ -126,16 +126,6 @@ def test_r4_a_column_that_is_added_again_changes_without_its_page(shop: Project,
     assert shop.changed_rows(("main", start), ("main", position(db))) == {"renamed": [(["1", "1"], ["1", "2"])]}
 
 
-@pytest.mark.slow
-def test_r4_a_renamed_enum_label_blocks_an_undo(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TYPE mood AS ENUM ('a', 'b')")
-    db.execute("CREATE TABLE moods AS SELECT 'a'::mood m")
-    xid = commit(db, "DELETE FROM moods")
-    db.execute("ALTER TYPE mood RENAME VALUE 'a' TO 'c'; ALTER TYPE mood RENAME VALUE 'b' TO 'a'")
-    assert "mood" in refusal(shop, xid).message
-    assert rows(db, "moods") == []
-
-
 def test_r7_r15_truncate_is_undone_byte_for_byte(shop: Project, db: psycopg.Connection) -> None:
     db.execute(r"""CREATE TYPE pair AS (a int, b int);
         CREATE TABLE awkward (id serial, f float8, d numeric, j json, c bpchar, p pair, n int[], b bytea, i interval,
@@ -176,16 +166,6 @@ def test_r10_triggers_and_cascades_do_not_run_again(shop: Project, db: psycopg.C
         CREATE TRIGGER log AFTER INSERT OR DELETE ON audited FOR EACH ROW EXECUTE FUNCTION log()""")
     assert shop.undo(commit(db, "DELETE FROM audited"))["outcome"] == "applied"
     assert [rows(db, table) for table in ("audited", "items", "audit")] == [[(1,)], [(1,)], []]
-
-
-@pytest.mark.slow
-def test_r10_a_trigger_that_always_fires_cannot_change_the_result(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TABLE stamped AS SELECT 1 id;
-        CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.id := 9; RETURN NEW; END';
-        CREATE TRIGGER stamp BEFORE INSERT ON stamped FOR EACH ROW EXECUTE FUNCTION stamp();
-        ALTER TABLE stamped ENABLE ALWAYS TRIGGER stamp""")
-    assert "stamped" in refusal(shop, commit(db, "DELETE FROM stamped")).message
-    assert rows(db, "stamped") == []
 
 
 def test_r7_r10_user_functions_run_with_the_search_path_of_the_role(shop: Project, db: psycopg.Connection) -> None:
@@ -372,15 +352,6 @@ def test_conflicts_are_resolved_as_requested(
 
 
 @pytest.mark.slow
-def test_keys_are_looked_up_with_their_own_operator(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE EXTENSION citext; CREATE TABLE logins (name citext NOT NULL UNIQUE, n int);
-        CREATE TABLE visits (name citext REFERENCES logins (name)); INSERT INTO logins VALUES ('Ann', 1);
-        INSERT INTO visits VALUES ('ANN')""")
-    assert shop.undo(commit(db, "UPDATE logins SET name = 'ann'"))["outcome"] == "applied"
-    assert rows(db, "logins") == [("Ann", 1)]
-
-
-@pytest.mark.slow
 def test_single_tables_are_undone_and_merged_once(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE one (id int); CREATE TABLE two (id int)")
     with shop.branch("tables") as branch:
@@ -402,19 +373,6 @@ def test_single_tables_are_undone_and_merged_once(shop: Project, db: psycopg.Con
 
 
 @pytest.mark.slow
-def test_a_merge_needs_the_migration_on_the_parent(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE notes (id int PRIMARY KEY); INSERT INTO notes VALUES (1), (2)")
-    migration = "ALTER TABLE notes ADD note text DEFAULT 'none'"
-    with shop.branch("migrated") as branch:
-        branch.execute(f"{migration}; UPDATE notes SET note = NULL WHERE id = 1")
-    with pytest.raises(Failed, match=r"notes\.note"):
-        shop.merge("migrated")
-    db.execute(f"{migration}; UPDATE notes SET note = 'main' WHERE id = 2")
-    assert shop.merge("migrated")["outcome"] == "applied"
-    assert rows(db, "notes") == [(1, None), (2, "main")]
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "named"),
     [
@@ -433,38 +391,6 @@ def test_what_cannot_be_reversed_is_refused(shop: Project, db: psycopg.Connectio
     assert rows(db, "bystander") == []
     shop.undo(xid, scope={"tables": ["bystander"]})
     assert rows(db, "bystander") == [(1,)]
-
-
-@pytest.mark.slow
-def test_a_replica_trigger_is_refused(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TABLE mirrored AS SELECT 1 id;
-        CREATE TRIGGER mirror BEFORE UPDATE ON mirrored FOR EACH ROW
-            EXECUTE FUNCTION suppress_redundant_updates_trigger();
-        ALTER TABLE mirrored ENABLE REPLICA TRIGGER mirror""")
-    assert "trigger mirror" in refusal(shop, commit(db, "DELETE FROM mirrored")).message
-    assert rows(db, "mirrored") == []
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(PG_MAJOR < 18, reason="temporal foreign keys need PostgreSQL 18")
-def test_a_temporal_foreign_key_is_refused(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TABLE rooms (id int4range, open daterange, PRIMARY KEY (id, open WITHOUT OVERLAPS));
-        CREATE TABLE stays (id int4range, open daterange,
-            CONSTRAINT within FOREIGN KEY (id, PERIOD open) REFERENCES rooms (id, PERIOD open));
-        INSERT INTO rooms VALUES ('[1,1]', '(,)'); INSERT INTO stays TABLE rooms""")
-    assert "within" in refusal(shop, commit(db, "DELETE FROM stays")).message
-    assert rows(db, "stays") == []
-
-
-@pytest.mark.slow
-def test_a_lock_that_is_not_released_is_reported(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE held AS SELECT 1 id")
-    xid = commit(db, "DELETE FROM held")
-    with db.transaction():
-        db.execute("LOCK held")
-        failure = refusal(shop, xid)
-        assert (failure.code, str(row(db, "SELECT pg_backend_pid()")[0]) in failure.message) == ("LOCKED", True)
-    assert rows(db, "held") == []
 
 
 def test_a_transaction_that_did_not_commit_is_refused(shop: Project, db: psycopg.Connection) -> None:

@@ -1,4 +1,7 @@
-"""Undo and merge in databases with publications, privileges, migrations and concurrent writers."""
+"""Undo and merge in databases with publications, privileges, migrations and concurrent writers.
+
+The cases that need no cluster are in control-plane/operations/src/history/tests/.
+"""
 
 from __future__ import annotations
 
@@ -93,24 +96,6 @@ def test_the_ledger_of_an_earlier_release_is_honored(module_cluster: Cluster) ->
         assert (failure(project, redo), rows(db, "t")) == ("NOT_ALLOWED", [(1,)])
 
 
-@pytest.mark.slow
-def test_an_undo_runs_no_code_from_a_table_in_the_shared_ledger_schema(module_cluster: Cluster) -> None:
-    """Every role that may write all tables can create objects there."""
-    project = Project(module_cluster.up(), "shared")
-    with project.connect() as db:
-        db.execute("CREATE TABLE t AS SELECT generate_series(1, 2) id")
-        project.undo(commit(db, "DELETE FROM t WHERE id = 1"))
-        db.execute("""
-            CREATE SEQUENCE calls;
-            CREATE TYPE mood AS ENUM ('good');
-            CREATE FUNCTION counted(mood) RETURNS json LANGUAGE sql AS $$ SELECT to_json(nextval('public.calls')) $$;
-            CREATE CAST (mood AS json) WITH FUNCTION counted;
-            DROP VIEW ogel_history.applied;
-            CREATE TABLE ogel_history.applied AS SELECT 1 AS xid, 'good'::mood AS relation""")
-        status, _ = run(project, "undo", commit(db, "DELETE FROM t WHERE id = 2"))
-        assert (status, row(db, "SELECT is_called FROM calls")) == (3, (False,))
-
-
 def test_restored_objects_have_their_old_privileges(shop: Project, db: psycopg.Connection) -> None:
     db.execute("""CREATE SCHEMA hr; ALTER DEFAULT PRIVILEGES IN SCHEMA hr GRANT ALL ON TABLES TO web;
         CREATE TABLE hr.salaries (id int, grade varchar(5) CHECK (grade IN ('a', 'b') AND id BETWEEN 1 AND 9));
@@ -181,18 +166,6 @@ def test_restored_rows_follow_later_migrations(shop: Project, db: psycopg.Connec
 
 
 @pytest.mark.slow
-def test_an_undo_needs_only_the_key_and_the_changed_columns(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TYPE size AS ENUM ('s'); CREATE TYPE other AS ENUM ('a');
-        CREATE TABLE wide (id int PRIMARY KEY, n int, note varchar(5), cents int, sizes size[]);
-        INSERT INTO wide VALUES (1, 7, 'x', 3, '{s}'), (2, 7, 'x', 3, '{s}')""")
-    update, delete = commit(db, "UPDATE wide SET n = 0 WHERE id = 1"), commit(db, "DELETE FROM wide WHERE id = 2")
-    db.execute("""ALTER TABLE wide ALTER note TYPE text, ALTER cents TYPE bigint USING cents * 100;
-        ALTER TYPE other RENAME VALUE 'a' TO 'b'""")
-    assert (shop.undo(update)["outcome"], failure(shop, delete)) == ("applied", "NOT_ALLOWED")
-    assert rows(db, "wide") == [(1, 7, "x", 300, "{s}")]
-
-
-@pytest.mark.slow
 def test_an_unknown_value_of_a_later_column_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE drawn AS SELECT 1 id")
     xid = commit(db, "DELETE FROM drawn")
@@ -223,18 +196,6 @@ def test_a_merge_advances_every_sequence_that_the_branch_used(shop: Project, db:
     assert row(db, query) == (True, True, True, 2)
 
 
-@pytest.mark.slow
-def test_equal_rows_with_different_children_are_a_conflict(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TABLE cart (id serial PRIMARY KEY);
-        CREATE TABLE line (cart int REFERENCES cart, sku text, PRIMARY KEY (cart, sku))""")
-    with shop.branch("same") as same, shop.branch("different") as different:
-        for connection, sku in (db, "a"), (same, "a"), (different, "b"):
-            connection.execute(f"INSERT INTO cart DEFAULT VALUES; INSERT INTO line VALUES (1, '{sku}')")
-    assert [run(shop, "branch", "merge", name)[0] for name in ("same", "different")] == [0, 3]
-    assert rows(db, "line") == [(1, "a")]
-
-
-@pytest.mark.slow
 def test_a_merge_finds_an_update_to_null_after_a_rewrite(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE account (id int PRIMARY KEY); INSERT INTO account VALUES (1), (2), (3)")
     with shop.branch("rewritten") as branch:
@@ -248,7 +209,6 @@ def test_a_merge_finds_an_update_to_null_after_a_rewrite(shop: Project, db: psyc
     assert rows(db, "account") == [(1, None), (2, 5), (3, 9)]
 
 
-@pytest.mark.slow
 def test_a_renamed_table_is_merged_once(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE log (body text)")
     with shop.branch("renamed") as branch:
@@ -261,7 +221,6 @@ def test_a_renamed_table_is_merged_once(shop: Project, db: psycopg.Connection) -
     assert rows(db, "events") == [("first",), ("second",)]
 
 
-@pytest.mark.slow
 def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE payments (amount int)")
     with shop.branch("rewound") as branch:
@@ -399,25 +358,6 @@ def test_the_manual_restores_a_dropped_column(shop: Project, db: psycopg.Connect
 
 
 @pytest.mark.slow
-def test_a_conversion_that_keeps_the_type_is_refused(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE amounts (id int PRIMARY KEY, amount int DEFAULT 0); INSERT INTO amounts VALUES (1, 5)")
-    xid = commit(db, "DELETE FROM amounts")
-    db.execute("ALTER TABLE amounts ALTER amount TYPE int USING amount * 100")
-    assert (run(shop, "undo", xid)[0], rows(db, "amounts")) == (1, [])
-    # A rename hides whether the column was also converted.
-    db.execute("ALTER TABLE amounts RENAME amount TO cents")
-    assert any("amounts.cents" in warning for warning in shop.undo(xid)["warnings"])
-
-
-@pytest.mark.slow
-def test_an_undo_is_refused_after_the_key_was_dropped(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE staff (id int PRIMARY KEY, role text); INSERT INTO staff VALUES (1, 'admin'), (2, 'user')")
-    xid = commit(db, "UPDATE staff SET role = 'admin' WHERE id = 2")
-    db.execute("ALTER TABLE staff ADD uid int; UPDATE staff SET uid = id; ALTER TABLE staff DROP id")
-    assert (run(shop, "undo", xid)[0], rows(db, "staff")) == (1, [("admin", 1), ("admin", 2)])
-
-
-@pytest.mark.slow
 def test_an_undo_advances_a_sequence_that_was_moved(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE tickets (id serial PRIMARY KEY); INSERT INTO tickets SELECT FROM generate_series(1, 3)")
     xid = commit(db, "TRUNCATE tickets RESTART IDENTITY")
@@ -426,17 +366,6 @@ def test_an_undo_advances_a_sequence_that_was_moved(shop: Project, db: psycopg.C
     assert row(db, "INSERT INTO support.tickets DEFAULT VALUES RETURNING id")[0] > 3
 
 
-@pytest.mark.slow
-def test_a_merge_advances_a_sequence_that_the_branch_restarted(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE loaded (id serial PRIMARY KEY)")
-    shop.ogel("branch", "create", "load")
-    with shop.connect("load") as branch:
-        branch.execute("INSERT INTO loaded SELECT generate_series(1, 500); SELECT setval('loaded_id_seq', 501, false)")
-    assert run(shop, "branch", "merge", "load")[0] == 0
-    assert row(db, "INSERT INTO loaded DEFAULT VALUES RETURNING id")[0] > 500
-
-
-@pytest.mark.slow
 def test_an_excluded_table_hides_neither_large_objects_nor_the_schema(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE files AS SELECT 0::oid AS content; CREATE TABLE versions AS SELECT 1 AS number")
     db.execute("CREATE POLICY nobody ON files USING (false)")
@@ -450,50 +379,12 @@ def test_an_excluded_table_hides_neither_large_objects_nor_the_schema(shop: Proj
 
 
 @pytest.mark.slow
-def test_a_merge_adds_no_table_to_a_publication(module_cluster: Cluster) -> None:
-    project = Project(module_cluster.up(), "publisher")
-    module_cluster.ogel("project", "publish", project.name)
-    with project.connect() as db:
-        db.execute("CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION everything FOR ALL TABLES")
-        before = rows(db, "pg_publication_tables")
-        with project.branch("dev") as branch:
-            branch.execute("INSERT INTO t VALUES (1)")
-        project.merge("dev")
-        assert (rows(db, "pg_publication_tables"), rows(db, "t")) == (before, [(1,)])
-
-
-@pytest.mark.slow
-def test_a_key_that_both_sides_changed_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE seats (id int PRIMARY KEY, guest text); INSERT INTO seats VALUES (1, 'Ann')")
-    with shop.branch("reseated") as branch:
-        branch.execute("UPDATE seats SET id = 2")
-    db.execute("UPDATE seats SET id = 3")
-    assert (run(shop, "branch", "merge", "reseated")[0], rows(db, "seats")) == (3, [(3, "Ann")])
-
-
-# An accident, a later migration, and the rows after the undo. The table begins with the row (1, 5).
-MIGRATIONS = {
-    "changed_default": ("DELETE FROM {0}", ["ALTER TABLE {0} ADD a int DEFAULT 7, ALTER a SET DEFAULT 8"], (1, 5, 7)),
-    "dropped_default": (
-        "DELETE FROM {0}",
-        ["ALTER TABLE {0} ADD a int NOT NULL DEFAULT 7", "ALTER TABLE {0} ALTER a DROP DEFAULT"],
-        (1, 5, 7),
-    ),
-    "reused_name": ("DELETE FROM {0}", ["ALTER TABLE {0} RENAME n TO m", "ALTER TABLE {0} ADD n int"], (1, 5, None)),
-    "packed": ("INSERT INTO {0} VALUES (2, 0)", ["ALTER TABLE {0} ADD a int DEFAULT 7", "VACUUM FULL {0}"], (1, 5, 7)),
-    "renamed_column": ("UPDATE {0} SET n = 0", ["ALTER TABLE {0} RENAME id TO number"], (1, 5)),
-}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("table", MIGRATIONS)
-def test_an_undo_follows_each_migration_by_itself(shop: Project, db: psycopg.Connection, table: str) -> None:
-    accident, migration, expected = MIGRATIONS[table]
-    db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, n int); INSERT INTO {table} VALUES (1, 5)")
-    xid = commit(db, accident.format(table))
-    for statement in migration:
-        db.execute(statement.format(table))
-    assert (shop.undo(xid)["outcome"], rows(db, table)) == ("applied", [expected])
+def test_an_insert_is_undone_after_a_new_column_and_a_rewrite(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE packed (id int PRIMARY KEY, n int); INSERT INTO packed VALUES (1, 5)")
+    xid = commit(db, "INSERT INTO packed VALUES (2, 0)")
+    db.execute("ALTER TABLE packed ADD a int DEFAULT 7")
+    db.execute("VACUUM FULL packed")
+    assert (shop.undo(xid)["outcome"], rows(db, "packed")) == ("applied", [(1, 5, 7)])
 
 
 @pytest.mark.slow

@@ -6,7 +6,11 @@
 #![allow(clippy::disallowed_methods, clippy::print_stderr, reason = "for tests only")]
 #![warn(missing_docs)]
 
+mod server;
+
 use std::path::{Path, PathBuf};
+
+pub use server::shared_server;
 
 /// Environment variable: with any value but the empty one, nothing may be skipped for want of PostgreSQL.
 pub const REQUIRED: &str = "OGEL_TEST_REQUIRE_POSTGRES";

@@ -22,6 +22,8 @@ mod output;
 mod restored;
 pub mod schema_diff;
 mod states;
+#[cfg(test)]
+mod tests;
 mod undo;
 
 use std::sync::Arc;
