@@ -26,6 +26,8 @@ SEED = Path(__file__).with_name("import_seed.sql")
 OTHER_BIN = os.environ.get("OGEL_IMPORT_SOURCE_BIN")
 # Servers before version 17 have other default privileges, and print views differently.
 VERSION_DEPENDENT = {"public", "SCHEMA public", 'TABLE "Append Only"', "names", "totals"}
+ACCOUNT = "CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT INTO account VALUES (1, 0)"
+PAY = "UPDATE account SET balance = balance + 1"
 HBA = """local all all trust
 host all trusted 127.0.0.1/32 trust
 host all all 127.0.0.1/32 md5
@@ -35,12 +37,12 @@ host all all 127.0.0.1/32 md5
 class Source(Stock):
     """Accepts passwords over TCP. The role `trusted` needs none."""
 
-    def __init__(self, **settings: str) -> None:
+    def __init__(self, major: int = min(PG_MAJORS), **settings: str) -> None:
         self.port = free_port()
         own = {"listen_addresses": "127.0.0.1", "port": str(self.port), "wal_level": "logical", "fsync": "off"}
         own |= {"max_wal_senders": "10", "max_replication_slots": "10", "password_encryption": "scram-sha-256"}
         self.own_settings = own | settings
-        super().__init__(major=min(PG_MAJORS))
+        super().__init__(major=major)
         self.sql(f"ALTER ROLE postgres PASSWORD '{PASSWORD}'", "postgres")
 
     @property

@@ -14,11 +14,31 @@ from typing import Any
 
 from harness.cluster import lsn, pg_bin, wait_until
 from harness.exported import OWNER
+from harness.imports import sql
 from harness.project import Project
 
 MARKER = re.compile(rb"marker[a-z]+x9")
 WAL_PAGE_BYTES = 8192
 WAL_HEADER_BYTES = 24
+# A table with one row, and a column of every kind that the proposed rules distinguish.
+ODD_TABLE = '"odd ""s"."t.é"'
+EVERY_TYPE = r"""
+    CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN short AS varchar(12) NOT NULL;
+    CREATE SCHEMA "odd ""s"; CREATE ROLE app; GRANT app TO CURRENT_USER; GRANT ALL ON SCHEMA "odd ""s" TO app;
+    CREATE TABLE "odd ""s"."t.é" (
+        id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, flag bool, mood mood, email citext UNIQUE,
+        "full name" short, code char(12),
+        big int8, price numeric(12, 2), ratio float8 NOT NULL, born date, seen timestamptz, ip inet,
+        token uuid, doc json, matrix text[], "a.b" bytea, search tsvector NOT NULL, place point, raw text);
+    INSERT INTO "odd ""s"."t.é" VALUES (
+        DEFAULT, true, 'ok', 'A@b.c', 'Åse Ødegård', 'abcdefgh', -9223372036854775808,
+        1234567.89, 1.5, '0044-03-15 BC', now(), '2001:db8::1/64', gen_random_uuid(), '{"a": ["\ud800", 1e400]}',
+        '[0:1][1:2]={{"a,\"b\\",NULL},{"NULL",""}}', '\x00ff5c0a', 'word', '(1,2)', E'tab\there\\N\r\n漢字');
+    ALTER TABLE "odd ""s"."t.é" OWNER TO app;
+    CREATE TABLE logins (id int, who citext REFERENCES "odd ""s"."t.é" (email)) PARTITION BY HASH (id);
+    CREATE TABLE logins_0 PARTITION OF logins FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    INSERT INTO logins VALUES (1, 'a@B.C');
+    CREATE TABLE empty (); INSERT INTO empty DEFAULT VALUES; SELECT lo_from_bytea(4242, 'large')"""
 
 
 @contextmanager
@@ -94,6 +114,14 @@ def contents(project: Project, *options: str) -> list[str]:
         for (view,) in project.sql("SELECT oid::regclass::text FROM pg_class WHERE relkind = 'm' AND relispopulated"):
             lines += [f"{view} {text}" for (text,) in project.sql(f"SELECT v::text FROM {view} v")]
     return sorted(lines)
+
+
+def unchanged_columns(source: str, target: str) -> list[str]:
+    """The columns of `ODD_TABLE` whose value is the same in both databases."""
+    names = sql(source, f"SELECT attname FROM pg_attribute WHERE attrelid = '{ODD_TABLE}'::regclass AND attnum > 0")
+    values = ", ".join(f'"{name}"::text' for (name,) in names)
+    original, result = (sql(url, f"SELECT {values} FROM {ODD_TABLE}")[0] for url in (source, target))
+    return [name for (name,), one, other in zip(names, original, result, strict=True) if one == other]
 
 
 def markers(data: bytes) -> set[str]:

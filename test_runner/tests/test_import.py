@@ -183,13 +183,6 @@ def cut_plain(source: Source) -> bytes:
 DAMAGED = [
     pytest.param(cut_plain, id="between-statements"),
     pytest.param(lambda source: dump(source, "--format=custom")[:-2000], id="custom"),
-    pytest.param(lambda source: dump(source).partition(b"@example.com")[0], id="within-data", marks=slow),
-    pytest.param(lambda source: gzip.compress(dump(source))[:-4], id="gzip", marks=slow),
-    pytest.param(lambda source: dump(source, "--format=tar")[:60000], id="tar", marks=slow),
-    pytest.param(lambda source: dump(source).replace(b"\t2025-01-02\t", b"\tday\t"), id="bad-value", marks=slow),
-    pytest.param(lambda source: b"BEGIN; CREATE TABLE t ();", id="uncommitted", marks=slow),
-    pytest.param(lambda source: random.Random(1).randbytes(5000), id="noise", marks=slow),
-    pytest.param(lambda source: b"", id="empty", marks=slow),
 ]
 
 
@@ -593,36 +586,6 @@ def test_the_target_of_an_import_cannot_be_upgraded(ogel: Cluster, source: Sourc
     assert ogel.run("upgrade", "main", "-p", "older", "--yes").returncode == 1
     assert run_import(ogel, "cutover", "-p", "older", "--yes")[1]["progress"]["state"] == "completed"
     assert ogel.run("upgrade", "main", "-p", "older", "--yes").returncode == 0
-
-
-@slow
-def test_keys_of_every_form_arrive_unchanged(ogel: Cluster, source: Source, database: str, tmp_path: Path):
-    source.sql(
-        """CREATE TABLE "On" ("a)" int, "on" text COLLATE "POSIX", c int, d int, e int,
-               CONSTRAINT "Key ""1"" (" PRIMARY KEY ("on", "a)"), UNIQUE (c) DEFERRABLE, UNIQUE NULLS NOT DISTINCT (d),
-               UNIQUE (e) INCLUDE (c), UNIQUE (c, d) WITH (fillfactor = 50), CONSTRAINT de UNIQUE (d, e));
-           CREATE INDEX "on" ON "On" (e); ALTER TABLE "On" CLUSTER ON de; COMMENT ON INDEX de IS 'kept';
-           CREATE TABLE heir (PRIMARY KEY (c)) INHERITS ("On");
-           CREATE TABLE whole (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF whole DEFAULT;
-           CREATE TABLE "größe" (id int PRIMARY KEY)""",
-        database,
-    )
-    file = written(tmp_path / "keys", source.program("pg_dump", "--dbname", source.conninfo(database), "-E", "LATIN1"))
-    status, result = run_import(ogel, file, "-p", "keys")
-    assert (status, differences(source.conninfo(database), result["connection_string"])) == (0, [])
-
-
-@slow
-def test_a_sequence_that_is_behind_its_column_is_reported(ogel: Cluster, source: Source, database: str):
-    source.sql(
-        """CREATE TABLE "Behind" ("Id" serial PRIMARY KEY); INSERT INTO "Behind" VALUES (1);
-           CREATE TABLE level (id bigint GENERATED ALWAYS AS IDENTITY); INSERT INTO level DEFAULT VALUES;
-           CREATE TABLE empty (id serial)""",
-        database,
-    )
-    run_import(ogel, source.url(database), "-p", "sequences")
-    notes = run_import(ogel, "cutover", "-p", "sequences", "--yes")[1]["progress"]["notes"]
-    assert [name for note in notes for name in note["objects"] if "_seq" in name] == ['public."Behind_Id_seq"']
 
 
 @slow

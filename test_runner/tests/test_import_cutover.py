@@ -1,4 +1,7 @@
-"""The cutover of a live import: it stops the source's writers, and verifies the target before it reports success."""
+"""The cutover of a live import: it stops the source's writers, and verifies the target before it reports success.
+
+The cases that need no cluster are in test_import_job_servers.py.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +19,9 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
-from harness.imports import Source, Writer, as_role, differences, left_out, run_import, sql
+from harness.imports import ACCOUNT, PAY, Source, Writer, as_role, differences, left_out, run_import, sql
 
 slow = pytest.mark.slow
-ACCOUNT = "CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT INTO account VALUES (1, 0)"
-PAY = "UPDATE account SET balance = balance + 1"
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +34,6 @@ def source() -> Iterator[Source]:
     server = Source()
     try:
         server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'", "postgres")
-        server.sql("CREATE ROLE manager LOGIN PASSWORD 'secret'", "postgres")
         yield server
     finally:
         server.remove()
@@ -53,8 +53,8 @@ class Move:
     def url(self, role: str) -> str:
         return self.source.url(self.name, role, "secret")
 
-    def start(self, url: str | None = None) -> dict[str, Any]:
-        result = run_import(self.ogel, url or self.source.url(self.name), "-p", self.name)[1]
+    def start(self) -> dict[str, Any]:
+        result = run_import(self.ogel, self.source.url(self.name), "-p", self.name)[1]
         assert result["progress"]["state"] == "ready", result["progress"]["error"]
         return result
 
@@ -103,43 +103,6 @@ def test_a_client_that_requests_read_write_loses_no_commit(move: Move) -> None:
     assert (result["progress"]["checksummed_tables"], unverified(result)) == (1, [])
 
 
-@slow
-@pytest.mark.parametrize("persistence", ["", "UNLOGGED"])
-def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence: str) -> None:
-    move.sql(ACCOUNT.replace("TABLE", f"{persistence} TABLE"))
-    move.sql(f"GRANT ALL ON account TO app; ALTER DATABASE {move.name} CONNECTION LIMIT 7")
-    move.start()
-    with Writer(move.source.url(move.name), lambda: PAY, is_read_write=True):
-        status, result = move.cut_over()
-    if status == 1:
-        sql(move.url("app"), PAY)
-        assert move.sql("SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [(7,)]
-        settings = "pg_db_role_setting JOIN pg_database ON oid = setdatabase WHERE datname = current_database()"
-        assert move.sql(f"SELECT setconfig FROM {settings}") == []
-        move.complete()
-    else:
-        assert (status, "public.account" in str(result["progress"]["mismatches"])) == (3, True), result
-
-
-@slow
-def test_an_ordinary_role_closes_the_source_to_its_own_application(move: Move) -> None:
-    move.sql(f"ALTER DATABASE {move.name} OWNER TO manager")
-    sql(move.url("manager"), ACCOUNT)
-    move.sql("ALTER ROLE manager REPLICATION")
-    try:
-        move.start(move.url("manager"))
-        with Writer(move.url("manager"), lambda: PAY, is_read_write=True) as writer:
-            progress = move.cut_over()[1]["progress"]
-            assert (progress["state"], progress["mismatches"], progress["warnings"]) == ("completed", [], []), progress
-            writer.wait_for_failure()
-    finally:
-        move.source.sql("ALTER ROLE manager NOREPLICATION", "postgres")
-    assert differences(move.source.conninfo(move.name), move.target) == []
-    (undo,) = [one for note in progress["notes"] for one in note["objects"] if one.startswith("ALTER DATABASE")]
-    sql(move.source.url("postgres", "manager", "secret"), undo)
-    sql(move.url("manager"), PAY)
-
-
 def test_replaced_tables_and_changed_roles_arrive(move: Move) -> None:
     create = "CREATE TABLE {} (id serial PRIMARY KEY, amount int); INSERT INTO {} VALUES (1, {})"
     for value, table in enumerate(["reloaded", "rewritten", "readded", "compacted"]):
@@ -169,54 +132,6 @@ def test_replaced_tables_and_changed_roles_arrive(move: Move) -> None:
 
 
 @slow
-def test_a_changed_definition_is_refused_until_it_is_undone(move: Move) -> None:
-    move.sql(f"{ACCOUNT}; CREATE SEQUENCE ticket")
-    move.start()
-    default = "ALTER DEFAULT PRIVILEGES"
-    changes = {
-        "ticket": ("ALTER SEQUENCE ticket INCREMENT 5", "ALTER SEQUENCE ticket INCREMENT 1"),
-        "work_mem": (f"ALTER DATABASE {move.name} SET work_mem = '9MB'", f"ALTER DATABASE {move.name} RESET work_mem"),
-        "default priv": (f"{default} GRANT SELECT ON TABLES TO app", f"{default} REVOKE SELECT ON TABLES FROM app"),
-        "balance": ("GRANT SELECT (balance) ON account TO app", "REVOKE SELECT (balance) ON account FROM app"),
-    }
-    for name, (change, undo) in changes.items():
-        move.sql(change)
-        assert name in move.refusal()
-        move.sql(undo)
-    move.complete()
-
-
-@slow
-def test_differences_that_keep_the_row_count_are_found(move: Move) -> None:
-    move.sql(
-        f"""{ACCOUNT}; GRANT SELECT ON account TO app; CREATE INDEX by_balance ON account (balance);
-            CREATE TABLE large AS SELECT id, repeat(md5(id::text), 30) AS note FROM generate_series(1, 40000) id;
-            CREATE TABLE swapped AS SELECT id, id AS other FROM generate_series(1, 2) id;
-            CREATE TABLE emptied AS SELECT NULL::text AS note"""
-    )
-    move.start()
-    sql(
-        move.target,
-        """UPDATE large SET note = 'x' WHERE id = 39999; UPDATE swapped SET other = 3 - other;
-           UPDATE emptied SET note = ''; REVOKE SELECT ON account FROM app; DROP INDEX by_balance;
-           ALTER ROLE app NOLOGIN""",
-    )
-    error = move.refusal()
-    assert [name for name in ["large", "swapped", "emptied", "account"] if name in error] == [
-        "large",
-        "swapped",
-        "emptied",
-    ]
-    status, result = move.cut_over()
-    assert (status, result["progress"]["checksummed_tables"]) == (3, 4), result
-    assert sorted(left_out(result).splitlines()) == [
-        "index public.by_balance",
-        "role app: attributes",
-        "table public.account",
-    ]
-
-
-@slow
 def test_checksums_match_while_a_large_table_is_written_to(move: Move) -> None:
     move.sql(
         """CREATE TABLE large AS SELECT id, repeat(md5(id::text), 30) AS note FROM generate_series(1, 40000) id;
@@ -226,90 +141,6 @@ def test_checksums_match_while_a_large_table_is_written_to(move: Move) -> None:
     change = "UPDATE large SET note = random() WHERE id = (SELECT 1 + (random() * 39000)::int)"
     with Writer(move.url("app"), lambda: change), Writer(move.url("app"), lambda: "INSERT INTO log VALUES (now())"):
         assert move.complete("--checksum-rate", "20")["progress"]["checksummed_tables"] == 2
-
-
-# A schema, and a change during replication.
-CONSTRAINTS = {
-    "foreign key": (
-        """CREATE TABLE batch (id int PRIMARY KEY); INSERT INTO batch VALUES (1);
-           CREATE TABLE event (id int PRIMARY KEY, batch int REFERENCES batch) PARTITION BY RANGE (id);
-           CREATE TABLE event_rest PARTITION OF event DEFAULT; INSERT INTO event VALUES (1, 1);
-           CREATE UNLOGGED TABLE draft (batch int REFERENCES batch)""",
-        "TRUNCATE batch, event, draft; INSERT INTO batch VALUES (2)",
-    ),
-    "function": (
-        """CREATE FUNCTION tidy(t text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower(t)';
-           CREATE FUNCTION is_tidy(t text) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN tidy(t) = t; END';
-           CREATE TABLE tag (name text PRIMARY KEY CHECK (is_tidy(name)))""",
-        "INSERT INTO tag VALUES ('a')",
-    ),
-    "not valid": (
-        """CREATE TABLE log (level int, body json); INSERT INTO log VALUES (-1, '{}');
-           ALTER TABLE log ADD CONSTRAINT positive CHECK (level > 0) NOT VALID;
-           COMMENT ON CONSTRAINT positive ON log IS 'for new rows'""",
-        "INSERT INTO log VALUES (1, '{}')",
-    ),
-}
-
-
-@slow
-@pytest.mark.parametrize(("schema", "change"), CONSTRAINTS.values(), ids=CONSTRAINTS)
-def test_constraints_obstruct_neither_replication_nor_the_copy(move: Move, schema: str, change: str) -> None:
-    move.sql(schema)
-    move.start()
-    move.sql(change)
-    move.complete()
-
-
-@slow
-def test_a_keyless_table_keeps_the_right_one_of_two_equal_rows(move: Move) -> None:
-    move.sql("CREATE EXTENSION citext; CREATE DOMAIN word AS citext; CREATE TABLE person (name word)")
-    move.sql("INSERT INTO person VALUES ('Ann'), ('ann')")
-    move.start()
-    move.sql("DELETE FROM person WHERE name::text = 'ann'")
-    move.complete()
-
-
-@slow
-def test_a_second_import_does_not_copy_the_fence(move: Move) -> None:
-    move.sql(f"{ACCOUNT}; GRANT ALL ON account TO app; ALTER DATABASE {move.name} CONNECTION LIMIT 7")
-    move.start()
-    move.complete()
-    url = move.source.url(move.name)
-    run_import(move.ogel, url, "-p", "second")
-    status, result = run_import(move.ogel, "cutover", "-p", "second", "--yes")
-    assert status == 0, result
-    sql(result["connection_string"], PAY)
-    limit = "SELECT datconnlimit FROM pg_database WHERE datname = current_database()"
-    assert sql(result["connection_string"], limit) == [(7,)]
-    run_import(move.ogel, url, "-p", "abandoned")
-    assert run_import(move.ogel, "abort", "-p", "abandoned")[0] == 0
-    with pytest.raises(psycopg.OperationalError):
-        sql(move.url("app"), "SELECT")
-
-
-@slow
-def test_the_check_names_objects_that_need_a_missing_extension(move: Move) -> None:
-    move.sql(
-        """CREATE EXTENSION file_fdw; CREATE SERVER files FOREIGN DATA WRAPPER file_fdw; CREATE EXTENSION refint;
-           CREATE SCHEMA "Own"; CREATE TABLE "Own".t (id int);
-           CREATE TRIGGER check_row AFTER UPDATE ON "Own".t FOR EACH ROW EXECUTE FUNCTION check_primary_key(id, t, id)"""
-    )
-    check = [move.source.url(move.name), "-p", move.name, "--check"]
-    status, result = run_import(move.ogel, *check)
-    assert (status, "check_row" in result["progress"]["error"]) == (1, True), result
-    assert run_import(move.ogel, *check, "--exclude-schema", "Own")[0] == 3
-
-
-@slow
-def test_comments_of_an_sql_ascii_database_keep_their_bytes(move: Move) -> None:
-    move.source.sql(f"DROP DATABASE {move.name}", "postgres")
-    move.source.sql(f"CREATE DATABASE {move.name} ENCODING SQL_ASCII TEMPLATE template0", "postgres")
-    move.sql(rf"{ACCOUNT}; COMMENT ON TABLE account IS E'caf\351'")
-    move.start()
-    status, result = move.cut_over()
-    assert status == 0, result
-    assert sql(move.target, "SELECT convert_to(obj_description('account'::regclass), 'SQL_ASCII')") == [(b"caf\xe9",)]
 
 
 @slow
@@ -373,16 +204,6 @@ def test_a_source_behind_a_proxy_can_be_reopened(ogel: Cluster) -> None:
 
 
 @slow
-def test_differences_in_binary_values_are_found(move: Move) -> None:
-    values = {"kept": "'a'", "flipped": "'a'", "emptied": "NULL"}
-    move.sql("; ".join(f"CREATE TABLE {name} AS SELECT {value}::bytea AS body" for name, value in values.items()))
-    move.start()
-    sql(move.target, "UPDATE flipped SET body = 'b'; UPDATE emptied SET body = ''")
-    error = move.refusal()
-    assert [name for name in values if name in error] == ["flipped", "emptied"]
-
-
-@slow
 def test_a_cutover_waits_for_a_long_backlog(move: Move) -> None:
     """The target needs 40 seconds for one transaction, and confirms nothing meanwhile."""
     move.sql(
@@ -395,51 +216,6 @@ def test_a_cutover_waits_for_a_long_backlog(move: Move) -> None:
     move.complete()
 
 
-@slow
-def test_a_changed_password_replaces_the_old_one(move: Move) -> None:
-    move.sql(f"{ACCOUNT}; CREATE ROLE rotated LOGIN PASSWORD 'old'")
-    move.start()
-    move.sql("ALTER ROLE rotated PASSWORD 'new'")
-    move.complete()
-    assert sql(as_role(move.target, "rotated", "new"), "SELECT current_user") == [("rotated",)]
-    with pytest.raises(psycopg.OperationalError):
-        sql(as_role(move.target, "rotated", "old"), "SELECT")
-
-
-@slow
-@pytest.mark.parametrize(
-    "change",
-    [
-        f"DROP TABLE account; {ACCOUNT}; {PAY}",
-        "ALTER TABLE account ALTER balance TYPE int USING balance + 1",
-    ],
-    ids=["reloaded", "rewritten"],
-)
-def test_a_replaced_table_arrives_with_the_default_options(move: Move, change: str) -> None:
-    move.sql(ACCOUNT)
-    move.start()
-    move.sql(change)
-    assert (move.cut_over()[0], sql(move.target, "TABLE account")) == (0, [(1, 1)])
-
-
-@slow
-def test_a_subscription_of_the_source_prevents_the_cutover(move: Move) -> None:
-    move.sql(ACCOUNT)
-    move.sql(
-        f"""CREATE SUBSCRIPTION inflow CONNECTION '{move.source.url("postgres")}' PUBLICATION absent
-            WITH (connect = false); ALTER SUBSCRIPTION inflow ENABLE"""
-    )
-    try:
-        move.start()
-        assert "inflow" in move.refusal()
-        move.sql(PAY)
-    finally:
-        move.sql("SET transaction_read_only = off; ALTER SUBSCRIPTION inflow DISABLE")
-    assert move.cut_over()[1]["progress"]["state"] == "completed"
-    assert sql(move.target, "TABLE account") == [(1, 1)]
-
-
-@slow
 def test_the_owner_cannot_add_code_to_the_objects_of_the_checksums(move: Move) -> None:
     """A superuser session writes to a table in the owner's database, so a trigger on it would run as a superuser."""
     move.sql(ACCOUNT)

@@ -1,4 +1,4 @@
-"""Masked projects. The numbers M1 to M11 refer to docs/hazards.md."""
+"""Masked projects. The numbers M1 to M11 refer to docs/hazards.md. See also test_masking_job.py."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ from harness.api import read_url
 from harness.cluster import RELEASE, lsn, pg_bin, wait_until
 from harness.keys import Key, create_key
 from harness.masking import (
+    EVERY_TYPE,
+    ODD_TABLE,
     Masked,
     contents,
     markers,
@@ -29,6 +31,7 @@ from harness.masking import (
     objects,
     problems,
     rules_file,
+    unchanged_columns,
 )
 from harness.project import MakeProject, Project
 
@@ -291,40 +294,6 @@ def test_m9_what_history_cannot_follow_is_copied_again(project: Project, mask: M
 
 
 @pytest.mark.slow
-def test_m1_renames_reveal_nothing(project: Project, mask: Mask) -> None:
-    project.sql("""
-        CREATE TABLE events (region text) PARTITION BY LIST (region); CREATE TABLE eu PARTITION OF events DEFAULT;
-        CREATE TABLE people (nick text UNIQUE, legal text, shown text);
-        CREATE TABLE refs (nick text REFERENCES people (nick))""")
-    rules = """
-        [tables]
-        "public.events".keep = ["region"]
-        "public.eu".rows = "none"
-        "public.people".mask = { nick = "scramble", legal = "scramble", shown.sql = "upper(nick)" }
-        "public.refs".keep = ["nick"]
-        "public.links".keep = ["nick"]"""
-    masked = mask(project, rules)
-    project.sql("""
-        ALTER TABLE eu RENAME TO europe; ALTER TABLE refs RENAME TO links;
-        ALTER TABLE people DROP nick CASCADE; ALTER TABLE people RENAME legal TO nick""")
-    expected = {f"{project.name}/public.{name}" for name in ("europe", "people.shown", "links.nick")}
-    assert objects(masked.fail_refresh()["problems"]) == expected
-
-
-@pytest.mark.slow
-def test_m1_what_was_computed_is_not_copied(project: Project, mask: Mask) -> None:
-    project.sql("""
-        CREATE TABLE t (email text, lowered text GENERATED ALWAYS AS (lower(email)) STORED);
-        CREATE MATERIALIZED VIEW v AS SELECT email FROM t""")
-    rules = 'tables."public.t" = { keep = ["lowered"], mask.email = "email" }\ntables."public.v".keep = ["email"]'
-    masked = mask(project, rules)
-    project.sql("""
-        ALTER TABLE t ALTER lowered DROP EXPRESSION; DROP MATERIALIZED VIEW v; CREATE TABLE v AS SELECT email FROM t""")
-    expected = {f"{project.name}/public.{name}" for name in ("t.lowered", "v")}
-    assert objects(masked.fail_refresh()["problems"]) == expected
-
-
-@pytest.mark.slow
 def test_a_child_shows_its_changes_after_refreshes(project: Project, mask: Mask) -> None:
     project.sql(SHOP)
     masked = mask(project, SHOP_RULES)
@@ -351,40 +320,20 @@ def test_a_masked_serial_column_and_a_domain_that_old_rows_violate(project: Proj
 
 @pytest.mark.slow
 def test_proposed_rules_mask_every_type(project: Project, mask: Mask) -> None:
-    project.sql(r"""
-        CREATE EXTENSION citext; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN short AS varchar(12) NOT NULL;
-        CREATE SCHEMA "odd ""s"; CREATE ROLE app; GRANT app TO CURRENT_USER; GRANT ALL ON SCHEMA "odd ""s" TO app;
-        CREATE TABLE "odd ""s"."t.é" (
-            id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, flag bool, mood mood, email citext UNIQUE,
-            "full name" short, code char(12),
-            big int8, price numeric(12, 2), ratio float8 NOT NULL, born date, seen timestamptz, ip inet,
-            token uuid, doc json, matrix text[], "a.b" bytea, search tsvector NOT NULL, place point, raw text);
-        INSERT INTO "odd ""s"."t.é" VALUES (
-            DEFAULT, true, 'ok', 'A@b.c', 'Åse Ødegård', 'abcdefgh', -9223372036854775808,
-            1234567.89, 1.5, '0044-03-15 BC', now(), '2001:db8::1/64', gen_random_uuid(), '{"a": ["\ud800", 1e400]}',
-            '[0:1][1:2]={{"a,\"b\\",NULL},{"NULL",""}}', '\x00ff5c0a', 'word', '(1,2)', E'tab\there\\N\r\n漢字');
-        ALTER TABLE "odd ""s"."t.é" OWNER TO app;
-        CREATE TABLE logins (id int, who citext REFERENCES "odd ""s"."t.é" (email)) PARTITION BY HASH (id);
-        CREATE TABLE logins_0 PARTITION OF logins FOR VALUES WITH (MODULUS 1, REMAINDER 0);
-        INSERT INTO logins VALUES (1, 'a@B.C');
-        CREATE TABLE empty (); INSERT INTO empty DEFAULT VALUES; SELECT lo_from_bytea(4242, 'large')""")
+    project.sql(EVERY_TYPE)
     project.sql("CREATE DATABASE \"two words\" TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'sv-SE'")
     project.ogel("role", "create", "colleague", "--co-owner")
     rules = project.run("mask", "init").stdout
     kept = tomllib.loads(rules)["tables"]['odd "s.t.é']["keep"]
     assert kept == ["id", "flag", "mood"]
     masked = mask(project, "large_objects = true\n" + rules)
-    query = """SELECT t::text FROM "odd ""s"."t.é" t"""
-    names = project.sql(
-        """SELECT attname FROM pg_attribute WHERE attrelid = '"odd ""s"."t.é"'::regclass AND attnum > 0"""
-    )
-    query = query.replace("t::text", ", ".join(f'"{name}"::text' for (name,) in names))
-    pairs = zip(names, project.sql(query)[0], masked.sql(query)[0], strict=True)
-    assert [name for (name,), original, result in pairs if original == result] == kept
+    assert unchanged_columns(project.url(), masked.url()) == kept
     assert masked.sql("SELECT count(*), lo_get(4242) FROM logins, empty") == [(1, b"large")]
     assert masked.sql("SELECT datlocale FROM pg_database WHERE datname = 'two words'") == [("sv-SE",)]
     schema = mask(project, None)
-    assert schema.sql(query) == [] and contents(schema, "--schema-only") == contents(project, "--schema-only")
+    assert schema.sql(f"TABLE {ODD_TABLE}") == [] and contents(schema, "--schema-only") == contents(
+        project, "--schema-only"
+    )
 
 
 @pytest.mark.slow
