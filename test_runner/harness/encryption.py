@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import base64
 import ctypes
-import os
 import mmap
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -27,7 +27,9 @@ class Resume:
         passed = set(journal.read(self.file))
         # The progress of a random suite is its list of seeds.
         omitted = {
-            item for item in items if f"{CONFIGURATION} {item.nodeid}" in passed and not item.get_closest_marker("seeded")
+            item
+            for item in items
+            if f"{CONFIGURATION} {item.nodeid}" in passed and not item.get_closest_marker("seeded")
         }
         items[:] = [item for item in items if item not in omitted]
         self.config.hook.pytest_deselected(items=list(omitted))

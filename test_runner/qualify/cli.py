@@ -64,7 +64,9 @@ def list_suites(record: Record, tree: str, as_json: bool) -> None:
         return
     print(f"{'SUITE':40}{'REQUIRED':10}{'THIS COMMIT':13}LAST PASSED")
     for row in rows:
-        print(f"{row['suite']:40}{'yes' if row['required'] else '':10}{row['result']:13}{row['last_passed'] or 'never'}")
+        print(
+            f"{row['suite']:40}{'yes' if row['required'] else '':10}{row['result']:13}{row['last_passed'] or 'never'}"
+        )
 
 
 def outcome(step: Step, runner: Runner) -> str:

@@ -157,7 +157,6 @@ def test_a_process_that_does_not_end_keeps_nobody_from_coming_up(cluster: Cluste
     assert cluster.sql("SELECT a FROM t") == [(1,)]
 
 
-@pytest.mark.slow
 def test_a_daemon_that_is_about_to_end_counts_as_none(cluster: Cluster):
     """One that was killed accepts connections until the kernel has ended it, and reads nothing."""
     cluster.sql("CREATE TABLE t AS SELECT 1 AS a")

@@ -11,7 +11,6 @@ from harness.other_sessions import undisturbed, vacuum
 from harness.project import MakeProject
 
 
-
 def test_a_full_cache_admits_a_page_at_its_second_miss(make_project: MakeProject):
     caches = {"ogel.file_cache_size": "4MB", "ogel.file_cache_max_size": "4MB", "ogel.readahead": "0"}
     with make_project(shared_buffers="1MB", autovacuum="off", **caches).connect() as connection:

@@ -19,7 +19,6 @@ from harness.marks import first_in_ci
 from harness.ministack import BUCKET, Ministack
 from harness.servers import Servers
 
-
 FIRST, SECOND = "control-plane-1", "control-plane-2"
 
 

@@ -50,7 +50,6 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
     assert single_questions("--pg-setting", "ogel.hot_pages=0") > 80
 
 
-@pytest.mark.slow
 def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project: MakeProject) -> None:
     """Its first server has created them, so the saved list names only those of other databases."""
     project = make_project()

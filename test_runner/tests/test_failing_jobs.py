@@ -27,7 +27,8 @@ from test_restore import store_pages
 MakeCluster = Callable[..., Cluster]
 MakeServers = Callable[..., Servers]
 
-pytestmark = [pytest.mark.skipif(RELEASE.name == "release", reason="failpoints need OGEL_PROFILE=checked"),
+pytestmark = [
+    pytest.mark.skipif(RELEASE.name == "release", reason="failpoints need OGEL_PROFILE=checked"),
 ]
 
 FAILPOINT = {"OGEL_FAILPOINT": "jobs"}
@@ -105,7 +106,7 @@ def test_the_jobs_of_a_local_cluster(make_cluster: MakeCluster, tmp_path: Path) 
     variables |= dict.fromkeys(["OGEL_FREEZE_AGE_S", "OGEL_RETENTION_S", "OGEL_WAL_MARGIN_S"], "1")
     variables |= {"OGEL_SECOND_DRILL_EVERY_S": "3600"}
     periods = ["OGEL_SECOND_EVERY_S", "OGEL_SECOND_PRUNE_EVERY_S", "OGEL_SCRUB_EVERY_S"]
-    cluster = with_variables(make_cluster(), FAILPOINT | variables | dict.fromkeys(periods, "20")).up("--auth")
+    cluster = with_variables(make_cluster(), FAILPOINT | variables | dict.fromkeys(periods, "5")).up("--auth")
     url = cluster.ogel("project", "create", "shop", "--pg-version", "17")["connection_string"]
     sql(url, "CREATE TABLE t AS SELECT 1 AS a")
     cluster.ogel("branch", "create", "dev", "-p", "shop")

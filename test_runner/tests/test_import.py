@@ -278,7 +278,6 @@ def test_the_source_must_ask_for_the_password(ogel: Cluster, api: Api, source: S
     assert refused.value.status == 400
 
 
-@slow
 def test_an_operator_can_restrict_the_sources(make_cluster, monkeypatch: pytest.MonkeyPatch, source: Source):
     monkeypatch.setenv("OGEL_IMPORT_NETWORKS", "192.0.2.0/24")
     status, result = run_import(make_cluster().up(), source.url(), "-p", "elsewhere", "--check")
@@ -328,7 +327,6 @@ def test_a_source_that_goes_away_interrupts_the_import(ogel: Cluster, api: Api, 
     assert source.traces(database) == []
 
 
-@slow
 def test_a_source_without_replication_is_copied_at_the_cutover(ogel: Cluster, source: Source, database: str):
     """As on a managed service: the role is no superuser, and can neither replicate nor read passwords."""
     source.sql(f"ALTER DATABASE {database} OWNER TO app_owner", database)
@@ -344,7 +342,6 @@ def test_a_source_without_replication_is_copied_at_the_cutover(ogel: Cluster, so
     assert differences(source.conninfo(database), result["connection_string"]) == []
 
 
-@slow
 def test_tls_is_used_and_verified_as_sslmode_says(ogel: Cluster):
     source = Source()
     try:
@@ -368,7 +365,6 @@ def test_tls_is_used_and_verified_as_sslmode_says(ogel: Cluster):
         source.remove()
 
 
-@slow
 def test_the_way_back_keeps_the_source_current(ogel: Cluster, source: Source, database: str):
     source.sql("CREATE TABLE t (id serial PRIMARY KEY); CREATE TABLE keyless AS SELECT 1 AS id", database)
     run_import(ogel, source.url(database), "-p", "back")

@@ -169,7 +169,6 @@ def test_money_arrives_from_a_source_with_another_format(ogel: Cluster, monkeypa
         source.remove()
 
 
-@slow
 def test_the_target_of_an_open_import_is_not_suspended(ogel: Cluster) -> None:
     """An import that waits for its file has no session, as in its last step."""
     api = Api(ogel)

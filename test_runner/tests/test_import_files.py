@@ -53,7 +53,6 @@ def test_the_options_reach_the_import(importer: Importer) -> None:
     assert sql(url, "SELECT name FROM word ORDER BY name") == [("apple",), ("Zebra",), ("Åsa",)]
 
 
-@pytest.mark.slow
 def test_the_database_postgres_keeps_its_properties(importer: Importer, source: Source) -> None:
     source.sql(
         """CREATE TABLE t (); ALTER DATABASE postgres SET timezone = 'Asia/Tokyo';

@@ -1,7 +1,6 @@
 """What is known of one index scan is not taken for the next."""
 
 import psycopg
-import pytest
 
 from harness.project import MakeProject
 

@@ -12,7 +12,6 @@ from harness.api import read_url
 from harness.cluster import wait_until
 from harness.servers import Servers
 
-
 SCHEMA = """
     CREATE EXTENSION ogel; CREATE EXTENSION pageinspect;
     CREATE TABLE t (id serial PRIMARY KEY, v int, filler text DEFAULT repeat('x', 200)); CREATE INDEX t_v ON t (v)"""

@@ -336,7 +336,6 @@ def test_proposed_rules_mask_every_type(project: Project, mask: Mask) -> None:
     )
 
 
-@pytest.mark.slow
 def test_a_schedule_refreshes_and_a_slow_refresh_can_be_cancelled(project: Project, mask: Mask) -> None:
     project.sql("""
         CREATE TABLE t (s int PRIMARY KEY, v text);

@@ -182,7 +182,9 @@ def test_the_budget_stops_a_suite(repository: Repository) -> None:
 
 
 def test_the_suite_that_passed_least_recently_runs_first(repository: Repository) -> None:
-    old = [results.Result(name, "passed", "c", "t", last_passed=day) for name, day in [("mutate", "2"), ("random", "1")]]
+    old = [
+        results.Result(name, "passed", "c", "t", last_passed=day) for name, day in [("mutate", "2"), ("random", "1")]
+    ]
     (repository.path / results.PATH).write_text(results.format_all(old))
     assert repository.qualify()[0] == 0
     assert repository.ran()[-4:] == ["seed2", "seed3", "build-release", "mutate"]

@@ -372,15 +372,14 @@ def test_single_tables_are_undone_and_merged_once(shop: Project, db: psycopg.Con
     assert (rows(db, "one"), rows(db, "two")) == ([(1,), (2,)], [(1,)])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("statement", "named"),
     [
         ("ALTER TABLE refused DROP v", "refused"),
-        ("ALTER TABLE refused RENAME TO other_name", "refused"),
-        ("ALTER TABLE refused ENABLE ROW LEVEL SECURITY", "refused"),
-        ("GRANT SELECT ON refused TO PUBLIC", "refused"),
-        ("SELECT lo_from_bytea(0, 'x')", "large objects"),
+        pytest.param("ALTER TABLE refused RENAME TO other_name", "refused", marks=pytest.mark.slow),
+        pytest.param("ALTER TABLE refused ENABLE ROW LEVEL SECURITY", "refused", marks=pytest.mark.slow),
+        pytest.param("GRANT SELECT ON refused TO PUBLIC", "refused", marks=pytest.mark.slow),
+        pytest.param("SELECT lo_from_bytea(0, 'x')", "large objects", marks=pytest.mark.slow),
     ],
 )
 def test_what_cannot_be_reversed_is_refused(shop: Project, db: psycopg.Connection, statement: str, named: str) -> None:

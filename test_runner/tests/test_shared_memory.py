@@ -7,7 +7,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import psycopg
-import pytest
 
 from harness.cluster import Cluster, process_status, wait_until
 

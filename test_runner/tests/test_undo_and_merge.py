@@ -19,6 +19,7 @@ import pytest
 
 from harness import runbooks
 from harness.cluster import RELEASE, Cluster, row, wait_until
+from harness.marks import first_in_ci
 from harness.row_history import Failed, Project, commit, position, rows
 
 # The ledger of the releases that kept it in a table.
@@ -105,8 +106,7 @@ def test_restored_objects_have_their_old_privileges(shop: Project, db: psycopg.C
     assert row(db, f"{allowed} FROM (VALUES ('hr.salaries')) v(t)") == (False, True)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("recreated", ["never", "at_once", "later"])
+@pytest.mark.parametrize("recreated", first_in_ci("at_once", "never", "later"))
 def test_the_schema_public_is_restored(shop: Project, recreated: str) -> None:
     schema = """SELECT nspowner, ARRAY(SELECT unnest(nspacl)::text ORDER BY 1), obj_description(oid, 'pg_namespace')
         FROM pg_namespace WHERE nspname = 'public'"""
@@ -135,7 +135,6 @@ def test_a_schema_is_restored_with_the_table_of_another_role(shop: Project, db: 
     assert row(db, f"{query} WHERE schemaname = 'Sales'") == ("seller", False)
 
 
-@pytest.mark.slow
 def test_a_restored_object_that_would_differ_is_refused(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE base (price int); CREATE VIEW prices AS TABLE base; CREATE TABLE heir () INHERITS (base)")
     view, heir = commit(db, "DROP VIEW prices"), commit(db, "DROP TABLE heir")
@@ -233,7 +232,6 @@ def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Con
         assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (status, [(1,), (2,)])
 
 
-@pytest.mark.slow
 def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE visits AS SELECT 1 AS n")
     xid = commit(db, "DELETE FROM visits")
