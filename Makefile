@@ -76,12 +76,14 @@ down: ## Stop the local cluster, and keep its data
 build: prepare ## Build PostgreSQL, the extension and the services
 	@OGEL_PG_PROGRESS=lines pgxn/side-by-side $(MAKE) ext build-rust
 
+# The Rust tests leave about one core idle, which checks the controller.
 test: prepare ## Run the lints and tests that CI runs
 	@$(EACH_MAJOR) pgxn/pg estimate $$([ $$major = $(PG_MAJOR) ] && echo all || echo patched); done
-	@$(call say-how-long,20)
-	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) postgres-all-and-ext lint lint-kubernetes build-tests venvs console-check
+	@$(call say-how-long,40)
+	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) postgres-all-and-ext lint build-tests venvs console-check
 	@test_runner/deny --if-built
-	@$(MAKE) --no-print-directory OGEL_PROFILE=$(OGEL_PROFILE) test-rust test-cluster
+	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) test-rust lint-kubernetes
+	@$(MAKE) --no-print-directory OGEL_PROFILE=$(OGEL_PROFILE) test-cluster
 
 test-one: postgres-all ext build-rust ## Run one cluster test or file (TEST=test_runner/tests/FILE.py::NAME)
 	$(PYTHON) -m pytest '$(TEST)' $(PYTEST_ARGS)
@@ -161,7 +163,7 @@ test-major-upgrade: postgres-all ext build-rust ## Upgrades from PostgreSQL 17 t
 
 # Part of `test` and `verify`. The controller is a separate workspace.
 lint-kubernetes:
-	cd kubernetes/controller && $(CARGO) fmt --check && $(CARGO) clippy --locked --target-dir $(abspath $(TARGET))/kubernetes -- -D warnings
+	cd kubernetes/controller && $(CARGO) fmt --check && env -u MAKEFLAGS -u MFLAGS $(CARGO) clippy --locked --target-dir $(abspath $(TARGET))/kubernetes -- -D warnings
 
 test-chart: ## Render the Helm chart with typical and with invalid values; needs Helm
 	OGEL_TEST_REQUIRE_HELM=1 $(PYTHON) -m pytest test_runner/tests/test_chart.py $(PYTEST_ARGS)
