@@ -117,7 +117,8 @@ ask(void)
 
 	/*
 	 * The readahead does not connect, and a session has no connection yet if
-	 * others have cached the shared catalogs.  The caller's read needs one too.
+	 * others have cached the shared catalogs.  The caller's read needs one
+	 * too.
 	 */
 	if (nruns + nnoted == 0 || !page_connection_open())
 		return;

@@ -47,6 +47,4 @@ class CostReport:
         cpu_s, wall_s = map(sum, zip(*self.costs.values(), strict=True))
         terminalreporter.line(f"{cpu_s:7.1f} s CPU {wall_s:7.1f} s wall  total")
         if self.meter.counter is None:
-            terminalreporter.line(
-                "CPU times omit the services of clusters, because perf_event_open(2) is denied"
-            )
+            terminalreporter.line("CPU times omit the services of clusters, because perf_event_open(2) is denied")

@@ -26,11 +26,8 @@ class Resume:
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         passed = set(journal.read(self.file))
         # The progress of a random suite is its list of seeds.
-        omitted = {
-            item
-            for item in items
-            if f"{CONFIGURATION} {item.nodeid}" in passed and not item.get_closest_marker("seeded")
-        }
+        unseeded = (item for item in items if not item.get_closest_marker("seeded"))
+        omitted = {item for item in unseeded if f"{CONFIGURATION} {item.nodeid}" in passed}
         items[:] = [item for item in items if item not in omitted]
         self.config.hook.pytest_deselected(items=list(omitted))
         self.omitted = len(omitted)

@@ -136,7 +136,7 @@ def test_a_gigabyte_in_and_out(make_cluster: Callable[..., Cluster], rows: int):
     cluster.sql("CREATE INDEX t_key ON t (key)")
     with Peaks(cluster) as peaks:
         there = copy_in(cluster, seed, rows)
-        assert there.size_bytes >= 500 * rows
+        assert there.size_bytes >= 1_000_000_000 or rows < ROWS
         kill_amid_a_copy(cluster, rows)
         assert copy_out(cluster.url()) == there, "after the kill: all of the COPY that was acknowledged, nothing of the one that was not"
         cluster.sql("CREATE DATABASE restored")

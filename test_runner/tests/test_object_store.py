@@ -8,8 +8,9 @@ import pytest
 
 from harness import metrics
 from harness.cluster import NO_CACHES, lsn, pg_bin, pgbench, pgbench_invariants, wait_until
+from harness.levels import SCALE
 from harness.ministack import Ministack
-from harness.project import MakeProject, Project
+from harness.project import AS_DEPLOYED, MakeProject, Project
 
 
 @pytest.fixture
@@ -63,15 +64,18 @@ def test_lost_pageserver_disk_under_load(s3, make_isolated_project: MakeProject)
 
 def requests_to_come_back(project: Project, aid: int) -> float:
     """Requests to the object store from a lost disk to a row that only the pageserver has."""
+    started = time.monotonic()
     project.cluster.chaos("wipe", "pageserver")
     assert project.sql(f"SELECT count(*) FROM pgbench_accounts WHERE aid = {aid}") == [(1,)]
+    print(f"the first row after {time.monotonic() - started:.2f} s")
     counted = metrics.read(project.cluster.http("pageserver", "/metrics").decode())
-    print({k: v for n in ("pageserver_object_store_requests_total", "pageserver_cache_hits_total") for k, v in counted[n].values.items() if v})
     return sum(counted["pageserver_object_store_requests_total"].values.values())
 
 
 @pytest.mark.slow
-def test_the_time_to_come_back_does_not_grow_with_the_database(s3, make_isolated_project: MakeProject):
+def test_the_time_to_come_back_does_not_grow_with_the_database(s3, monkeypatch, make_isolated_project: MakeProject):
+    """With the default limits. Scaled-down ones leave compactions running, whose requests would be counted too."""
+    monkeypatch.setitem(AS_DEPLOYED, SCALE, "1")
     project = make_isolated_project(**NO_CACHES)
     medians = {}
     for scale in (1, 20):

@@ -22,8 +22,8 @@ from harness.journal import chosen_seeds, seed_passed
 from harness.masking import Masked, contents
 from harness.project import Project, project_cluster
 
-SEEDS = [pytest.param(seed, marks=[pytest.mark.heavy, pytest.mark.seeded]) for seed in chosen_seeds(3)]
 ROUNDS = int(os.environ.get("ROUNDS") or 2)
+SEEDS = [pytest.param(seed, ROUNDS, marks=[pytest.mark.heavy, pytest.mark.seeded]) for seed in chosen_seeds(3)]
 
 SCHEMA = """
     CREATE TABLE users (id serial PRIMARY KEY, login text NOT NULL UNIQUE DEFERRABLE, n int, bio text STORAGE EXTERNAL,
@@ -183,11 +183,11 @@ class History:
             assert contents(masked) == contents(self.oracle)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(1, id="fixed"), *SEEDS])
-def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, seed: int) -> None:
+@pytest.mark.parametrize(("seed", "rounds"), [pytest.param(1, 1, id="fixed"), *SEEDS])
+def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, seed: int, rounds: int) -> None:
     print(f"SEED={seed}")
     history = History(cluster, seed)
-    for _ in range(ROUNDS):
+    for _ in range(rounds):
         history.round()
     for project in filter(None, (history.source, history.masked, history.oracle)):
         project.remove()

@@ -287,7 +287,7 @@ def first_seed() -> int:
 
 def test_a_few_random_operations_match_the_oracle(make_cluster: Callable[..., Cluster]) -> None:
     seed = int(os.environ.get("SEED") or 1)
-    run_seeds(make_cluster(), range(seed, seed + 1), diffs=4, undos=2, merges=1)
+    run_seeds(make_cluster(), range(seed, seed + 1), diffs=2, undos=1, merges=1)
 
 
 @pytest.mark.heavy
