@@ -1,4 +1,4 @@
-//! A resource limit cancels only the statement that was measured.
+//! A resource limit cancels only the transaction that was measured.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,22 +11,35 @@ use ogel_pgwire::WireError;
 
 use crate::start_from_checkpoint::run_as;
 
+/// When the limit was found exceeded, relative to the statement.
+enum Measurement {
+    BeforeItsTransaction,
+    EarlierInItsTransaction,
+    DuringIt,
+}
+
 /// Runs a statement that waits for a lock, and applies the limit during the wait. Returns the statement's SQLSTATE.
 async fn outcome(
     socket: &std::path::Path,
     sessions: &mut Sessions,
-    is_measured: bool,
+    measurement: Measurement,
 ) -> anyhow::Result<Option<String>> {
     let mut holder = session::connect(socket).await?.context("no database")?;
     let mut client = session::connect(socket).await?.context("no database")?;
     holder.simple_query("SELECT pg_advisory_lock(1)").await?;
     let pid = client.simple_query("SELECT pg_backend_pid()").await?.rows.pop().and_then(|mut row| row.pop()?);
     let (pid, before) = (pid.context("no process ID")?.parse()?, SystemTime::now());
+    client.simple_query("BEGIN").await?;
+    let within = SystemTime::now();
     let limit = async {
         while holder.simple_query("SELECT FROM pg_locks WHERE NOT granted").await?.rows.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let measured = if is_measured { SystemTime::now() } else { before };
+        let measured = match measurement {
+            Measurement::BeforeItsTransaction => before,
+            Measurement::EarlierInItsTransaction => within,
+            Measurement::DuringIt => SystemTime::now(),
+        };
         sessions.end_statement(socket, &[pid], measured, &Refusal::memory(2, 1)).await?;
         holder.simple_query("SELECT pg_advisory_unlock(1)").await
     };
@@ -40,7 +53,7 @@ async fn outcome(
 }
 
 #[tokio::test]
-async fn a_statement_that_began_after_the_measurement_is_not_canceled() -> anyhow::Result<()> {
+async fn a_transaction_that_began_after_the_measurement_is_not_canceled() -> anyhow::Result<()> {
     let Some(prefix) = ogel_test_postgres::stock() else { return Ok(()) };
     let owner = RunUser::find("ogel")?;
     let directory = tempfile::tempdir_in("/tmp")?;
@@ -51,10 +64,13 @@ async fn a_statement_that_began_after_the_measurement_is_not_canceled() -> anyho
     let options = format!("--options=-p 5432 -h '' -k {}", pgdata.display());
     run_as(owner, &pg_ctl, &["start", &data, &options, "--log=/dev/null"])?;
 
-    let (socket, mut sessions) = (pgdata.join(".s.PGSQL.5432"), Sessions::new(&pgdata, owner));
-    let outcomes = [outcome(&socket, &mut sessions, false).await, outcome(&socket, &mut sessions, true).await];
+    let (socket, mut outcomes) = (pgdata.join(".s.PGSQL.5432"), Vec::new());
+    for measurement in [Measurement::BeforeItsTransaction, Measurement::EarlierInItsTransaction, Measurement::DuringIt]
+    {
+        outcomes.push(outcome(&socket, &mut Sessions::new(&pgdata, owner), measurement).await);
+    }
     run_as(owner, &pg_ctl, &["stop", &data, "--mode=immediate"])?;
-    let [later, measured] = outcomes;
-    assert_eq!((later?, measured?.as_deref()), (None, Some("57014")));
+    let canceled = Some("57014".to_owned());
+    assert_eq!(outcomes.into_iter().collect::<anyhow::Result<Vec<_>>>()?, [None, canceled.clone(), canceled]);
     Ok(())
 }

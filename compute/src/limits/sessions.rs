@@ -20,24 +20,27 @@ pub struct Sessions {
     run_user: RunUser,
     /// Whose statement was ended first without that it gave anything back.
     cancelled: Option<(i32, Instant)>,
+    /// Since when the limit has been exceeded, by whichever sessions.
+    exceeded_since: Option<Instant>,
 }
 
 impl Sessions {
     /// Of the PostgreSQL that works there.
     pub fn new(pgdata: &Path, run_user: RunUser) -> Self {
-        Self { pgdata: pgdata.to_owned(), run_user, cancelled: None }
+        Self { pgdata: pgdata.to_owned(), run_user, cancelled: None, exceeded_since: None }
     }
 
     /// Nobody takes too much any more.
     pub fn calm(&mut self) {
+        self.exceeded_since = None;
         if let Some((process, _)) = self.cancelled.take() {
             // Its statement may have ended by itself just then.
             Refusal::take_back_from(process, &self.pgdata);
         }
     }
 
-    /// Ends the statement of the first of `processes` that works for a client. A statement that began after the time
-    /// `measured` is spared: it is not the one that exceeded the limit, and may belong to another client of the pool.
+    /// Ends the statement of the first of `processes` that works for a client. At first, a transaction that began after
+    /// the time `measured` is spared: it did not exceed the limit, and may belong to another client of the pool.
     pub async fn end_statement(
         &mut self,
         socket: &Path,
@@ -62,8 +65,9 @@ impl Sessions {
         if let Err(error) = refusal.leave_for(process, &self.pgdata, self.run_user) {
             tracing::warn!(%error, "could not record why a statement is being canceled; the client will not see the reason");
         }
-        // A session that keeps its memory or files from one statement to the next cannot escape by being busy.
-        let began = if since.elapsed() > 2 * PATIENCE { "backend_start" } else { "query_start" };
+        // Sessions that keep memory or files from one transaction to the next cannot escape by being busy.
+        let exceeded_for = self.exceeded_since.get_or_insert(since).elapsed();
+        let began = if exceeded_for > PATIENCE { "backend_start" } else { "xact_start, query_start" };
         let measured = measured.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let signal = format!(
             "SELECT {how}(pid) FROM pg_stat_activity
