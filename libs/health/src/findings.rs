@@ -264,7 +264,7 @@ fn of_credential(service: &str, Credential { name, kind, expires_in_s }: &Creden
     finding(status, "expiry", service, format!("{name} {when}"), hint)
 }
 
-fn of_backups(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
+pub(crate) fn of_backups(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     let mut all = Vec::new();
     if let Some(BackupFacts { store, troubles }) = &facts.backups {
         all.extend(troubles.iter().map(|text| sentence(Failed, "backup", store, text, "see the backup service's log")));

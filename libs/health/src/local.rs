@@ -66,6 +66,8 @@ pub fn assess(facts: &LocalFacts, reported: Result<ClusterHealth, String>) -> As
     let described = findings.len();
     add_new(&mut findings, findings::of_quorum(&cluster));
     add_new(&mut findings, shared);
+    // The control plane may have failed to read the status of the backup service.
+    add_new(&mut findings, findings::of_backups(&cluster).into_iter().filter(|one| one.status == Failed).collect());
     let mut summary = Summary { consequence: facts.consequence(&findings), ..Summary::default() };
     for (position, finding) in findings.iter().enumerate() {
         let lines = if finding.status == Failed { &mut summary.problems } else { &mut summary.warnings };
@@ -301,6 +303,12 @@ mod tests {
         assert!(!summary(&[("pageserver", status("stopped"))]).is_healthy());
         let unfinished = LocalFacts { is_created: false, ..facts(&[]) };
         assert!(with_findings(&unfinished, Vec::new()).text().contains("`ogel up`"));
+    }
+
+    #[test]
+    fn a_backup_failure_that_the_control_plane_has_missed_is_reported() {
+        let backups = Some(BackupFacts { store: "s3://b".into(), troubles: vec!["it is not locked".into()] });
+        assert!(!with_findings(&LocalFacts { backups, ..facts(&[]) }, Vec::new()).is_healthy());
     }
 
     #[test]
