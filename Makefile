@@ -92,8 +92,8 @@ $(if $(TEST),,$(error no test specified; use TEST=test_runner/tests/FILE.py::NAM
 endif
 
 qualify: ## Run the suites that CI omits on the last commit, and record their results (BUDGET=minutes, REQUIRED=1, ONLY="twin,fuzz", COMMIT=, LIST=1, BUILD=1, JSON=1)
-	@PYTHONPATH=test_runner exec python3 -m qualify $(if $(BUDGET),--budget '$(BUDGET)') $(if $(REQUIRED),--required) $(if $(ONLY),--only '$(ONLY)') \
-		$(if $(COMMIT),--commit '$(COMMIT)') $(if $(LIST),--list) $(if $(BUILD),--build) $(if $(JSON),--json)
+	@PYTHONPATH=test_runner exec python3 -m qualify $(if $(BUDGET),--budget '$(BUDGET)') $(if $(filter-out 0,$(REQUIRED)),--required) $(if $(ONLY),--only '$(ONLY)') \
+		$(if $(COMMIT),--commit '$(COMMIT)') $(if $(filter-out 0,$(LIST)),--list) $(if $(filter-out 0,$(BUILD)),--build) $(if $(filter-out 0,$(JSON)),--json)
 
 verify: lint lint-kubernetes console-check ## Check formatting, lints, licenses and security advisories
 	test_runner/deny

@@ -33,7 +33,9 @@ def build(commit: str = RELEASED) -> Path:
         if commit == RELEASED:
             script = script.with_name("source.sh")
             script.write_text(script.read_text().replace(NEWEST_SOURCE, ":"))
-        env = {name: value for name, value in os.environ.items() if name not in ("OGEL_PROFILE", "CARGO_TARGET_DIR")}
+        # MAKEFLAGS would pass on the variables of our own make's command line.
+        ours = ("OGEL_PROFILE", "CARGO_TARGET_DIR", "MAKEFLAGS", "MAKELEVEL", "MFLAGS")
+        env = {name: value for name, value in os.environ.items() if name not in ours}
         subprocess.run(["make", "build", AS_PACKAGED], cwd=checkout, env=env, check=True)
         subprocess.run(["docker/collect", "unfinished"], cwd=checkout, env=env, check=True)
         (checkout / "unfinished").rename(checkout / "out")

@@ -80,10 +80,13 @@ def run_steps(steps: list[Step], runner: Runner) -> None:
         suite = step.suite
         if outcome(step, runner) == PASSED or suite in failed:
             continue
-        if plan.fits(suite, runner.record.load()[suite.name], runner.launcher.remaining_s()):
+        recorded, remaining_s = runner.record.load()[suite.name], runner.launcher.remaining_s()
+        if plan.fits(suite, recorded, remaining_s):
             runner.run(step)
             if outcome(step, runner) == FAILED:
                 failed.add(suite)
+        elif remaining_s > 0:
+            say(f"{step.name}: left out, because it needs a budget of at least {math.ceil(recorded.seconds / 60)} min")
 
 
 def summarize(steps: list[Step], needed: list[Step], runner: Runner, as_json: bool) -> int:

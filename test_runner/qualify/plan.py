@@ -63,5 +63,6 @@ def after_run(step: Step, before: Result, succeeded: bool | None, seconds: float
         return replace(result, result=FAILED, failed_runs=before.failed_runs + 1)
     if succeeded and not step.is_sample and not step.pending_seeds(before):
         return replace(result, result=PASSED, last_passed=now)
-    # An interruption does not show that an earlier failure is gone.
-    return replace(result, result=FAILED if succeeded is None and before.result == FAILED else PARTIAL)
+    # Neither an interrupted run nor a sample that omits seeds of the failed run shows that the failure is gone.
+    is_inconclusive = succeeded is None or len(before.seeds) > step.suite.required_seeds
+    return replace(result, result=FAILED if is_inconclusive and before.result == FAILED else PARTIAL)

@@ -16,7 +16,8 @@ import pytest
 from harness.cluster import ROOT, wait_until
 from qualify import results
 from qualify.checkout import git
-from qualify.suites import SUITES
+from qualify.plan import Step, after_run
+from qualify.suites import SUITES, Suite
 
 # Each test and seed appends its name to CONTROL/ran. It fails while CONTROL/fail-NAME exists, and waits for a signal
 # if CONTROL/hang-NAME does.
@@ -158,6 +159,14 @@ def test_a_failed_seed_after_the_required_ones_stays_a_failure(repository: Repos
     assert repository.qualify("--only", "random")[0] == 1
     status, summary = repository.qualify("--required")
     assert (status, summary["results"]["random (2 seeds)"], summary["results"]["random"]) == (1, "passed", "failed")
+
+
+def test_a_sample_that_passes_does_not_hide_the_failure_of_a_later_seed() -> None:
+    step = Step(Suite("random", seeds=4, required_seeds=2), is_sample=True)
+    first = step.seeds("tree")[0]
+    for passed, expected in [(2, "partial"), (3, "failed")]:
+        before = results.Result("random", "failed", tree="tree", seeds=frozenset(range(first, first + passed)))
+        assert after_run(step, before, True, 1, "now").result == expected
 
 
 @pytest.mark.parametrize(("unit", "number"), [("b", signal.SIGINT), ("seed1", signal.SIGTERM)])
