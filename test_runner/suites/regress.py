@@ -29,10 +29,12 @@ from suites import regress_variant
 from suites.regress_suites import ONCE, Suite, all_suites
 
 # What a compute keeps of pages. `tiny`: as little as PostgreSQL starts with, and no file cache: every page travels.
+# With few buffers, even small tables get synchronized scans, which can begin in the middle and reorder the output.
+IN_ORDER = {"synchronize_seqscans": "off"}
 CACHES = {
     "normal": {"shared_buffers": "128MB", "ogel.file_cache_size": "512MB"},
-    "small": {"shared_buffers": "2MB", "ogel.file_cache_size": "64MB"},
-    "tiny": {"shared_buffers": "1MB", "ogel.file_cache_size": "0"},
+    "small": {"shared_buffers": "2MB", "ogel.file_cache_size": "64MB", **IN_ORDER},
+    "tiny": {"shared_buffers": "1MB", "ogel.file_cache_size": "0", **IN_ORDER},
 }
 # The server connects to itself, as libpq does when nobody names a role: as the one called like the server's user.
 CONNECT_BACK = {"dblink", "postgres_fdw"}
