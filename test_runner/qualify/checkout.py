@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import subprocess
 from pathlib import Path
 
 from qualify import results
 
+# Git sets these for hooks. They would direct `checkout --force` and `clean` at the user's own repository.
+REPOSITORY_VARIABLES = {"GIT_COMMON_DIR", "GIT_DIR", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY", "GIT_WORK_TREE"}
+
 
 def git(directory: Path, *arguments: str | Path) -> str:
-    return subprocess.run(["git", *arguments], cwd=directory, check=True, capture_output=True, text=True).stdout.strip()
+    env = {name: value for name, value in os.environ.items() if name not in REPOSITORY_VARIABLES}
+    done = subprocess.run(["git", *arguments], cwd=directory, env=env, check=True, capture_output=True, text=True)
+    return done.stdout.strip()
 
 
 class Checkout:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from harness import journal
 from qualify import plan, results, tools
-from qualify.checkout import Checkout
+from qualify.checkout import REPOSITORY_VARIABLES, Checkout
 from qualify.plan import Step
 from qualify.process import Launcher
 from qualify.results import Result
@@ -65,6 +65,7 @@ class Runner:
     def environment(self) -> dict[str, str]:
         makefile = (self.checkout.path / "Makefile").read_text()
         options = set(re.findall(r"\b([A-Z_]+)=", " ".join(re.findall(r"## (.*)", makefile))))
+        options |= REPOSITORY_VARIABLES
         env = {
             name: value
             for name, value in os.environ.items()

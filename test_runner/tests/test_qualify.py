@@ -184,6 +184,18 @@ def test_an_interrupted_run_continues(repository: Repository, unit: str, number:
     assert ([counts[name] for name in "abc"], len(repository.ran("seeds"))) == ([1, 1 + (unit == "b"), 1], 2)
 
 
+def test_the_variables_of_a_git_hook_do_not_redirect_the_checkout(
+    repository: Repository, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("work.py", "untracked"):
+        (repository.path / name).write_text("uncommitted")
+    monkeypatch.setenv("GIT_DIR", str(repository.path / ".git"))
+    monkeypatch.setenv("GIT_WORK_TREE", str(repository.path))
+    status, _ = repository.qualify("--only", "mutate")
+    assert [(repository.path / name).read_text() for name in ("work.py", "untracked")] == ["uncommitted"] * 2
+    assert status == 0
+
+
 def test_the_budget_stops_a_suite(repository: Repository) -> None:
     (repository.control / "hang-a").touch()
     status, summary = repository.qualify("--budget", "0.03")
