@@ -202,7 +202,8 @@ test-export: postgres-all ext build-rust ## Exports at random points in time, ch
 	$(PYTHON) -m pytest test_runner/tests/test_export.py -m heavy -s $(PYTEST_ARGS)
 
 test-import: postgres-all ext build-rust ## All import tests; OGEL_IMPORT_SOURCE_BIN=DIR uses another PostgreSQL as the source (SEED=)
-	$(PYTHON) -m pytest test_runner/tests/test_import.py test_runner/tests/test_import_cutover.py test_runner/tests/test_import_job_files.py $(PYTEST_ARGS)
+	$(PYTHON) -m pytest test_runner/tests/test_import.py test_runner/tests/test_import_cutover.py test_runner/tests/test_import_job_files.py \
+		$(if $(OGEL_IMPORT_SOURCE_BIN),,test_runner/tests/test_import_job_servers.py) $(PYTEST_ARGS)
 
 test-random-import: postgres-all ext build-rust ## Live imports of random schemas, with migrations and writers, compared with their source: N=200 seeds from FIRST=1, or one SEED=
 	N=$(if $(filter file,$(origin N)),200,$(N)) SEED=$(SEED) $(PYTHON) -m pytest test_runner/tests/test_random_import.py -m heavy -s $(PYTEST_ARGS)
