@@ -64,10 +64,10 @@ def test_every_page_is_in_the_table_of_contents():
     assert {"SUMMARY.md", *links(DOCS / "SUMMARY.md")} == {page.name for page in DOCS.glob("*.md")}
 
 
-def test_the_user_manual_stays_short():
+def test_each_page_of_the_user_manual_stays_short():
     """Counts the README and all pages before the internals, except the generated references."""
     contents = (DOCS / "SUMMARY.md").read_text().partition("# Internals")[0]
     names = set(re.findall(r"\]\((\S+\.md)\)", contents)) - {"commands.md", "configuration.md", "metrics.md"}
-    text = " ".join(page.read_text() for page in [ROOT / "README.md", *(DOCS / name for name in names)])
-    words = [word for word in text.split() if re.search(r"\w", word)]
-    assert 10_000 < len(words) <= 30_000
+    pages = [ROOT / "README.md", *(DOCS / name for name in names)]
+    words = {page.name: sum(bool(re.search(r"\w", word)) for word in page.read_text().split()) for page in pages}
+    assert len(words) > 30 and {name: count for name, count in words.items() if count > 2000} == {}
