@@ -302,7 +302,7 @@ impl Supervisor {
         }
         postmaster.request_fast_shutdown();
         let pgdata = &postmaster.pgdata().to_owned();
-        let saver = processes::in_folder(pgdata, self.run_user)
+        let saver = processes::children(postmaster.pid())
             .into_iter()
             .find(|pid| processes::title(*pid).contains(postmaster::STATE_KEEPER));
         let look = |saver_bytes| Seen {

@@ -12,6 +12,7 @@ use std::{
 };
 
 use nix::{
+    errno::Errno,
     sys::{
         prctl,
         signal::{Signal, kill},
@@ -37,10 +38,16 @@ pub fn in_folder(folder: &Path, owner: RunUser) -> Vec<Pid> {
 /// Those in the folder, and all below this process if it adopts orphans.
 fn left(folder: &Path, owner: RunUser) -> Vec<Pid> {
     let mut left = in_folder(folder, owner);
-    if prctl::get_child_subreaper().unwrap_or(false) {
+    // The search reads every process of the machine, and a process without children has no descendants.
+    if prctl::get_child_subreaper().unwrap_or(false) && peek_at_children() != Err(Errno::ECHILD) {
         left.extend(below(Pid::this()));
     }
     left
+}
+
+/// The status of a child that has exited, which stays waitable.
+fn peek_at_children() -> nix::Result<WaitStatus> {
+    waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL)
 }
 
 /// Whether anything of the life in `folder` still runs.
@@ -97,7 +104,8 @@ fn below(top: Pid) -> Vec<Pid> {
 
 /// Those that a process has started itself and that have not ended.
 pub fn children(parent_id: i32) -> Vec<Pid> {
-    all().filter(|pid| parent(*pid) == Some((Pid::from_raw(parent_id), false))).collect()
+    let children = stat::children(parent_id).into_iter().map(Pid::from_raw);
+    children.filter(|pid| parent(*pid) == Some((Pid::from_raw(parent_id), false))).collect()
 }
 
 /// The parent of a process, and whether it has ended and was not waited for.
@@ -128,12 +136,11 @@ pub async fn kill_all_in(folder: &Path, owner: RunUser) -> bool {
 
 /// Collects adopted processes that have ended. `child` is waited for elsewhere.
 pub fn reap_orphans(child: Option<i32>) {
-    // Every supervisor of a host asks again and again, and the search reads all processes of the machine.
-    let only_look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    if waitid(Id::All, only_look) == Ok(WaitStatus::StillAlive) {
+    if matches!(peek_at_children(), Ok(WaitStatus::StillAlive) | Err(Errno::ECHILD)) {
         return;
     }
-    let ended = all().filter(|pid| parent(*pid) == Some((Pid::this(), true)) && Some(pid.as_raw()) != child);
+    let children = stat::children(Pid::this().as_raw()).into_iter().map(Pid::from_raw);
+    let ended = children.filter(|pid| parent(*pid) == Some((Pid::this(), true)) && Some(pid.as_raw()) != child);
     for pid in ended.collect::<Vec<_>>() {
         let _reaped: nix::Result<WaitStatus> = waitpid(pid, Some(WaitPidFlag::WNOHANG));
     }

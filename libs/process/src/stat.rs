@@ -1,6 +1,6 @@
 //! Which processes exist, and what `/proc/PID/stat` says of each.
 
-use std::{collections::HashSet, fs};
+use std::{collections::HashSet, fs, sync::LazyLock};
 
 /// The fields of one process that we use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,18 +21,45 @@ pub fn pids() -> impl Iterator<Item = i32> {
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
-/// The ids of a process and of all below it, without a look at any other. `None` where the kernel lists no children.
-pub fn family(root: i32) -> Option<Vec<i32>> {
-    fs::metadata(format!("/proc/{root}/task/{root}/children")).ok()?;
-    let (mut found, mut to_read) = (HashSet::from([root]), vec![root]);
-    while let Some(pid) = to_read.pop() {
-        for thread in fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
-            let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
-            let children = children.split_whitespace().filter_map(|child| child.parse().ok());
-            to_read.extend(children.filter(|child| found.insert(*child)));
-        }
+/// The children of a process, including those that have exited and were not waited for.
+///
+/// The cost does not depend on the other processes of the machine, unless the kernel has no lists of children.
+pub fn children(parent: i32) -> Vec<i32> {
+    if !*LISTS_CHILDREN {
+        return pids().filter(|pid| Stat::of(*pid).is_some_and(|stat| stat.parent == parent)).collect();
     }
-    Some(found.into_iter().collect())
+    complete_list(|| listed_children(parent)).into_iter().collect()
+}
+
+/// Whether [`children`] is cheap.
+pub static LISTS_CHILDREN: LazyLock<bool> = LazyLock::new(|| fs::metadata("/proc/thread-self/children").is_ok());
+
+fn listed_children(parent: i32) -> HashSet<i32> {
+    let mut found = HashSet::new();
+    for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {
+        let children = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+        found.extend(children.split_whitespace().filter_map(|child| child.parse::<i32>().ok()));
+    }
+    found
+}
+
+/// The kernel can skip a child if one that it has already listed is reaped during the read. So a list is complete
+/// if the next one still has all its entries. Under constant churn, the union of several lists has to suffice.
+fn complete_list(mut read: impl FnMut() -> HashSet<i32>) -> HashSet<i32> {
+    let mut last = read();
+    let mut all = last.clone();
+    for _ in 0..8 {
+        if last.is_empty() {
+            break;
+        }
+        let next = read();
+        all.extend(&next);
+        if next.is_superset(&last) {
+            break;
+        }
+        last = next;
+    }
+    all
 }
 
 impl Stat {
@@ -55,6 +82,12 @@ impl Stat {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_child_that_one_list_skips_is_found() {
+        let mut lists = [vec![1, 3], vec![3], vec![2, 3]].into_iter();
+        assert_eq!(complete_list(|| lists.next().expect("no further read").into_iter().collect()), [1, 2, 3].into());
+    }
 
     #[test]
     fn a_name_may_look_like_the_rest() {

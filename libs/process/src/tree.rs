@@ -1,7 +1,7 @@
 //! Processes and their descendants, read from `/proc`.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     ffi::OsStr,
     fs,
     os::unix::ffi::OsStrExt,
@@ -19,38 +19,53 @@ use crate::stat::{self, Stat};
 /// A process that hangs in the kernel, on a disk for example, is waited for no longer.
 const FROZEN_WITHIN: Duration = Duration::from_secs(2);
 
-/// All processes of one moment. To read them takes tens of milliseconds where there are thousands.
+/// Finds the descendants of any number of processes.
 pub struct Processes {
-    parents: HashMap<i32, i32>,
+    /// The children of all processes at one moment, where the kernel cannot list those of one.
+    scanned: Option<HashMap<i32, Vec<i32>>>,
 }
 
 impl Processes {
-    /// Reads them all.
+    /// Without the kernel's lists of children, this takes tens of milliseconds for thousands of processes.
     pub fn now() -> Self {
-        Self { parents: parents() }
+        Self { scanned: (!*stat::LISTS_CHILDREN).then(scan) }
     }
 
-    /// `root` and all processes below it, parents first.
+    /// `root` and all running processes below it, parents first.
     pub fn descendants(&self, root: i32) -> Vec<i32> {
-        let mut found = vec![root];
+        let mut found = self.family(root);
+        found.retain(|pid| *pid == root || is_running(*pid));
+        found
+    }
+
+    /// The same, including those that have exited and were not waited for.
+    pub(crate) fn family(&self, root: i32) -> Vec<i32> {
+        let (mut found, mut seen) = (vec![root], HashSet::from([root]));
         let mut next = 0;
         while let Some(&parent) = found.get(next) {
-            found.extend(self.parents.iter().filter(|&(_, &p)| p == parent).map(|(&pid, _)| pid));
+            let children = match &self.scanned {
+                Some(scanned) => scanned.get(&parent).cloned().unwrap_or_default(),
+                None => stat::children(parent),
+            };
+            found.extend(children.into_iter().filter(|child| seen.insert(*child)));
             next += 1;
         }
         found
     }
 }
 
-/// Parent of each process that exists now.
-fn parents() -> HashMap<i32, i32> {
-    let parent = |pid| {
-        let stat = Stat::of(pid)?;
-        // The first thread of a killed process is a zombie while others still hold its ports and files.
-        let threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
-        (!stat.has_ended || threads() > 1).then_some((pid, stat.parent))
-    };
-    stat::pids().filter_map(parent).collect()
+fn scan() -> HashMap<i32, Vec<i32>> {
+    let mut children: HashMap<i32, Vec<i32>> = HashMap::new();
+    for (pid, stat) in stat::pids().filter_map(|pid| Some((pid, Stat::of(pid)?))) {
+        children.entry(stat.parent).or_default().push(pid);
+    }
+    children
+}
+
+fn is_running(pid: i32) -> bool {
+    // The first thread of a killed process is a zombie while others still hold its ports and files.
+    let threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+    Stat::of(pid).is_some_and(|stat| !stat.has_ended || threads() > 1)
 }
 
 /// Nodes that work in this folder, by process id: those whose data folder lies directly in it under a name that is a node's.
@@ -63,7 +78,7 @@ pub fn nodes_of(cluster: &Path, is_node: impl Fn(&str) -> bool) -> Vec<String> {
             folder.parent() == Some(cluster) && folder.file_name().and_then(OsStr::to_str).is_some_and(&is_node)
         })
     };
-    parents().into_keys().filter(belongs).map(|pid| pid.to_string()).collect()
+    stat::pids().filter(belongs).filter(|pid| is_running(*pid)).map(|pid| pid.to_string()).collect()
 }
 
 /// `root` and all processes below it, parents first.
@@ -89,8 +104,7 @@ pub async fn freeze(pid: i32) {
 
 /// Which of these processes still exist.
 pub fn alive(pids: &[i32]) -> Vec<i32> {
-    let parents = parents();
-    pids.iter().copied().filter(|pid| parents.contains_key(pid)).collect()
+    pids.iter().copied().filter(|pid| is_running(*pid)).collect()
 }
 
 #[cfg(test)]
@@ -143,6 +157,7 @@ mod tests {
                 break tree;
             }
         };
+        assert_eq!(Processes { scanned: Some(scan()) }.descendants(root), tree, "without the kernel's lists");
         signal(&tree, Signal::SIGKILL);
         child.wait().expect("waited");
         while !alive(&tree).is_empty() {}

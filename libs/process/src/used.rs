@@ -1,8 +1,8 @@
-//! What processes use of the machine, read from `/proc` in one pass for any number of them.
+//! What processes use of the machine, read from `/proc`.
 
 use std::{collections::HashMap, fs};
 
-use crate::stat::{self, Stat};
+use crate::{stat::Stat, tree::Processes};
 
 /// Of a process and all below it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,7 +14,6 @@ pub struct Used {
 }
 
 struct Process {
-    parent: i32,
     cpu_ticks: u64,
     own_kib: u64,
     shared_kib: u64,
@@ -25,48 +24,31 @@ const TICK_MS: u64 = 10;
 
 /// One entry for each of the `roots` that exists.
 pub fn by(roots: &[i32]) -> HashMap<i32, Used> {
-    among(stat::pids(), roots)
+    let processes = Processes::now();
+    roots.iter().filter_map(|root| Some((*root, sum(&processes.family(*root))?))).collect()
 }
 
-/// The same for one process, at a cost that does not grow with the others of the machine. The kernel's lists of
-/// children may miss one while another ends, so this is for charts, not for bills.
-pub fn by_family(root: i32) -> Option<Used> {
-    let pids = stat::family(root).unwrap_or_else(|| stat::pids().collect());
-    among(pids.into_iter(), &[root]).remove(&root)
-}
-
-fn among(pids: impl Iterator<Item = i32>, roots: &[i32]) -> HashMap<i32, Used> {
-    let all: HashMap<i32, Process> = pids.filter_map(|pid| Some((pid, read(pid)?))).collect();
-    let mut used: HashMap<i32, Used> =
-        roots.iter().filter(|root| all.contains_key(root)).map(|root| (*root, Used::default())).collect();
-    let mut shared: HashMap<i32, u64> = HashMap::new();
-    for (pid, process) in &all {
-        let mut above = *pid;
-        // Bounded: the processes were not all read at the same moment, so parents may form a circle.
-        for _ in 0..64 {
-            if let Some(sum) = used.get_mut(&above) {
-                sum.cpu_ms += process.cpu_ticks * TICK_MS;
-                sum.memory_kib += process.own_kib;
-                let most = shared.entry(above).or_default();
-                *most = process.shared_kib.max(*most);
-                break;
-            }
-            let Some(parent) = all.get(&above).map(|process| process.parent) else { break };
-            above = parent;
-        }
+/// Parents are read first, so a child that is reaped meanwhile is omitted this time, and never counted twice.
+fn sum(family: &[i32]) -> Option<Used> {
+    let (root, below) = family.split_first()?;
+    let (mut used, mut shared_kib) = (Used::default(), 0);
+    for process in std::iter::once(read(*root)?).chain(below.iter().filter_map(|pid| read(*pid))) {
+        used.cpu_ms += process.cpu_ticks * TICK_MS;
+        used.memory_kib += process.own_kib;
+        shared_kib = process.shared_kib.max(shared_kib);
     }
-    shared.into_iter().for_each(|(root, kib)| used.entry(root).or_default().memory_kib += kib);
-    used
+    used.memory_kib += shared_kib;
+    Some(used)
 }
 
 fn read(pid: i32) -> Option<Process> {
-    let Stat { parent, cpu_ticks, .. } = Stat::of(pid)?;
+    let Stat { cpu_ticks, .. } = Stat::of(pid)?;
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let kib = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
     };
-    Some(Process { parent, cpu_ticks, own_kib: kib("RssAnon:"), shared_kib: kib("RssShmem:") })
+    Some(Process { cpu_ticks, own_kib: kib("RssAnon:"), shared_kib: kib("RssShmem:") })
 }
 
 #[cfg(test)]
@@ -86,10 +68,8 @@ mod tests {
         let mut line = String::new();
         BufReader::new(shell.stdout.take().expect("piped")).read_line(&mut line).expect("its child tells its id");
         let (root, child) = (shell.id() as i32, line.trim().parse::<i32>().expect("an id"));
-        let mut family = stat::family(root).expect("the kernel lists children");
-        family.sort_by_key(|pid| *pid != root);
-        assert_eq!(family, [root, child]);
-        assert!(by_family(root).expect("it runs").memory_kib > 0);
+        assert_eq!(Processes::now().family(root), [root, child]);
+        assert!(by(&[root])[&root].memory_kib > by(&[child])[&child].memory_kib);
         shell.wait().expect("it ends with its input");
     }
 

@@ -120,7 +120,9 @@ impl PgMetrics {
             text.value(name, [("phase", phase.name)], &format!("{:.6}", phase.ms / 1000.0));
         }
         let own = std::process::id().cast_signed();
-        let Ok(Some(used)) = ogel_service::task::spawn_blocking(move || used::by_family(own)).await else { return };
+        let Ok(Some(used)) = ogel_service::task::spawn_blocking(move || used::by(&[own]).remove(&own)).await else {
+            return;
+        };
         let name = "ogel_compute_cpu_seconds_total";
         text.family(name, Kind::Total, "CPU time of the compute, including PostgreSQL");
         // A look can miss a process, and whoever reads a total takes a dip for a restart.
