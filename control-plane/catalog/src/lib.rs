@@ -124,6 +124,8 @@ impl Store {
     /// Opens the file, or makes it. Its changes go to `changes`, if there is a copy.
     pub fn open(path: &Path, changes: Option<UnboundedSender<Change>>) -> anyhow::Result<Self> {
         let mut connection = Connection::open(path).with_context(|| format!("could not open {}", path.display()))?;
+        // The default of 16 is less than one request uses.
+        connection.set_prepared_statement_cache_capacity(256);
         migrate(&mut connection).with_context(|| format!("could not read or create {}", path.display()))?;
         if let Err(error) = give_back_room(&connection) {
             // A failure is only logged: making the file anew takes as much room as the catalog, for a while.
