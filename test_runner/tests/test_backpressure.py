@@ -9,8 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from harness.cluster import Cluster, freeze, row, wait_until
+from harness.marks import first_in_ci
 
 LIMIT_MB = 24
+# Each writes three times the limit. Its query returns true afterward.
+STATEMENTS = {
+    "INSERT INTO big SELECT i, repeat('x', 1000) FROM generate_series(1, 72000) i":
+        "SELECT (count(*), sum(i)) = (72000, 36000::bigint * 72001) FROM big",
+    "DELETE FROM rows": "SELECT count(*) = 0 FROM rows",
+    "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000))) FROM generate_series(1, 72000)": "SELECT true",
+}
 LAG = "SELECT pageserver_lag_bytes, writers_slowed, waits_for FROM ogel.lsn"
 FELT = "SELECT writers_slowed + readers_waiting > 0 FROM ogel.lsn"
 
@@ -34,14 +42,16 @@ def small_limit(make_cluster) -> Cluster:
     ],
     ids=["pageserver", "quorum"],
 )
-def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behind: str, nodes: list[str]):
+@pytest.mark.parametrize("statement", first_in_ci(*STATEMENTS), ids=["insert", "delete", "message"])
+def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behind: str, nodes: list[str], statement: str):
     """Within one statement, be it new pages, changes of pages in memory or WAL without pages.
 
     Without a quorum all of it stays on the compute's disk (H30).
     """
     cluster = small_limit
     cluster.sql("CREATE TABLE big (i int, filler text); CREATE TABLE rows (i int)")
-    cluster.sql("INSERT INTO rows SELECT generate_series(1, 1300000)")
+    if statement.startswith("DELETE"):
+        cluster.sql("INSERT INTO rows SELECT generate_series(1, 1300000)")
     watcher = cluster.connect()
     watcher.execute("SET statement_timeout = '20s'")
     watcher.execute(LAG)
@@ -51,38 +61,31 @@ def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behin
 
     # Stopped by a signal from here, which takes no time: each statement writes only three times the limit.
     pids = [cluster.node(node)["process"]["pid"] for node in nodes]
-    for statement in (
-        "INSERT INTO big SELECT i, repeat('x', 1000) FROM generate_series(1, 72000) i",
-        "DELETE FROM rows",
-        "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000))) FROM generate_series(1, 72000)",
-    ):
-        wait_until(lambda: row(watcher, LAG)[0] < 1 << 20, "nothing is behind")
-        before = written()
-        lags: list[int] = []
-        with ThreadPoolExecutor() as pool:
-            running = pool.submit(cluster.sql, statement)
-            wait_until(lambda: written() > before + (2 << 20), "it writes")
-            try:
-                freeze(*pids)
-                said = f"writers are slowed down for the {storage}"
-                wait_until(
-                    lambda: (lag := row(watcher, LAG))[0] > 0.8 * (LIMIT_MB << 20) and said in lag[2],
-                    said,
-                )
-                wait_until(lambda: f"waits_for {behind}" in cluster.run("status").stdout, f"status names {behind}")
-                end = time.monotonic() + 2
-                while time.monotonic() < end:
-                    lags.append(row(watcher, LAG)[0])
-                    time.sleep(0.05)
-                assert not running.done()
-            finally:
-                for pid in pids:
-                    os.kill(pid, signal.SIGCONT)
-            running.result(120)
-        assert max(lags) < (LIMIT_MB + 10) << 20, f"{statement}: lag {max(lags) >> 20} MB of {LIMIT_MB}"
-    assert cluster.sql("SELECT count(*), sum(i), (SELECT count(*) FROM rows) FROM big") == [
-        (72000, 72000 * 72001 // 2, 0)
-    ]
+    wait_until(lambda: row(watcher, LAG)[0] < 1 << 20, "nothing is behind")
+    before = written()
+    lags: list[int] = []
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(cluster.sql, statement)
+        wait_until(lambda: written() > before + (2 << 20), "it writes")
+        try:
+            freeze(*pids)
+            said = f"writers are slowed down for the {storage}"
+            wait_until(
+                lambda: (lag := row(watcher, LAG))[0] > 0.8 * (LIMIT_MB << 20) and said in lag[2],
+                said,
+            )
+            wait_until(lambda: f"waits_for {behind}" in cluster.run("status").stdout, f"status names {behind}")
+            end = time.monotonic() + 2
+            while time.monotonic() < end:
+                lags.append(row(watcher, LAG)[0])
+                time.sleep(0.05)
+            assert not running.done()
+        finally:
+            for pid in pids:
+                os.kill(pid, signal.SIGCONT)
+        running.result(120)
+    assert max(lags) < (LIMIT_MB + 10) << 20, f"{statement}: lag {max(lags) >> 20} MB of {LIMIT_MB}"
+    assert cluster.sql(STATEMENTS[statement]) == [(True,)]
     wait_until(lambda: row(watcher, "SELECT waits_for FROM ogel.lsn")[0] == "", "nobody waits", 60)
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import NO_CACHES, Cluster, Database, OgelError, wait_until
+from harness.marks import first_in_ci
 from harness.project import MakeProject, Project
 
 
@@ -89,7 +90,8 @@ class Housekeeping(threading.Thread):
         assert self.merges > 10 and len(self.cutoffs) > 10, (self.merges, self.cutoffs)
 
 
-def test_three_levels_written_at_once_while_parents_lose_history(make_isolated_project: MakeProject, monkeypatch):
+@pytest.mark.parametrize("steps", first_in_ci(8, 25))
+def test_three_levels_written_at_once_while_parents_lose_history(make_isolated_project: MakeProject, monkeypatch, steps: int):
     seed = random.randrange(1 << 30)
     print("seed", seed)
     monkeypatch.setenv("OGEL_RETENTION_S", "0")
@@ -98,7 +100,7 @@ def test_three_levels_written_at_once_while_parents_lose_history(make_isolated_p
     housekeeping.start()
     project.sql("CREATE TABLE t (k int PRIMARY KEY, v int, pad text)")
     main = Model("main", {})
-    main.work(project, seed, 60)
+    main.work(project, seed, 2 * steps + 10)
     create(project, "dev")
     dev = Model("dev", main.rows)
     dev.check(project)
@@ -108,7 +110,7 @@ def test_three_levels_written_at_once_while_parents_lose_history(make_isolated_p
     deep = Model("deep", dev.rows)
     models = [main, dev, deep]
     for round_ in range(3):
-        threads = [threading.Thread(target=model.work, args=(project, seed + 10 * round_ + at, 25)) for at, model in enumerate(models)]
+        threads = [threading.Thread(target=model.work, args=(project, seed + 10 * round_ + at, steps)) for at, model in enumerate(models)]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -181,9 +183,10 @@ def check_times(project: Project, count: int) -> None:
         project.ogel("branch", "delete", name)
 
 
-def test_a_branch_at_each_time_has_what_was_committed_by_then(make_project: MakeProject):
+@pytest.mark.parametrize("count", first_in_ci(3, 8))
+def test_a_branch_at_each_time_has_what_was_committed_by_then(make_project: MakeProject, count: int):
     project = make_project(**NO_CACHES)
-    check_times(project, 8)
+    check_times(project, count)
 
 
 @pytest.mark.heavy

@@ -18,6 +18,7 @@ from harness.cluster import NO_CACHES, RELEASE, Cluster, lsn, wait_until
 from harness.exported import assert_same_dump, export
 from harness.kept_caches import KEPT_CACHES, assert_adopted
 from harness.levels import DEEP_TREE, check_levels
+from harness.marks import first_in_ci
 from harness.namespaces import SpreadCluster
 from harness.project import Project
 from harness.recorder import PendingCommit, Recorder
@@ -221,7 +222,8 @@ def test_an_election_waits_for_disk_space(small_disk: tuple[Cluster, Path]):
     bank.stop().check(everything=True)
 
 
-def test_two_computes_fight(cluster: Cluster):
+@pytest.mark.parametrize("fights", first_in_ci(2, 6))
+def test_two_computes_fight(cluster: Cluster, fights: int):
     """Each start deposes the other. Clients use whichever answers; each of its acknowledgements must survive all others' elections."""
     seed = seed_from_environment()
     dice = random.Random(seed)
@@ -229,7 +231,7 @@ def test_two_computes_fight(cluster: Cluster):
     bank = Bank(cluster, seed, clients=4, urls=lambda: urls[:]).create().start()
     bank.wait_for_commits()
 
-    for number in range(6):
+    for number in range(fights):
         second = SecondCompute(cluster)
         try:
             second.connect_when_ready().close()

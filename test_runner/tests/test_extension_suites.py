@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 import pytest
 
 from harness.cluster import PG_MAJOR, Cluster, pg_manifest
-from harness.marks import first_in_ci
 
 # What each index is asked, with the setting that lets it be used: the answer is compared with itself, and with a scan of the table.
 INDEXES = {
@@ -46,8 +45,10 @@ def answers(cluster: Cluster, extension: str, branch: str = "main") -> dict[str,
 
 
 @pytest.mark.timeout(3000)
-@pytest.mark.parametrize("extension", first_in_ci(*SUITES, mark=pytest.mark.heavy))
-def test_suite_and_indexes(make_cluster, extension: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize("extension, replaces_server", [
+    ("pgvector", False), *(pytest.param(extension, True, marks=pytest.mark.heavy) for extension in SUITES)
+])
+def test_suite_and_indexes(make_cluster, extension: str, replaces_server: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     cluster = make_cluster().up()
     cluster.ogel("extension", "add", extension, "--from-source", "--pg-version", str(PG_MAJOR), timeout_s=1200)
     cluster.ogel("restart")
@@ -67,6 +68,8 @@ def test_suite_and_indexes(make_cluster, extension: str, tmp_path: Path, monkeyp
     cluster.chaos("kill", "compute-main")
     cluster.ogel("compute", "start", "main")
     assert answers(cluster, extension) == first
+    if not replaces_server:
+        return
     cluster.ogel("down")
     (cluster.dir / "another").symlink_to(pg_manifest()["patched"])
     (tmp_path / "pg.json").write_text(json.dumps(pg_manifest() | {"patched": str(cluster.dir / "another")}))

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from harness.cluster import NO_CACHES, Cluster, backend_pid, lsn, wait_until
+from harness.marks import first_in_ci
 from harness.project import MakeProject
 from harness.recorder import PendingCommit, Recorder
 from harness.second_compute import SecondCompute
@@ -93,12 +94,13 @@ def test_h14_transaction_ids_are_never_reused(make_project: MakeProject):
     assert project.sql("SELECT count(*) FROM t") == [(300,)]
 
 
-def test_h12_reads_never_wait_for_a_page_header(cluster: Cluster):
+@pytest.mark.parametrize("rounds", first_in_ci(6, 40))
+def test_h12_reads_never_wait_for_a_page_header(cluster: Cluster, rounds: int):
     """Pages whose last change ends with a WAL page are read back at once."""
     cluster.sql("CREATE TABLE t (a int, pad text)")
     with cluster.connect() as connection:
         connection.execute("SET statement_timeout = '60s'")
-        for _ in range(40):
+        for _ in range(rounds):
             connection.execute("INSERT INTO t SELECT i, repeat('y', 700) FROM generate_series(1, 500) i")
             connection.execute("SELECT pg_switch_wal()")
             assert connection.execute("SELECT count(*) % 500 FROM t").fetchone() == (0,)

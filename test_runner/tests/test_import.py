@@ -331,14 +331,15 @@ def test_a_source_without_replication_is_copied_at_the_cutover(ogel: Cluster, so
     """As on a managed service: the role is no superuser, and can neither replicate nor read passwords."""
     source.sql(f"ALTER DATABASE {database} OWNER TO app_owner", database)
     url = source.url(database, "app_owner", "owner%20secret")
-    sql(url, "CREATE TABLE a (id serial PRIMARY KEY, note text); CREATE TABLE b (a int REFERENCES a)")
+    sql(url, "CREATE TABLE a (id serial PRIMARY KEY, note text) WITH (fillfactor = 10)")
+    sql(url, "CREATE TABLE b (a int REFERENCES a)")
     status, result = run_import(ogel, url, "-p", "offline")
     assert (status, result["progress"]["replicates"], "app_rw" in left_out(result)) == (3, False, True), result
-    # This table is large enough to be copied in ranges.
-    sql(url, "INSERT INTO a (note) SELECT repeat(md5(i::text), 30) FROM generate_series(1, 80000) i")
+    # With one row per page, this table is large enough to be copied in ranges.
+    sql(url, "INSERT INTO a (note) SELECT repeat(md5(i::text), 15) FROM generate_series(1, 10000) i")
     sql(url, "INSERT INTO b VALUES (7)")
     result = run_import(ogel, "cutover", "-p", "offline", "--yes")[1]
-    assert (result["progress"]["state"], result["progress"]["rows"]) == ("completed", 80001), result
+    assert (result["progress"]["state"], result["progress"]["rows"]) == ("completed", 10001), result
     assert differences(source.conninfo(database), result["connection_string"]) == []
 
 

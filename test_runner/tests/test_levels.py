@@ -44,7 +44,7 @@ def test_history_branches_and_backups_of_a_timeline_with_levels(
 
     def write_during_backup() -> None:
         with cluster.connect() as connection:
-            while not copied.is_set():
+            while not copied.wait(0.01):
                 connection.execute("UPDATE t SET k = random() WHERE id = (SELECT ceil(random() * 30000)::int)")
 
     with ThreadPoolExecutor() as threads:

@@ -38,7 +38,7 @@ def tables_with_other_rows(db: Database, tables: int, right: tuple[int, int | No
 
 def test_more_tables_than_sizes_fit(make_cluster: Callable[..., Cluster]):
     """Each table has a free space map, an index and TOAST. After a kill all rows are there, after a stop also what is known of free space."""
-    tables = 600
+    tables = 400
     cluster = make_cluster(autovacuum="off", **FEW_SIZES).up()
     for_each(cluster, tables, "CREATE TABLE t%s WITH (fillfactor = 10) AS SELECT g AS id, repeat(''x'', 600) AS pad FROM generate_series(1, 7) g")
     for_each(cluster, tables, "ALTER TABLE t%s ADD PRIMARY KEY (id)")

@@ -15,7 +15,7 @@ import pytest
 
 from harness.cluster import Cluster, wait_until
 
-DISK_MB = 2048
+DISK_MB = 1024
 MEMORY_MB = 400
 # What a statement is told that takes more than its compute may have.
 DISK_FULL, OUT_OF_MEMORY = "53100", "53200"

@@ -20,6 +20,7 @@ import pytest
 
 from harness.chaos import seed_from_environment
 from harness.cluster import Cluster, wait_until
+from harness.marks import first_in_ci
 
 SLEEPS = int(os.environ.get("OGEL_TEST_SLEEPS", "1000"))
 # After that a client has waited in vain.
@@ -137,8 +138,9 @@ def crowd(cluster: Cluster, branches: int) -> Crowd:
     return Crowd(cluster, ["main", *names], seed)
 
 
-def test_nobody_is_refused(cluster: Cluster):
-    crowd(cluster, 4).run(sleeps=12, disturb=True)
+@pytest.mark.parametrize("branches", first_in_ci(1, 4))
+def test_nobody_is_refused(cluster: Cluster, branches: int):
+    crowd(cluster, branches).run(sleeps=3 * branches, disturb=True)
 
 
 @pytest.mark.heavy

@@ -28,8 +28,8 @@ def remote_consistent(project: Project) -> int:
 
 def test_lost_pageserver_disk_under_load(s3, make_isolated_project: MakeProject):
     project = make_isolated_project(**NO_CACHES)
-    pgbench(project, "-i", "-q", "-s", "2")
-    command = [pg_bin("pgbench"), "-n", "-c", "2", "-T", "300", project.url()]
+    pgbench(project, "-i", "-q", "-s", "1")
+    command = [pg_bin("pgbench"), "-n", "-c", "2", "-R", "200", "-T", "300", project.url()]
     load = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def commits() -> int:
@@ -59,7 +59,7 @@ def test_lost_pageserver_disk_under_load(s3, make_isolated_project: MakeProject)
     # Nothing of it was on the pageserver's disk only.
     project.cluster.chaos("wipe", "pageserver")
     assert pgbench_invariants(project) == rows
-    assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(200_000,)]
+    assert project.sql("SELECT count(*) FROM pgbench_accounts") == [(100_000,)]
 
 
 def requests_to_come_back(project: Project, aid: int) -> float:

@@ -17,6 +17,7 @@ import pytest
 from harness import metrics
 from harness.api import Api
 from harness.cluster import RELEASE, Cluster, freeze, wait_until
+from harness.marks import first_in_ci
 from harness.second_compute import SecondCompute
 
 
@@ -142,7 +143,8 @@ def test_a_vacuum_that_has_begun_comes_to_its_end(make_cluster):
         assert client.execute(count).fetchone() == (1,)
 
 
-def test_a_host_that_dies_during_a_reset_serves_no_old_state(cluster: Cluster):
+@pytest.mark.parametrize("delays_ms", first_in_ci((0, 6), (2, 4, 8, 10)))
+def test_a_host_that_dies_during_a_reset_serves_no_old_state(cluster: Cluster, delays_ms: tuple[int, ...]):
     """What somebody writes to it would be gone with the next command."""
 
     def noted() -> str:
@@ -150,13 +152,13 @@ def test_a_host_that_dies_during_a_reset_serves_no_old_state(cluster: Cluster):
 
     url = cluster.ogel("branch", "create", "dev")["connection_string"]
     (Path(cluster.dir) / "compute-dev.9.deleted").mkdir()
-    for number in range(6):
+    for delay_ms in delays_ms:
         assert serves(url)
         before, host, end = noted(), host_of(cluster), time.monotonic() + 30
         reset = subprocess.Popen([RELEASE / "ogel", "--dir", cluster.dir, "branch", "reset", "dev"])
         while noted() == before:
             assert time.monotonic() < end, "the reset is noted"
-        time.sleep(0.002 * number)
+        time.sleep(delay_ms / 1000)
         os.kill(host, signal.SIGKILL)
         wait_until(lambda: serves(url), "it is served again")
         with psycopg.connect(url) as client:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness.cluster import ROOT
+from harness.marks import first_in_ci
 
 MEMBERS = [ROOT / member for member in tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]]
 MANIFESTS = {crate: tomllib.loads((crate / "Cargo.toml").read_text()) for crate in MEMBERS}
@@ -45,13 +46,16 @@ def built_crates(*selection: str) -> set[str]:
     return {line.removesuffix(" (*)") for line in subprocess.check_output(tree, cwd=ROOT, text=True).splitlines()}
 
 
-def test_the_tests_of_one_crate_reuse_the_dependencies_of_the_workspace() -> None:
+@pytest.mark.parametrize("selected", first_in_ci("pageserver|control-plane-core|ogel-util", ".*"))
+def test_the_tests_of_one_crate_reuse_the_dependencies_of_the_workspace(selected: str) -> None:
     """If this fails, add the dependency or the feature to `libs/test-features`, or to the crate's dev-dependencies."""
     shared = built_crates("--workspace")
     tested = [crate for crate in MEMBERS if has_tests(*crate.glob("src/**/*.rs"), *crate.glob("tests/**/*.rs"))]
     names = [MANIFESTS[crate]["package"]["name"] for crate in tested]
+    assert len(names) > 30
+    names = [name for name in names if re.fullmatch(selected, name)]
     other_builds = {name: {one for one in built_crates("-p", name) - shared if one.split()[0] != name} for name in names}
-    assert len(names) > 30 and {name: crates for name, crates in other_builds.items() if crates} == {}
+    assert len(names) > 2 and {name: crates for name, crates in other_builds.items() if crates} == {}
 
 
 def test_no_optimized_crate_of_the_test_build_depends_on_an_unoptimized_one() -> None:

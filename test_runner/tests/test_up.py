@@ -30,19 +30,19 @@ def test_tables_larger_than_all_caches(make_project: MakeProject):
     project = make_project(**NO_CACHES)
     with project.connect() as connection:
         connection.execute("CREATE TABLE t (id int PRIMARY KEY, grp int, pad text)")
-        connection.execute("INSERT INTO t SELECT i, i % 100, repeat(md5(i::text), 8) FROM generate_series(1, 100000) i")
+        connection.execute("INSERT INTO t SELECT i, i % 100, repeat(md5(i::text), 32) FROM generate_series(1, 20000) i")
         connection.execute("CREATE INDEX t_grp ON t (grp)")
         connection.execute("UPDATE t SET grp = grp + 1000 WHERE id % 3 = 0")
         connection.execute("DELETE FROM t WHERE id % 5 = 0")
         connection.execute("VACUUM (ANALYZE) t")
         size = connection.execute("SELECT pg_table_size('t') > 20 * 1024 * 1024").fetchone()
         assert size == (True,), "the table is far larger than shared_buffers (1 MB)"
-        expected = sum(1 for i in range(1, 100001) if i % 5 and i % 3 == 0)
+        expected = sum(1 for i in range(1, 20001) if i % 5 and i % 3 == 0)
         assert connection.execute("SELECT count(*) FROM t WHERE grp >= 1000").fetchone() == (expected,)
         connection.execute("SET enable_seqscan = off")
-        expected = sum(1 for i in range(1, 100001) if i % 5 and i % 3 and i % 100 == 7)
+        expected = sum(1 for i in range(1, 20001) if i % 5 and i % 3 and i % 100 == 7)
         assert connection.execute("SELECT count(*) FROM t WHERE grp = 7").fetchone() == (expected,)
-        pads = connection.execute("SELECT count(*) FROM t WHERE pad <> repeat(md5(id::text), 8)").fetchone()
+        pads = connection.execute("SELECT count(*) FROM t WHERE pad <> repeat(md5(id::text), 32)").fetchone()
         assert pads == (0,), "a page came back with other content"
         connection.execute("CREATE UNLOGGED TABLE u AS SELECT 1 AS a")
         connection.execute("CREATE TEMP TABLE tmp AS SELECT 1 AS a")
