@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use ogel_object_store::{ObjectStore, StoreError, encryption::split_key_number, item::Item};
+use ogel_object_store::{ObjectStore, StoreError, item::Item};
 use parking_lot::Mutex;
 
 use super::{
     inventory::{Defects, Inventory, Objects},
     survey::SurveyError,
+    variants::{self, Variants},
     verify::{self, Content, Expected},
 };
 
@@ -43,11 +44,25 @@ struct State {
     /// Sizes and checksums from the inventory that is continued or restored.
     recorded: Objects,
     checksums: BTreeMap<String, u32>,
+    /// The objects that have another name in the repository.
+    variants: Variants,
+    /// By key, the names of the objects that the repository had already, although that inventory does not name them.
+    reused: BTreeMap<String, String>,
     /// Keys that were written since that inventory, and did not exist before.
     created: BTreeSet<String>,
     /// Keys whose missing or corrupt content was replaced since that inventory.
     repaired: Vec<String>,
     carried: Carried,
+}
+
+/// What the repository has under a name.
+struct Occupant {
+    exists: bool,
+    is_intact: bool,
+    /// `None` unless it has the expected size.
+    digest: Option<String>,
+    /// Where the intact content is, or can be stored.
+    place: String,
 }
 
 impl Carrier {
@@ -63,14 +78,15 @@ impl Carrier {
         let listed: BTreeSet<(&str, u64)> =
             listed.iter().map(|one| (verify::replaced_key(&one.key).unwrap_or(&one.key), one.size_bytes)).collect();
         carrier.rely_only_on(before);
-        carrier.state.lock().there.retain(|key, size| listed.contains(&(key.as_str(), *size)));
+        carrier.state.lock().there.retain(|key, size| listed.contains(&(before.stored_name(key).as_str(), *size)));
         Ok(carrier)
     }
 
     /// For a store that is not in use yet. Its objects other than `trusted` are verified, and overwritten if necessary.
     pub fn for_restore(from: &ObjectStore, to: &ObjectStore, copy: Option<&Inventory>, trusted: Objects) -> Self {
         let (recorded, checksums) = copy.map(|copy| (copy.sizes(), copy.checksums.clone())).unwrap_or_default();
-        let state = State { there: trusted, recorded, checksums, ..State::default() };
+        let variants = copy.map(|copy| copy.variants.clone()).unwrap_or_default();
+        let state = State { there: trusted, recorded, checksums, variants, ..State::default() };
         Self { from: from.clone(), to: to.clone(), is_backup: false, state: Mutex::new(state) }
     }
 
@@ -91,6 +107,11 @@ impl Carrier {
         self.state.lock().repaired.clone()
     }
 
+    /// The name of an object in the repository.
+    pub fn stored_name(&self, key: &str) -> String {
+        variants::stored_name(key, self.state.lock().variants.get(key))
+    }
+
     /// Whether all of these are there already.
     pub fn has(&self, objects: &Objects) -> bool {
         let state = self.state.lock();
@@ -109,19 +130,36 @@ impl Carrier {
         copy.objects().all(|(key, _)| state.recorded.contains_key(key) || state.created.contains(key))
     }
 
-    /// Enters the checksums and the defects of its objects into an inventory.
+    /// Enters the checksums, defects and variants of its objects into an inventory.
     pub fn annotate(&self, copy: &mut Inventory) {
         let (state, named) = (self.state.lock(), copy.sizes());
         (copy.checksums, copy.corrupt) = (state.checksums.clone(), state.corrupt.clone());
         copy.checksums.retain(|key, _| named.contains_key(key));
         copy.corrupt.retain(|key, _| named.contains_key(key));
+        copy.set_variants(state.variants.clone().into_iter().filter(|(key, _)| named.contains_key(key)).collect());
+    }
+
+    /// Fails if a reused object is gone. Until an inventory names it, it is not safe from pruning.
+    pub async fn confirm_reused(&self) -> Result<(), StoreError> {
+        let reused = self.state.lock().reused.clone();
+        let checks = stream::iter(reused).map(|(key, name)| async move {
+            let found = self.to.head(&name).await;
+            if found.as_ref().is_err_and(StoreError::is_not_found) {
+                let mut state = self.state.lock();
+                state.there.remove(&key);
+                state.reused.remove(&key);
+            }
+            found.map(drop)
+        });
+        checks.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
     }
 
     /// Forgets all objects but those of `copy`: what no copy names may be pruned at any moment (H53).
     pub fn rely_only_on(&self, copy: &Inventory) {
         let (mut state, recorded) = (self.state.lock(), copy.sizes());
         let (there, corrupt, checksums) = (recorded.clone(), copy.corrupt.clone(), copy.checksums.clone());
-        *state = State { there, corrupt, recorded, checksums, carried: state.carried, ..State::default() };
+        let (variants, carried) = (copy.variants.clone(), state.carried);
+        *state = State { there, corrupt, recorded, checksums, variants, carried, ..State::default() };
     }
 
     /// Copies those that are missing. Logs come last and in their order, so that a manifest is never ahead of its
@@ -167,18 +205,16 @@ impl Carrier {
         let crc32c = self.state.lock().checksums.get(key).copied().filter(|_| is_recorded);
         let expected = Expected { key, size_bytes, crc32c };
         let _memory = expected.reserve_memory().await;
-        // A first store that has lost objects can reuse their names, except those of layers, for other content.
-        // Encrypted WAL and wrapped keys have other bytes each time that the same content is stored.
-        let is_named_by_content = matches!(Item::of(key), Some(Item::Layer | Item::Key)) || split_key_number(key).1 > 0;
-        let may_collide = self.is_backup && !is_recorded && !is_named_by_content && !self.is_corrupt(key);
-        let (existing, mut place) = expected.read(&self.to).await?;
-        match &existing {
-            Content::Intact(bytes) if !may_collide => {
-                self.note_intact(key, bytes);
-                return Ok(None);
-            }
-            Content::WrongSize(_) if may_collide => return Err(StoreError::AlreadyExists { key: key.to_owned() }),
-            _ => {}
+        // The name of a wrapped key identifies the key, whose bytes differ each time that it is wrapped.
+        if self.is_backup && !is_recorded && Item::of(key) != Some(Item::Key) {
+            return self.add(expected, given).await;
+        }
+        let stored_name = self.stored_name(key);
+        let (source_name, target_name) = if self.is_backup { (key, &*stored_name) } else { (&*stored_name, key) };
+        let (existing, mut place) = expected.read_named(&self.to, target_name).await?;
+        if let Content::Intact(bytes) = &existing {
+            self.note_intact(key, bytes);
+            return Ok(None);
         }
         let (mut exists, defect) = (!matches!(existing, Content::Missing), existing.defect());
         drop(existing);
@@ -188,7 +224,7 @@ impl Carrier {
         }
         let source = match given {
             Some(bytes) => Content::Intact(bytes),
-            None => expected.read(&self.from).await?.0,
+            None => expected.read_named(&self.from, source_name).await?.0,
         };
         match &source {
             Content::Intact(bytes) => {
@@ -209,6 +245,59 @@ impl Carrier {
         }
         self.state.lock().created.extend((!exists).then(|| key.to_owned()));
         Ok(None)
+    }
+
+    /// Backs up an object that the previous inventory does not name. What the repository has under its key may belong
+    /// to another history, so it is reused only if the source has the same bytes (H56).
+    async fn add(&self, expected: Expected<'_>, given: Option<Bytes>) -> Result<Option<String>, StoreError> {
+        let key = expected.key;
+        let occupant = self.occupant(expected, key).await?;
+        let source = match given {
+            Some(bytes) => Content::Intact(bytes),
+            None => expected.read(&self.from).await?.0,
+        };
+        let (Content::Intact(bytes) | Content::Corrupt(bytes, _)) = &source else {
+            self.state.lock().there.remove(key);
+            return Ok(source.defect());
+        };
+        let digest = occupant.exists.then(|| variants::digest(bytes));
+        let variant = digest.clone().filter(|digest| occupant.digest.as_ref() != Some(digest));
+        let name = variants::stored_name(key, variant.as_ref());
+        let occupant = if variant.is_some() { self.occupant(expected, &name).await? } else { occupant };
+        // A variant that has become corrupt in the repository gets a replacement.
+        let is_reused = occupant.exists && occupant.digest == digest;
+        let is_written = !is_reused && (!occupant.exists || source.defect().is_none() && !occupant.is_intact);
+        if is_written {
+            self.write(&occupant.place, bytes).await?;
+        }
+        {
+            let mut state = self.state.lock();
+            state.recorded.remove(key);
+            state.checksums.remove(key);
+            state.variants.remove(key);
+            state.variants.extend(variant.map(|digest| (key.to_owned(), digest)));
+            if occupant.exists {
+                state.created.remove(key);
+                state.reused.insert(key.to_owned(), if occupant.is_intact { occupant.place } else { name });
+            } else {
+                state.created.insert(key.to_owned());
+            }
+        }
+        match source.defect() {
+            None => self.note_intact(key, bytes),
+            defect => self.note(key, expected.size_bytes, defect),
+        }
+        Ok(None)
+    }
+
+    async fn occupant(&self, expected: Expected<'_>, name: &str) -> Result<Occupant, StoreError> {
+        let (content, place) = expected.read_named(&self.to, name).await?;
+        let digest = match &content {
+            Content::Intact(bytes) | Content::Corrupt(bytes, _) => Some(variants::digest(bytes)),
+            Content::WrongSize(_) | Content::Missing => None,
+        };
+        let (exists, is_intact) = (!matches!(content, Content::Missing), matches!(content, Content::Intact(_)));
+        Ok(Occupant { exists, is_intact, digest, place })
     }
 
     async fn write(&self, place: &str, bytes: &Bytes) -> Result<(), StoreError> {

@@ -11,6 +11,7 @@ use super::{
     keys,
     numbers::{self, Numbered},
     pass::Pass,
+    rollback::{self, Rollback},
     safekeepers::Safekeepers,
     scrub,
     survey::Depth,
@@ -39,6 +40,10 @@ pub struct Made {
     pub lost_in_earlier: Vec<String>,
     /// The cluster has stopped for good, and this copy has every commit that it has acknowledged.
     pub is_final: bool,
+    /// The rollbacks of the primary store before this backup, oldest first.
+    pub rollbacks: Vec<Rollback>,
+    /// What needs attention, although it does not make the backup incomplete.
+    pub warnings: Vec<String>,
 }
 
 pub struct Copier<S> {
@@ -47,8 +52,12 @@ pub struct Copier<S> {
     safekeepers: S,
     /// With what the second store had when it was listed last, and when that was.
     listed: Option<(Carrier, Timestamp)>,
-    /// The newest finished copy that is known.
+    /// The newest finished copy that is known, unless a rollback has abandoned it.
     pub newest: Option<Inventory>,
+    /// The known rollbacks of the primary store, oldest first.
+    pub rollbacks: Vec<Rollback>,
+    /// Why the last backup could not update its marker.
+    marker_failure: Option<String>,
     /// Whether the second store has refused a deletion, or why that is not known. None: not tried yet.
     pub lock: Option<Result<bool, String>>,
     /// The deadline that safekeepers keep to, as the next copy tells its readers.
@@ -69,6 +78,8 @@ impl<S: Safekeepers> Copier<S> {
             safekeepers,
             listed: None,
             newest: None,
+            rollbacks: Vec::new(),
+            marker_failure: None,
             lock: None,
             stops_after_s: None,
             verify_days: scrub::PERIOD_DAYS,
@@ -106,9 +117,20 @@ impl<S: Safekeepers> Copier<S> {
         }
         if depth == Depth::Everything {
             self.listed = None;
-            self.newest = self.read_newest().await?;
+            self.newest = match self.read_newest().await? {
+                Some(newest) if rollback::is_abandoned(&self.first, &newest).await? => {
+                    tracing::warn!(last_abandoned_backup = newest.began_at, "the object store was rolled back");
+                    self.rollbacks = rollback::after(newest, now);
+                    None
+                }
+                newest => newest.inspect(|newest| self.rollbacks.clone_from(&newest.rollbacks)),
+            };
         }
         Ok(())
+    }
+
+    pub fn warnings(&self, now: Timestamp) -> Vec<String> {
+        rollback::warning(&self.rollbacks, now).into_iter().chain(self.marker_failure.clone()).collect()
     }
 
     /// The rest of a copy, after [`Copier::prepare`].
@@ -138,6 +160,7 @@ impl<S: Safekeepers> Copier<S> {
                 copy.mark_as_extension_of(newest);
             }
         }
+        let copied = async { self.seal(copied?, &carrier).await }.await;
         // A pass that was to see everything is made again until it has.
         if copied.is_ok() || depth == Depth::Changes {
             self.listed = Some((carrier, listed_at));
@@ -153,6 +176,8 @@ impl<S: Safekeepers> Copier<S> {
             repaired,
             lost_in_earlier: lost.into_keys().collect(),
             is_final: numbered.is_final,
+            rollbacks: copy.rollbacks.clone(),
+            warnings: self.warnings(Timestamp::now()),
             began_at: copy.began_at.clone(),
             tenants: copy.tenants.len(),
             timelines: copy.tenants.values().map(|tenant| tenant.timelines.len()).sum(),
@@ -162,6 +187,22 @@ impl<S: Safekeepers> Copier<S> {
         };
         self.newest = Some(copy);
         Ok(made)
+    }
+
+    /// Completes the inventory of a backup that has all its objects.
+    async fn seal(&mut self, mut copy: Inventory, carrier: &Carrier) -> anyhow::Result<Inventory> {
+        let abandoned = self.rollbacks.last().map(|rollback| &rollback.last_abandoned_backup);
+        let previous = self.newest.as_ref().map(|newest| &newest.began_at).or(abandoned).map(|at| inventory::key(at));
+        if let Some(ahead) = previous.filter(|key| inventory::time_of(key) > inventory::time_of(&copy.key())) {
+            copy.problems.push(format!(
+                "the current time is earlier than that of backup {ahead}, which a restore without --at would choose: \
+                 correct the clock, or delete that file"
+            ));
+        }
+        carrier.confirm_reused().await.context("could not confirm that the repository still has a reused object")?;
+        copy.rollbacks.clone_from(&self.rollbacks);
+        self.marker_failure = rollback::mark(&self.first, self.newest.as_ref(), &mut copy).await?;
+        Ok(copy)
     }
 
     fn due_for_verification(&self, depth: Depth, now: Timestamp) -> Objects {
@@ -183,12 +224,13 @@ impl<S: Safekeepers> Copier<S> {
         let largest = sizes.iter().max_by_key(|(_, size)| **size).map(|(key, _)| key);
         let arbitrary = sizes.keys().nth(Timestamp::now().0.unsigned_abs() as usize % sizes.len().max(1));
         for key in [Some(&newest.key()), largest, arbitrary].into_iter().flatten() {
-            match self.second.head(key).await {
+            match self.second.head(&newest.stored_name(key)).await {
                 Err(StoreError::NotFound { .. }) => return Ok(false),
                 found => _ = found?,
             }
         }
-        Ok(self.second.list_after(COPIES, &newest.key()).await?.is_empty())
+        let is_newest = self.second.list_after(COPIES, &newest.key()).await?.is_empty();
+        Ok(is_newest && !rollback::is_abandoned(&self.first, newest).await?)
     }
 
     async fn read_newest(&self) -> anyhow::Result<Option<Inventory>> {

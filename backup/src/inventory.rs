@@ -11,10 +11,18 @@ use anyhow::{Context, ensure};
 use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
 use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item};
 use pageserver::{keyspace::Timestamp, stored_version};
+use ring::digest;
 use serde::{Deserialize, Serialize};
+
+use crate::{
+    rollback::{Marker, Rollback},
+    variants::{self, Variants},
+};
 
 /// Version 2 can name increments of WAL, and has checksums.
 const VERSION: u32 = 2;
+/// Written only if there are variants, in whose place an earlier release would restore other content.
+const VERSION_WITH_VARIANTS: u32 = 3;
 /// Longest list in [`Inventory::extends`]: one day of backups by default.
 const MAX_EXTENDS: usize = 96;
 /// Folder of the inventories.
@@ -70,6 +78,15 @@ pub struct Inventory {
     /// Whether all objects that contain user data are encrypted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_encrypted: bool,
+    /// Its marker in the primary store. `None` in the backups of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marker: Option<Marker>,
+    /// The rollbacks before this backup, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rollbacks: Vec<Rollback>,
+    /// The objects that are not stored under their keys.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub variants: Variants,
 }
 
 /// A tenant's part of an [`Inventory`].
@@ -118,6 +135,9 @@ impl Inventory {
             extends,
             keys: Objects::new(),
             is_encrypted: false,
+            marker: None,
+            rollbacks: Vec::new(),
+            variants: Variants::new(),
         }
     }
 
@@ -153,6 +173,25 @@ impl Inventory {
         self.objects().map(|(key, size)| (key.clone(), *size)).collect()
     }
 
+    pub fn set_variants(&mut self, variants: Variants) {
+        self.version = if variants.is_empty() { VERSION } else { VERSION_WITH_VARIANTS };
+        self.variants = variants;
+    }
+
+    /// The name of one of its objects in the repository.
+    pub fn stored_name(&self, key: &str) -> String {
+        variants::stored_name(key, self.variants.get(key))
+    }
+
+    /// Equal for backups of one history that have the same objects.
+    pub fn fingerprint(&self) -> String {
+        let mut fingerprint = digest::Context::new(&digest::SHA256);
+        let objects = self.objects().map(|(key, size)| format!("{} {size}\n", self.stored_name(key)));
+        let history = self.rollbacks.last().map(|rollback| rollback.last_abandoned_backup.clone());
+        objects.chain(history).for_each(|line| fingerprint.update(line.as_bytes()));
+        hex::encode(&fingerprint.finish().as_ref()[..16])
+    }
+
     pub fn mark_as_extension_of(&mut self, before: &Inventory) {
         self.extends = std::iter::once(&before.began_at).chain(&before.extends).take(MAX_EXTENDS).cloned().collect();
     }
@@ -169,7 +208,7 @@ impl Inventory {
     }
 
     pub fn from_json(text: &[u8]) -> anyhow::Result<Self> {
-        stored_version::of_json(text, 1..=VERSION)?;
+        stored_version::of_json(text, 1..=VERSION_WITH_VARIANTS)?;
         Ok(serde_json::from_slice(text)?)
     }
 

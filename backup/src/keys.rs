@@ -123,7 +123,8 @@ async fn are_catalogs_encrypted(carrier: &Carrier, inventory: &Inventory) -> Res
     for (name, size) in
         inventory.control.iter().filter(|(name, _)| name.starts_with(item::CONTROL) && !name.ends_with(".wal"))
     {
-        match carrier.to.key_number(&ObjectInfo { key: name.clone(), size_bytes: *size, modified_unix_s: 0 }).await {
+        let stored = ObjectInfo { key: carrier.stored_name(name), size_bytes: *size, modified_unix_s: 0 };
+        match carrier.to.key_number(&stored).await {
             Ok(0) | Err(StoreError::NotFound { .. }) => return Ok(false),
             number => number?,
         };

@@ -7,6 +7,7 @@
 //! | `safekeepers.rs` | has the ends of the logs stored first |
 //! | `carrier.rs` | objects into another store |
 //! | `verify.rs`, `scrub.rs` | checksums, replacements, and which stored objects are read again |
+//! | `rollback.rs`, `variants.rs` | detects a rollback of the primary store, and keeps its two histories apart |
 //! | `increments.rs` | the unfinished WAL segment, stored incrementally |
 //! | `keys.rs`, `encryption/` | the keys of a backup; `pageserver encryption …` |
 //! | `pass.rs` | all of that, for all tenants |
@@ -19,7 +20,7 @@
 //! | `restore.rs`, `salvage.rs`, `mirror.rs` | a new first store |
 //!
 //! What must never be: a file in `copies/` that names an object which is not there; a write to the store that is read,
-//! except by the scrub.
+//! except by the scrub and for a backup's marker.
 
 mod age;
 mod carrier;
@@ -34,6 +35,7 @@ mod pass;
 mod prune;
 mod readers;
 mod restore;
+mod rollback;
 mod safekeepers;
 mod salvage;
 mod scrub;
@@ -42,6 +44,7 @@ mod service;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod variants;
 mod verify;
 mod wal_names;
 mod writers;
@@ -152,7 +155,7 @@ pub enum StoreCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("remote", |arg| arg.help("The cluster's primary object store, which is written only to repair objects: file:///directory or s3://bucket/prefix")))]
+#[command(mut_arg("remote", |arg| arg.help("The cluster's primary object store, which is written only for repairs and backup markers: file:///directory or s3://bucket/prefix")))]
 pub struct CopyArgs {
     #[command(flatten)]
     remote: RemoteArgs,
@@ -228,6 +231,9 @@ pub struct RestoreArgs {
     /// A standby cluster's local mirror of its last backup; without --borrow it is updated to this backup
     #[arg(long, value_name = "DIR")]
     mirror: Option<PathBuf>,
+    /// A directory that lasts from one attempt to the next
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
     /// Leave layers and complete WAL segments in the backup repository; the cluster copies them later
     #[arg(long)]
     borrow: bool,
@@ -336,6 +342,7 @@ pub fn run(command: &StoreCommand) -> anyhow::Result<ExitCode> {
                     owner: args.owner,
                     shows_progress: true,
                     mirror: args.mirror.as_deref(),
+                    work_dir: args.work_dir.as_deref(),
                     borrows: args.borrow,
                     without: &args.without,
                 };
@@ -362,7 +369,7 @@ async fn copy_once(args: &CopyArgs, verifies_all: bool, is_json: bool) -> anyhow
         size(made.bytes),
         size(made.new.bytes)
     )];
-    lines.extend(made.problems.iter().map(|problem| format!("warning: {problem}")));
+    lines.extend(made.problems.iter().chain(&made.warnings).map(|problem| format!("warning: {problem}")));
     if made.verified.objects > 0 {
         lines.push(format!("verified {} stored objects, {}", made.verified.objects, size(made.verified.bytes)));
     }
@@ -382,10 +389,14 @@ async fn copy_once(args: &CopyArgs, verifies_all: bool, is_json: bool) -> anyhow
 }
 
 async fn list(second: &ObjectStore, is_json: bool) -> anyhow::Result<()> {
-    let times: Vec<String> = inventory::copies(second).await?.iter().map(|(time, _)| time.to_string()).collect();
-    let text =
+    let copies = inventory::copies(second).await?;
+    let times: Vec<String> = copies.iter().map(|(time, _)| time.to_string()).collect();
+    let mut rollbacks = rollback::recorded(second, &copies).await?;
+    rollbacks.retain(|rollback| times.contains(&rollback.last_abandoned_backup));
+    let mut text =
         if times.is_empty() { format!("{} contains no completed backup", second.url()) } else { times.join("\n") };
-    answer(is_json, &json!({ "store": second.url(), "copies": times }), &text)?;
+    text.extend(rollbacks.iter().map(|rollback| format!("\nwarning: {}", rollback.describe())));
+    answer(is_json, &json!({ "store": second.url(), "copies": times, "rollbacks": rollbacks }), &text)?;
     Ok(())
 }
 

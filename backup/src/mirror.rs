@@ -16,7 +16,9 @@ use super::{
     carrier::Carrier,
     inventory::{Inventory, Objects},
     readers::unix_s,
-    scrub, with_progress,
+    scrub,
+    variants::Origin,
+    with_progress,
 };
 
 /// File in the mirror with the time of its last verification.
@@ -26,6 +28,7 @@ const VERIFIED_AT: &str = "verified-at";
 pub async fn fill(folder: &Path, from: &ObjectStore, copy: &Inventory, shows_progress: bool) -> anyhow::Result<()> {
     let args = RemoteArgs { remote_timeout_s: 20, ..RemoteArgs::default() };
     let mirror = ObjectStore::open(&args, folder, StoreMetrics::default())?;
+    Origin::of(copy).switch_to(&mirror, folder).await?;
     let (mut objects, now, file) = (copy.sizes(), Timestamp::now(), folder.join(VERIFIED_AT));
     let since = fs::read_to_string(&file).ok().and_then(|text| text.parse().ok()).unwrap_or(Timestamp(0));
     let due = scrub::due(&objects, (since, now), scrub::PERIOD_DAYS);
@@ -42,13 +45,14 @@ pub async fn fill(folder: &Path, from: &ObjectStore, copy: &Inventory, shows_pro
     Ok(durable_file::replace(&file, now.to_string().as_bytes())?)
 }
 
-/// Gives a store in a folder those of the objects that the mirror has. What cannot be linked is left to be copied.
-/// Returns the objects that were linked.
-pub fn link(mirror: &Path, into: &ObjectStore, objects: &Objects) -> anyhow::Result<Objects> {
+/// Gives a store in a folder those objects of this copy that the mirror has. What cannot be linked is left to be
+/// copied. Returns the objects that were linked.
+pub fn link(mirror: &Path, into: &ObjectStore, copy: &Inventory) -> anyhow::Result<Objects> {
     let mut linked = Objects::new();
     let Some(into) = into.url().strip_prefix("file://").map(Path::new) else { return Ok(linked) };
     let mut changed = BTreeSet::<PathBuf>::new();
-    for (key, size) in objects {
+    let (held, wanted) = (Origin::load(mirror)?, Origin::of(copy));
+    for (key, size) in copy.objects().filter(|(key, _)| held.agrees_with(&wanted, key)) {
         let (from, to) = (mirror.join(key), into.join(key));
         let Some(folder) = to.parent().filter(|_| from.metadata().is_ok_and(|file| file.len() == *size)) else {
             continue;

@@ -17,7 +17,7 @@ use pageserver::keyspace::Timestamp;
 use super::{
     carrier::Carrier,
     increments,
-    inventory::{Entry, Inventory, Objects, Problem, Tenant, time_of},
+    inventory::{Entry, Inventory, Objects, Problem, Tenant},
     keys,
     safekeepers::{Ends, Safekeepers},
     survey::{self, Depth, Subject, SurveyError},
@@ -91,13 +91,6 @@ impl<S: Safekeepers> Pass<'_, S> {
                  backup will use it"
             );
             inventory.add_problems([(owner, message)]);
-        }
-        if let Some(ahead) = self.before.filter(|before| time_of(&before.key()) > time_of(&inventory.key())) {
-            inventory.problems.push(format!(
-                "the current time is earlier than that of backup {}, which a restore without --at would choose: \
-                 correct the clock, or delete that file",
-                ahead.key()
-            ));
         }
         Ok(inventory)
     }

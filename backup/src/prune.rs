@@ -13,7 +13,7 @@ use super::{
     age::{self, is_older},
     inventory::{self, Inventory},
     numbers::{self, Numbered},
-    readers, verify,
+    readers, variants, verify,
 };
 
 const DAY_S: i64 = 86_400;
@@ -55,7 +55,7 @@ impl References {
         self.read.insert(key.to_owned(), read.is_ok());
         match read {
             Ok(copy) => {
-                self.named.extend(copy.objects().map(|(key, _)| key.clone()));
+                self.named.extend(copy.objects().map(|(key, _)| copy.stored_name(key)));
                 let earlier = copy.extends.iter().map(|began_at| inventory::key(began_at));
                 self.extends.extend(std::iter::once(key.to_owned()).chain(earlier.clone()).zip(earlier));
             }
@@ -144,7 +144,7 @@ async fn prune_at(
     unnamed.retain(|object| {
         let key = verify::replaced_key(&object.key).unwrap_or(&object.key);
         // Old probes show whether the lock holds for old objects (H55).
-        Item::of(key).is_some_and(|item| item != Item::Probe)
+        Item::of(variants::key_of(key)).is_some_and(|item| item != Item::Probe)
             && !named.contains(key)
             && object.modified_unix_s < settled_s
     });

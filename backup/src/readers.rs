@@ -18,7 +18,6 @@ use ogel_object_store::{ObjectInfo, ObjectStore, StoreError};
 use ogel_service::observed_time::ObservedTime;
 use ogel_storage_api::restore::{NewestCopy, TAKEN_OVER, TakenOver};
 use pageserver::keyspace::Timestamp;
-use ring::digest;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -119,8 +118,6 @@ pub async fn newest(second: &ObjectStore, known: u64, follower: Option<&str>) ->
         Some(follower) => leave_note(second, follower, &copy.began_at, Timestamp::now()).await,
         None => Ok(()),
     };
-    let mut fingerprint = digest::Context::new(&digest::SHA256);
-    copy.objects().for_each(|(key, size)| fingerprint.update(format!("{key} {size}\n").as_bytes()));
     let timelines = copy.tenants.values().flat_map(|tenant| tenant.timelines.keys().copied());
     Ok(NewestCopy {
         number: found.number,
@@ -130,7 +127,7 @@ pub async fn newest(second: &ObjectStore, known: u64, follower: Option<&str>) ->
         stops_after_s: found.numbered.and_then(|numbered| numbered.stops_after_s),
         problems: copy.problems.clone(),
         incomplete: timelines.filter(|id| copy.is_incomplete(*id)).collect(),
-        fingerprint: hex::encode(&fingerprint.finish().as_ref()[..16]),
+        fingerprint: copy.fingerprint(),
         taken_over: marker(second).await?,
         note_failure: note.err().map(|error| format!("{error:#}")),
     })

@@ -43,6 +43,7 @@ use super::{
     salvage::{Salvage, salvage},
     scrub, survey,
     survey::Depth,
+    variants::Origin,
     verify::{self, Content, Expected},
     wal_names, with_progress,
 };
@@ -60,6 +61,8 @@ pub struct Wanted<'a> {
     pub shows_progress: bool,
     /// A follower's folder with objects of this second store, which need not be fetched again.
     pub mirror: Option<&'a Path>,
+    /// A directory that lasts from one attempt to the next.
+    pub work_dir: Option<&'a Path>,
     /// Layers and whole segments of a copy stay there, and the new store reads them from it.
     pub borrows: bool,
     /// Timelines to leave out, because a later step of the restore has failed on them.
@@ -76,6 +79,10 @@ pub async fn restore(wanted: &Wanted<'_>) -> anyhow::Result<Plan> {
         from.url()
     );
     forget_attempt(from, into).await?;
+    if let Some((copy, directory)) = copy.as_ref().zip(wanted.work_dir) {
+        // The earlier attempt may have chosen a backup of another history.
+        Origin::of(copy).switch_to(into, directory).await?;
+    }
     let copied_at = copy.as_ref().map(|copy| copy.began_at.clone());
     let Fetched { mut inventory, borrowed, corrupt, unavailable } = match copy {
         Some(copy) => fetch_backup(wanted, copy).await?,
@@ -164,15 +171,16 @@ async fn fetch_backup(wanted: &Wanted<'_>, mut inventory: Inventory) -> anyhow::
         if !wanted.borrows {
             mirror::fill(folder, wanted.from, &inventory, wanted.shows_progress).await?;
         }
-        linked = mirror::link(folder, wanted.into, &objects)?;
+        linked = mirror::link(folder, wanted.into, &inventory)?;
     }
     if wanted.borrows {
-        // Services read borrowed objects by their original keys, so replaced objects cannot be borrowed.
+        // Services read borrowed objects by their original keys, so replacements and variants cannot be borrowed.
         let listed = [wanted.from.list_all(verify::REPLACEMENTS).await?, wanted.into.list_all("").await?].concat();
         let own: BTreeSet<&str> = listed.iter().map(|one| verify::replaced_key(&one.key).unwrap_or(&one.key)).collect();
         (borrowed, objects) = objects.into_iter().partition(|(key, _)| {
             matches!(Item::of(key), Some(Item::Layer | Item::Segment))
                 && !own.contains(key.as_str())
+                && !inventory.variants.contains_key(key)
                 && !inventory.corrupt.contains_key(key)
         });
         // A failover cannot wait until a large mirror has been read again.

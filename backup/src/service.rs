@@ -29,6 +29,7 @@ use super::{
     CopyArgs,
     copier::Copier,
     prune::prune,
+    rollback::Rollback,
     safekeepers::OverHttp,
     writers::{self, Writers},
 };
@@ -93,6 +94,10 @@ pub struct Status {
     pub prune_failure: Option<String>,
     /// Problems that need attention; empty when healthy.
     pub troubles: Vec<String>,
+    /// The detected rollbacks of the cluster's object store, oldest first.
+    pub rollbacks: Vec<Rollback>,
+    /// What needs attention although backups succeed, such as a recent rollback.
+    pub warnings: Vec<String>,
 }
 
 impl Status {
@@ -149,6 +154,7 @@ impl Status {
     fn note(&mut self, copier: &Copier<OverHttp>) {
         self.newest_copy_at = copier.newest.as_ref().map(|copy| copy.began_at.clone());
         self.lacks = copier.newest.as_ref().map(|copy| copy.problems.clone()).unwrap_or_default();
+        (self.rollbacks, self.warnings) = (copier.rollbacks.clone(), copier.warnings(Timestamp::now()));
         let is_locked = copier.lock.clone().and_then(Result::ok);
         if is_locked == Some(false) && self.is_locked != is_locked && !self.allows_unlocked {
             tracing::error!("{}", super::unlocked(&self.store));

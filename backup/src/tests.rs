@@ -4,6 +4,7 @@ mod absorption;
 mod corruption;
 mod elsewhere;
 mod growth;
+mod rollback;
 mod scrub;
 
 use std::{
@@ -68,7 +69,17 @@ fn catalog_object() -> Vec<u8> {
 }
 
 fn wanted<'a>(from: &'a ObjectStore, into: &'a ObjectStore) -> Wanted<'a> {
-    Wanted { from, into, at: None, owner: NodeId(1), shows_progress: false, mirror: None, borrows: false, without: &[] }
+    Wanted {
+        from,
+        into,
+        at: None,
+        owner: NodeId(1),
+        shows_progress: false,
+        mirror: None,
+        work_dir: None,
+        borrows: false,
+        without: &[],
+    }
 }
 
 async fn keys_of(store: &ObjectStore, item: Item, timeline: TimelineId) -> Vec<String> {
@@ -640,6 +651,6 @@ fn one_safekeeper_does_not_vouch_for_the_last_commit() {
 fn inventories_of_version_1_are_read() {
     let copy = Inventory::from_json(include_bytes!("inventory-v1.json")).unwrap();
     assert_eq!((copy.objects().count(), inventory::time_of(&copy.key()).unwrap().to_string()), (4, copy.began_at));
-    let newer = Inventory::from_json(br#"{"version": 3}"#).unwrap_err();
-    assert!(newer.to_string().contains('3'), "{newer}");
+    let newer = Inventory::from_json(br#"{"version": 4}"#).unwrap_err();
+    assert!(newer.to_string().contains('4'), "{newer}");
 }

@@ -82,16 +82,21 @@ impl Expected<'_> {
     /// Reads the object or its first intact replacement. If none is intact, returns the original, and the key under
     /// which intact content can be stored.
     pub async fn read(&self, store: &ObjectStore) -> Result<(Content, String), StoreError> {
-        let original = self.read_at(store, self.key).await?;
+        self.read_named(store, self.key).await
+    }
+
+    /// The same for an object that is stored under this name, which may be that of a variant.
+    pub async fn read_named(&self, store: &ObjectStore, name: &str) -> Result<(Content, String), StoreError> {
+        let original = self.read_at(store, name).await?;
         if matches!(original, Content::Intact(_)) {
-            return Ok((original, self.key.to_owned()));
+            return Ok((original, name.to_owned()));
         }
         let mut number = 1;
         loop {
-            let place = format!("{REPLACEMENTS}/{}.{number}", self.key);
+            let place = format!("{REPLACEMENTS}/{name}.{number}");
             match (self.read_at(store, &place).await?, &original) {
                 (intact @ Content::Intact(_), _) => return Ok((intact, place)),
-                (Content::Missing, Content::Missing) => return Ok((original, self.key.to_owned())),
+                (Content::Missing, Content::Missing) => return Ok((original, name.to_owned())),
                 (Content::Missing, _) => return Ok((original, place)),
                 _ => number += 1,
             }

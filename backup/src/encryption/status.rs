@@ -135,21 +135,31 @@ fn key_problems(keys: &[KeyName], erased: &BTreeSet<Scope>) -> Vec<String> {
     returned.chain((!has_common_wrapper(keys)).then(|| format!("{cause}; hint: {hint}"))).collect()
 }
 
-/// Encryption is never turned off, so a binary search finds the first fully encrypted backup.
+/// Only a rollback turns encryption off, so a binary search finds the first fully encrypted backup of each history.
 async fn backups(repository: &ObjectStore, keep_days: u32) -> anyhow::Result<Backups> {
     let copies = inventory::copies(repository).await?;
-    let (mut low, mut high) = (0, copies.len());
-    while low < high {
-        let middle = low.midpoint(high);
-        if Inventory::read(repository, &copies[middle].1.key).await?.is_encrypted {
-            high = middle
-        } else {
-            low = middle + 1
+    let rollbacks = crate::rollback::recorded(repository, &copies).await?;
+    let last_times = rollbacks.iter().filter_map(|rollback| rollback.last_abandoned_backup.parse::<Timestamp>().ok());
+    let ends = last_times.map(|last| copies.partition_point(|(time, _)| *time <= last));
+    let (mut start, mut unencrypted, mut until) = (0, 0, None);
+    for end in ends.chain([copies.len()]).collect::<BTreeSet<_>>() {
+        let (mut low, mut high) = (start, end);
+        while low < high {
+            let middle = low.midpoint(high);
+            if Inventory::read(repository, &copies[middle].1.key).await?.is_encrypted {
+                high = middle
+            } else {
+                low = middle + 1
+            }
         }
+        if low > start {
+            unencrypted += low - start;
+            // Pruning keeps the backup that was the newest `keep_days` ago.
+            until = copies.get(low).map(|(time, _)| Timestamp(time.0 + i64::from(keep_days) * DAY_US));
+        }
+        start = end;
     }
-    // Pruning keeps the backup that was the newest `keep_days` ago.
-    let until = copies.get(low).filter(|_| low > 0).map(|(time, _)| Timestamp(time.0 + i64::from(keep_days) * DAY_US));
-    Ok(Backups { total: copies.len(), unencrypted: low, unencrypted_until: until })
+    Ok(Backups { total: copies.len(), unencrypted, unencrypted_until: until })
 }
 
 impl Report {

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use ogel_object_store::{ObjectStore, item::Item};
 use serde::Serialize;
 
 use crate::{
-    inventory::{self, Inventory, Objects},
-    numbers,
+    inventory::{self, Inventory},
+    numbers, rollback,
     verify::{Content, Expected},
 };
 
@@ -50,16 +50,14 @@ impl Sources {
             return Ok(vec![(key.to_owned(), bytes, Source::Disk)]);
         }
         let Some((repository, newest)) = self.backup(store).await? else { return Ok(Vec::new()) };
+        // An object that the inventory does not name may belong to another history (H56).
         let mut candidates = newest.sizes();
         candidates.retain(|name, _| name == key || size_bytes.is_none() && name.starts_with(key));
-        if let Some(size_bytes) = layer_bytes {
-            // A backup in progress may have stored it.
-            candidates = Objects::from([(key.to_owned(), size_bytes)]);
-        }
+        candidates.retain(|_, size| layer_bytes.is_none_or(|expected| expected == *size));
         let mut copies = Vec::new();
         for (name, size_bytes) in candidates {
             let expected = Expected { key: &name, size_bytes, crc32c: newest.checksums.get(&name).copied() };
-            if let (Content::Intact(bytes), _) = expected.read(repository).await? {
+            if let (Content::Intact(bytes), _) = expected.read_named(repository, &newest.stored_name(&name)).await? {
                 copies.push((name, bytes, Source::Backup));
             }
         }
@@ -85,7 +83,13 @@ impl Sources {
             if inventory::is_bound(repository, id).await?
                 && let Some(newest) = numbers::newest(repository, 0).await?
             {
-                self.newest = Some(Inventory::read(repository, &newest.key).await?);
+                let newest = Inventory::read(repository, &newest.key).await?;
+                ensure!(
+                    !rollback::is_abandoned(store, &newest).await?,
+                    "cannot use the backup of {}, because the object store was rolled back to an earlier state",
+                    newest.began_at
+                );
+                self.newest = Some(newest);
             }
         }
         Ok(self.newest.as_ref().map(|newest| (repository, newest)))

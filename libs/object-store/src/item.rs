@@ -15,6 +15,7 @@
 //! control/NAME/…                                   the catalog of a control plane
 //! extensions/NAME/SHA256                           the extension bundles of that catalog
 //! scrub/KEY                                        reports that the object KEY is missing or corrupt
+//! backup-markers/…                                 which backups this store descends from, see `backup/src/rollback.rs`
 //! behind/…                                         what is still read from a copy, see `behind.rs`
 //! ```
 //!

@@ -153,6 +153,7 @@ fn delete_objects(store: &Path, tenants: &BTreeSet<OsString>) -> anyhow::Result<
     if !store.join("tenants").exists() {
         remove(&store.join("identity.json"))?;
         remove(&store.join("behind"))?;
+        remove(&store.join("backup-markers"))?;
         let is_key = |name: &str| ogel_object_store::encryption::KeyName::parse(&format!("keys/{name}")).is_some();
         let is_marker = |name: &str| ["changed-", "erased-"].iter().any(|start| name.starts_with(start));
         delete_files(&store.join("keys"), |name| is_key(name) || is_marker(name))?;

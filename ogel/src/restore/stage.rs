@@ -142,8 +142,9 @@ impl Wanted<'_> {
         words.extend(without.iter().map(|(timeline, _)| format!("--without={timeline}")));
         words.extend(self.manner.borrows.then(|| "--borrow".to_owned()));
         let mirror = self.manner.mirror.iter().flat_map(|folder| [Path::new("--mirror"), folder]);
-        let mirror: Vec<&Path> = mirror.collect();
-        let plan = self.step("pageserver", &words, &mirror).await?;
+        let work_dir = self.layout.restoring();
+        let paths: Vec<&Path> = mirror.chain([Path::new("--work-dir"), &work_dir]).collect();
+        let plan = self.step("pageserver", &words, &paths).await?;
         let file = self.layout.behind();
         if self.store.is_borrowing().await? {
             durable_file::replace_secret(&file, &serde_json::to_vec(&self.programs.opening)?)?;
