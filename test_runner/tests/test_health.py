@@ -19,6 +19,7 @@ import pytest
 from harness import metrics
 from harness.cluster import RELEASE, ROOT, Cluster, freeze, wait_until
 from harness.servers import Servers
+from test_release_identity import BackupService
 
 DAY_S = 86_400
 
@@ -94,6 +95,25 @@ def test_a_local_cluster_whose_health_cannot_be_read_is_not_healthy(cluster: Clu
     (cluster.dir / "control-plane/api.key").rename(cluster.dir / "api.key")
     done = cluster.run("--json", "status")
     assert (done.returncode, named(json.loads(done.stdout)["findings"], "failed")) == (3, {("health", "control-plane")})
+
+
+def test_a_backup_service_whose_status_cannot_be_read_is_a_failure(make_servers: Callable[..., Servers]) -> None:
+    with BackupService() as service:
+        servers = make_servers(pageservers=1)
+        servers.env["control-plane"] = {"OGEL_BACKUP_HTTP": f"127.0.0.1:{service.server_port}"}
+        servers.start()
+        wait_until(lambda: status(servers)["healthy"], "the cluster is healthy")
+        # Its `/v1/health` still succeeds. `/v1/status` has an invalid response, and then the status 404.
+        for service.status in ({"jobs": []}, {}):
+            assert failures(servers) == {("service", "copier")}
+        service.shutdown()
+
+
+def test_a_daemon_whose_health_cannot_be_read_is_a_failure(cluster: Cluster) -> None:
+    file = cluster.dir / "logs/daemon-health.json"
+    file.unlink()
+    file.mkdir()
+    assert named(cluster.ogel("status")["findings"], "failed") == {("service", "daemon")}
 
 
 def test_a_token_is_announced_while_the_control_plane_still_uses_it(make_servers: Callable[..., Servers]) -> None:

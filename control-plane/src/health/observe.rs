@@ -1,6 +1,6 @@
 //! Collects the facts about the cluster's health from the services and the catalog.
 
-use std::{collections::HashMap, time::Duration};
+use std::{collections::HashMap, io::ErrorKind, time::Duration};
 
 use control_plane_catalog::{problem::Problem, restore_tests, start_failures};
 use control_plane_core::access;
@@ -14,7 +14,6 @@ use ogel_api::{
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
 use ogel_health::findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts};
 use ogel_ids::TimelineId;
-use serde::de::DeserializeOwned;
 
 use super::services::{self, OWN_NAME, Service};
 
@@ -46,11 +45,6 @@ async fn branches(parts: &Parts) -> Result<HashMap<TimelineId, Named>, Problem> 
     Ok(read.await?.into_iter().filter_map(|(timeline, named)| Some((timeline.parse().ok()?, named))).collect())
 }
 
-/// Returns `None` if the service does not respond, which its own entry reports.
-async fn ask<T: DeserializeOwned>(service: &Service, path: &str) -> Option<T> {
-    service.http.get(&service.address, path).await.ok()
-}
-
 async fn of_service(service: &Service) -> ServiceFacts {
     // An earlier release lacks the route.
     let health = service.http.get_if_found::<ServiceHealth>(&service.address, health::PATH).await;
@@ -58,20 +52,43 @@ async fn of_service(service: &Service) -> ServiceFacts {
     ServiceFacts { kind: Some(service.kind), name: service.name.clone(), health }
 }
 
-async fn of_safekeeper(service: &Service) -> SafekeeperFacts {
-    let (status, writes) = tokio::join!(ask::<Status>(service, "/v1/status"), ask::<Writes>(service, "/v1/writes"));
-    let timelines = status.map(|status| status.timelines.into_iter().map(|one| (one.timeline, one.state)).collect());
-    SafekeeperFacts { name: service.name.clone(), timelines, writes }
+/// The name of a service, and why a part of its state could not be read.
+type Unread = (String, String);
+
+fn unread(service: &Service, what: &str, cause: &str) -> Unread {
+    (service.name.clone(), format!("could not read {what}: {cause}"))
+}
+
+async fn of_safekeeper(service: &Service) -> (SafekeeperFacts, Option<Unread>) {
+    let (status, writes) = tokio::join!(
+        service.http.get::<Status>(&service.address, "/v1/status"),
+        // An earlier release lacks the route.
+        service.http.get_if_found::<Writes>(&service.address, "/v1/writes"),
+    );
+    // The rules report a safekeeper without timelines.
+    let timelines =
+        status.ok().map(|status| status.timelines.into_iter().map(|one| (one.timeline, one.state)).collect());
+    let failure = writes.as_ref().err().filter(|_| timelines.is_some());
+    let failure = failure.map(|error| unread(service, "whether it accepts writes", &error.error));
+    (SafekeeperFacts { name: service.name.clone(), timelines, writes: writes.ok().flatten() }, failure)
+}
+
+async fn of_backups(service: &Service) -> Result<BackupFacts, Unread> {
+    let status = service.http.get(&service.address, "/v1/status").await;
+    status.map_err(|error| unread(service, "the state of the backups", &error.error))
 }
 
 /// This control plane, and the daemon of a local cluster.
 async fn own(parts: &Parts) -> Vec<ServiceFacts> {
-    let facts = |name: &str, health| ServiceFacts { kind: None, name: name.to_owned(), health: Ok(health) };
-    let mut all = vec![facts(OWN_NAME, ServiceHealth::current())];
-    if let Some(directory) = &parts.config.local_cluster
-        && let Ok(file) = tokio::fs::read(directory.join(DAEMON_FILE)).await
-    {
-        all.extend(serde_json::from_slice(&file).ok().map(|health| facts("daemon", health)));
+    let facts = |name: &str, health| ServiceFacts { kind: None, name: name.to_owned(), health };
+    let mut all = vec![facts(OWN_NAME, Ok(ServiceHealth::current()))];
+    if let Some(directory) = &parts.config.local_cluster {
+        let health = match tokio::fs::read(directory.join(DAEMON_FILE)).await {
+            // The daemon has not written it yet, or belongs to an earlier release.
+            Err(error) if error.kind() == ErrorKind::NotFound => return all,
+            read => read.and_then(|file| Ok(serde_json::from_slice(&file)?)),
+        };
+        all.push(facts("daemon", health.map_err(|error| format!("could not read {DAEMON_FILE}: {error}"))));
     }
     all
 }
@@ -83,9 +100,11 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         own(parts),
         join_all(listed.iter().map(of_service)),
         join_all(of_kind(Kind::Safekeeper).map(of_safekeeper)),
-        join_all(of_kind(Kind::Backup).map(|service| ask::<BackupFacts>(service, "/v1/status"))),
+        join_all(of_kind(Kind::Backup).map(of_backups)),
         async { if parts.pageservers.is_several() { parts.pageservers.list().await.map(Some) } else { Ok(None) } },
     );
+    let (safekeepers, unread): (Vec<_>, Vec<_>) = safekeepers.into_iter().unzip();
+    let unread = unread.into_iter().chain(backups.iter().map(|read| read.as_ref().err().cloned())).flatten().collect();
     // A branch that was created, reset or deleted meanwhile may be missing from some safekeepers.
     let stable = branches(parts).await?.into_iter().filter(|(timeline, _)| before.contains_key(timeline));
     let preserved = before.iter().filter(|(_, branch)| branch.is_preserved_state);
@@ -102,6 +121,7 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         lost_hosts: lost.collect(),
         has_no_host: parts.hosts.are_absent(),
         backups: backups.into_iter().flatten().next(),
+        unread,
         failed_restore_test: last_test.and_then(|test| Some((test.name, test.problem?))),
     })
 }

@@ -72,6 +72,8 @@ pub struct ClusterFacts {
     pub lost_hosts: Vec<KnownHost>,
     pub has_no_host: bool,
     pub backups: Option<BackupFacts>,
+    /// The name of a service and the error, for each part of its state that could not be read.
+    pub unread: Vec<(String, String)>,
     /// The branch and the error of the last restore test, if it failed.
     pub failed_restore_test: Option<(String, String)>,
 }
@@ -107,6 +109,9 @@ pub struct SafekeeperFacts {
 pub struct BackupFacts {
     pub store: String,
     pub troubles: Vec<String>,
+    /// Absent in earlier releases.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Default)]
@@ -139,6 +144,8 @@ pub fn unresponsive(service: &str, error: &str) -> DiagnosticCheck {
 pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     let mut all = of_quorum(facts);
     all.extend(facts.services.iter().filter_map(|service| of_response(facts, service)));
+    let responds = |name: &str| facts.services.iter().any(|service| service.name == name && service.health.is_ok());
+    all.extend(facts.unread.iter().filter(|(name, _)| responds(name)).map(|(name, error)| unresponsive(name, error)));
     if facts.has_no_host {
         let hint = "start a host, and check its log, its OGEL_CONTROL_PLANE and its API key";
         all.push(finding(Failed, "service", "host", "no host is registered, so no compute can start".into(), hint));
@@ -266,8 +273,11 @@ fn of_credential(service: &str, Credential { name, kind, expires_in_s }: &Creden
 
 pub(crate) fn of_backups(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     let mut all = Vec::new();
-    if let Some(BackupFacts { store, troubles }) = &facts.backups {
-        all.extend(troubles.iter().map(|text| sentence(Failed, "backup", store, text, "see the backup service's log")));
+    if let Some(BackupFacts { store, troubles, warnings }) = &facts.backups {
+        let hint = "see the backup service's log";
+        all.extend(troubles.iter().map(|text| sentence(Failed, "backup", store, text, hint)));
+        // Another check than that of the failures, which would hide them in a local cluster.
+        all.extend(warnings.iter().map(|text| sentence(Warning, "rollback", store, text, hint)));
     }
     if !facts.is_follower && !facts.services.iter().any(|service| service.kind == Some(Kind::Backup)) {
         let hint = "see docs/backup.md; outside a local cluster, also set OGEL_BACKUP_HTTP on the control plane";

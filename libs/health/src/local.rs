@@ -307,7 +307,11 @@ mod tests {
 
     #[test]
     fn a_backup_failure_that_the_control_plane_has_missed_is_reported() {
-        let backups = Some(BackupFacts { store: "s3://b".into(), troubles: vec!["it is not locked".into()] });
+        let backups = Some(BackupFacts {
+            store: "s3://b".into(),
+            troubles: vec!["it is not locked".into()],
+            warnings: Vec::new(),
+        });
         assert!(!with_findings(&LocalFacts { backups, ..facts(&[]) }, Vec::new()).is_healthy());
     }
 
@@ -324,7 +328,11 @@ mod tests {
         full.daemon.free_bytes = Some(300 << 20);
         assert_eq!(failed(&full), ["health"]);
         full.daemon.free_bytes = Some(3 << 20);
-        full.backups = Some(BackupFacts { store: "s3://b".into(), troubles: vec!["it is not locked".into()] });
+        full.backups = Some(BackupFacts {
+            store: "s3://b".into(),
+            troubles: vec!["it is not locked".into()],
+            warnings: Vec::new(),
+        });
         assert_eq!(failed(&full), ["disk", "backup", "health"]);
         let text = assess(&full, Err(String::new())).summary.text();
         assert!(text.contains("disk is full") && text.contains("3 MiB are free"), "{text}");

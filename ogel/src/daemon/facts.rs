@@ -101,7 +101,7 @@ pub fn collect(status: &Status, main: TimelineId, services: &Services, writes: V
             free_bytes: status.free_bytes,
             ..ServiceHealth::default()
         },
-        backups: copier.map(|BackupStatus { store, troubles, .. }| BackupFacts { store, troubles }),
+        backups: copier.map(|BackupStatus { store, troubles, warnings, .. }| BackupFacts { store, troubles, warnings }),
         failed_restore_test: status.backups().last_drill.as_ref().and_then(restore_tests::failure),
         follower: status.follows.as_ref().map(follower),
         failed_copy: status.bringing_over.as_ref().and_then(|copy| Some((copy.store.clone(), copy.failure.clone()?))),

@@ -15,6 +15,7 @@ pub struct BackupStatus {
     pub lacks: Vec<String>,
     pub taken_over: Option<String>,
     pub troubles: Vec<String>,
+    pub warnings: Vec<String>,
     pub last_drill: Option<LastDrill>,
 }
 
