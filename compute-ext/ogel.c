@@ -49,6 +49,7 @@
 #include "prefix_link.h"
 #include "processor_share.h"
 #include "publish.h"
+#include "quorum_probe.h"
 #include "read_after.h"
 #include "read_after_replay.h"
 #include "relation_fill.h"
@@ -98,6 +99,7 @@ define_settings(void)
 	read_after_define();
 	session_report_define();
 	unlogged_tables_define();
+	quorum_probe_define();
 	MarkGUCPrefixReserved("ogel");
 }
 

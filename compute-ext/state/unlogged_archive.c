@@ -11,6 +11,7 @@
 #include "postgres.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 #include <zstd.h>
 
@@ -24,6 +25,9 @@
 #define PART_PAGES	256
 #define PART_BYTES	(PART_PAGES * sizeof(SavedPage))
 #define PART_PATH	UNLOGGED_DIRECTORY "/%u"
+
+/* Before a suspension, the supervisor allocates the archive's disk space in this file. */
+#define RESERVE_FILE	"ogel_archive_reserve"
 
 typedef struct SavedPage
 {
@@ -73,6 +77,16 @@ differs_from_init_fork(RelFileLocator relation)
 	return false;
 }
 
+/* Frees only the space of the next part, so that other processes cannot take the rest. */
+static void
+release_reserve(off_t bytes)
+{
+	struct stat status;
+
+	if (stat(RESERVE_FILE, &status) == 0 && truncate(RESERVE_FILE, Max(status.st_size - bytes, 0)) != 0)
+		(void) unlink(RESERVE_FILE);
+}
+
 static void
 end_part(Archive *archive)
 {
@@ -82,6 +96,7 @@ end_part(Archive *archive)
 
 	if (ZSTD_isError(size))
 		elog(ERROR, "could not compress unlogged tables: %s", ZSTD_getErrorName(size));
+	release_reserve(sizeof(archive->compressed));
 	aux_files_begin(&record);
 	aux_files_put_raw(&record, psprintf(PART_PATH, archive->nparts++), archive->compressed, size);
 	aux_files_log(&record);
@@ -121,7 +136,19 @@ unlogged_archive_write(List *relations)
 	}
 	if (archive->npages > 0)
 		end_part(archive);
+	(void) unlink(RESERVE_FILE);
 	return archive->nparts;
+}
+
+bool
+unlogged_archive_is_needed(List *relations)
+{
+	foreach_ptr(RelFileLocator, relation, relations)
+	{
+		if (differs_from_init_fork(*relation))
+			return true;
+	}
+	return false;
 }
 
 static void

@@ -15,6 +15,9 @@
 /* Returns the number of parts.  Nothing may change the relations meanwhile. */
 extern uint32 unlogged_archive_write(List *relations);
 
+/* Whether any of the relations would lose contents without an archive. */
+extern bool unlogged_archive_is_needed(List *relations);
+
 /* Reads the parts from the data directory, and empties them. */
 extern void unlogged_archive_extract(uint32 nparts);
 

@@ -176,7 +176,7 @@ unlogged_tables_save(bool is_alone)
 	if (is_deleted != NULL && !*is_deleted)
 		(void) log_deletion();
 	if (limit_mb == 0 || relations == NIL)
-		return relations == NIL;
+		return !unlogged_archive_is_needed(relations);
 	if (!is_alone || total_bytes(relations) > (uint64) limit_mb << 20)
 	{
 		ereport(WARNING,

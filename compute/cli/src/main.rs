@@ -17,6 +17,7 @@ use compute::{
         preflight,
         stop::Stop,
         supervisor::{Outcome, Supervisor},
+        suspension::Suspension,
         switch::Switch,
     },
     limits::oom,
@@ -250,6 +251,13 @@ async fn serve(
                 conf_file: conf_file.clone(),
                 switch,
                 gate,
+                suspension: Suspension {
+                    board: board.clone(),
+                    progress: progress.clone(),
+                    conf_file: conf_file.clone(),
+                    run_user,
+                    is_replica: config.follows,
+                },
                 connection_string: sql_listen.connection_string(),
             };
             let access = Access {

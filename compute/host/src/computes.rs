@@ -15,7 +15,7 @@ use compute::{exit_code, life::preflight::IN_USE};
 use futures::future::join_all;
 use ogel_api::{
     client::http::Http,
-    host::{Compute, ComputeSpec, ComputeState, Lag, StopOptions, Stopped, Suspend},
+    host::{Compute, ComputeSpec, ComputeState, Lag, StopOptions, Stopped},
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
@@ -57,6 +57,7 @@ use super::{
     settings,
     socket::Socket,
     start_point,
+    suspension::Suspensions,
     switch::{self, PageserverOrder},
     upgrades::Upgrades,
     users::Users,
@@ -75,8 +76,6 @@ const REPLICA_PATIENCE: Duration = Duration::from_secs(2);
 const PORT_TRIES: usize = 3;
 /// The host's token lives as long as the host.
 const TOKEN_S: u64 = 10 * 365 * 24 * 3600;
-/// For a supervisor to confirm that its compute is idle.
-const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A supervisor that takes longer is stopped without its cache.
 const KEEP_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -111,6 +110,7 @@ pub struct Host {
     pub kept_caches: CacheStore,
     pub ports: Ports,
     pub handover: Handover,
+    pub suspensions: Suspensions,
 }
 
 impl Host {
@@ -159,6 +159,7 @@ impl Host {
             bundles,
             users: Mutex::default(),
             handover: Handover::default(),
+            suspensions: Suspensions::default(),
             ports: Ports::new(&config.data_dir),
             config,
             http,
@@ -290,6 +291,7 @@ impl Host {
             lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
             pageserver: used.pageserver,
             settings_digest: entry.direct.is_none().then(|| ogel_api::host::settings_digest(&entry.spec.settings)),
+            last_loss: self.suspensions.last_loss(&entry.id),
             ignored_settings: if is_ready { IgnoredSetting::read_all(&entry.node.spec.data) } else { Vec::new() },
         }
     }
@@ -470,51 +472,18 @@ impl Host {
         }
     }
 
-    /// Stops a compute unless it has a client. PostgreSQL accepts no connection during the check, so a client either
-    /// prevents the suspension or has no session to lose (H34).
-    pub async fn suspend(&self, id: &str, request: &Suspend) -> anyhow::Result<Stopped> {
-        let _lock = self.lock(id).await;
-        let Some(entry) = self.find(id).filter(|entry| !entry.is_dormant()) else {
-            return Ok(Stopped { stopped: true, used: None, is_lossy: false });
-        };
-        entry.measure().await;
-        // The proxy reports the clients of other computes to the control plane.
-        let unused_for_s = if entry.direct.is_some() { request.idle_s } else { 0 };
-        let check = json!({ "unused_for_s": unused_for_s, "keep_cache": true });
-        let answer = self.http.within(IDLE_CHECK_TIMEOUT).post::<Value>(&entry.address(), "/v1/stop", &check).await;
-        let is_idle = match &answer {
-            Ok(answer) => answer["state"] == "stopping",
-            // A compute that hangs or has a full disk must still release its resources.
-            Err(_) => entry.direct.is_none() && !self.clients.now().await.contains_key(&entry.sql_port),
-        };
-        match (&entry.direct, is_idle) {
-            (None, true) => _ = self.end(id, StopOptions { keep_cache: true }).await?,
-            (None, false) => {}
-            (Some(port), true) => {
-                self.note_suspended(port, request);
-                entry.node.stop(false).await?;
-                self.kept_caches.keep(&entry)?;
-            }
-            // Polls miss short sessions.
-            (Some(port), false) => {
-                port.note_client(Duration::from_secs(answer.unwrap_or_default()["unused_for_s"].as_u64().unwrap_or(0)));
-            }
-        }
-        Ok(Stopped { stopped: is_idle, used: Some(entry.counter.read()), is_lossy: false })
-    }
-
     /// A compute with a direct port is removed only together with its port.
-    async fn end(&self, id: &str, options: StopOptions) -> anyhow::Result<Stopped> {
+    pub(crate) async fn end(&self, id: &str, options: StopOptions) -> anyhow::Result<Stopped> {
         let Some(entry) = self.find(id).filter(|entry| entry.direct.is_none()) else {
-            return Ok(Stopped { stopped: false, used: None, is_lossy: false });
+            return Ok(Stopped::default());
         };
         entry.shut_down().await?;
-        let is_lossy = !entry.spec.follows && !entry.node.spec.data.join(exit_code::CLEAN_STOP_FILE).exists();
+        let is_lossy = entry.was_stop_lossy();
         self.discard(&entry).await?;
         let settled = if options.keep_cache { self.kept_caches.keep(&entry) } else { self.kept_caches.clear(&entry) };
         settled.context("could not delete the compute's file cache")?;
         self.forget(id);
-        Ok(Stopped { stopped: true, used: Some(entry.counter.read()), is_lossy })
+        Ok(Stopped { stopped: true, used: Some(entry.counter.read()), is_lossy, ..Stopped::default() })
     }
 
     /// Stops a compute and deletes its files. The caller holds its lock.
@@ -522,7 +491,9 @@ impl Host {
         entry.shut_down().await?;
         self.bounds.ended(&entry.id);
         // The name of a compute with a direct port can pass to another branch.
-        if entry.direct.is_none() && !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
+        if entry.direct.is_some() {
+            self.suspensions.forget(&entry.id);
+        } else if !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
             super::server_log::retain(self, &entry.id);
         }
         self.ended.take(&entry.node.spec.data).context("could not move the compute's directory for deletion")?;

@@ -6,6 +6,7 @@ use std::{
     time::Instant,
 };
 
+use compute::exit_code::CLEAN_STOP_FILE;
 use ogel_api::{host::ComputeSpec, proxy::TicketSecret};
 use ogel_ids::TimelineId;
 use ogel_process::node::{Node, Phase};
@@ -74,6 +75,11 @@ impl Entry {
         {
             self.counter.add(pid, used, Instant::now());
         }
+    }
+
+    /// Whether a compute that has exited failed to save its state.
+    pub fn was_stop_lossy(&self) -> bool {
+        !self.spec.follows && !self.node.spec.data.join(CLEAN_STOP_FILE).exists()
     }
 
     /// Shuts the compute down cleanly, or kills it if that takes too long.

@@ -71,7 +71,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
             "/v1/computes/{id}/start_point",
             post("Runs a checkpoint if that would shorten the startup of a replica.", make_start_point),
         )
-        .at("/v1/computes/{id}/suspend", post("Stops a compute unless it has a client.", suspend))
+        .at("/v1/computes/{id}/suspend", post("Stops a compute unless it has a client or would lose data.", suspend))
         .at("/v1/computes/{id}/file_cache", put("Resizes the file cache of a compute.", resize_cache))
         .at("/v1/computes/{id}/cpu_share", put("Sets the CPU share that a compute gets under contention.", share_cpu))
         .at("/v1/computes/{id}/extensions", get("Lists the extensions of each database of a compute.", extensions))
@@ -97,6 +97,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .merge(super::paused_jobs::routes())
         .merge(super::server_log::routes())
         .merge(super::slots::routes())
+        .merge(super::suspension::routes())
         .merge(super::upgrade_http::routes())
         .with_state(host)
 }
@@ -127,6 +128,7 @@ async fn list(State(host): Server, query: Result<Query<Listed>, QueryRejection>)
     host.handover.advise(HandoverAdvice { hand_over });
     Ok(Json(Computes {
         is_leaving: host.handover.is_leaving(),
+        losses: host.suspensions.recent_losses(),
         computes: host.list(direct_ports).await,
         available_bytes: memory::available_bytes(),
         postgres: host.installations.iter().next().map(|oldest| oldest.release.clone()),

@@ -64,6 +64,7 @@ mod shared_memory;
 mod slots;
 mod socket;
 mod start_point;
+mod suspension;
 mod switch;
 mod tls_files;
 mod upgrade_http;

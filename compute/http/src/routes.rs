@@ -13,6 +13,7 @@ use compute::{
         board::{Board, Startup, State},
         gate::{Gate, Use},
         stop::{Stop, StopMode},
+        suspension::Suspension,
         switch::Switch,
     },
     postgres::{
@@ -24,6 +25,7 @@ use compute::{
 use ogel_api::{
     catalog::{Authority, Catalog, CatalogQuery, Changes},
     host::{FileCacheQuery, Lag, Switched, UsedExtensions},
+    suspension::{Assessment, Obstacle},
 };
 use ogel_ids::{Lsn, Term};
 use ogel_service::{
@@ -65,6 +67,8 @@ pub struct Surface {
     pub switch: Switch,
     /// Stops accepting clients before a suspension.
     pub gate: Gate,
+    /// Checks that a suspension loses nothing.
+    pub suspension: Suspension,
     /// For clients.
     pub connection_string: String,
 }
@@ -112,7 +116,8 @@ struct StopRequest {
     #[serde(default)]
     mode: StopKind,
     /// Stop only if no client is connected, and none has connected for this many seconds. Clients that connect during
-    /// the shutdown get no session. On an inherited socket, they wait for the next start.
+    /// the shutdown get no session. On an inherited socket, they wait for the next start. A compute that could not save
+    /// its state keeps running.
     unused_for_s: Option<u64>,
     /// Keep the file cache for the next start, if the host has provided a directory for it.
     #[serde(default)]
@@ -148,6 +153,7 @@ pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Rout
         .at("/v1/status", get("Returns the state of the compute and its WAL positions.", status))
         .at("/v1/startup", get("Returns the duration of each phase of the last start.", startup))
         .at("/v1/extensions", get("Lists the extensions of each database.", extensions))
+        .at("/v1/suspension", get("Reports whether a shutdown could save the compute's state now.", assess))
         .at("/v1/stop", post("Stops the compute.", stop))
         .at("/v1/file_cache", put("Resizes the local file cache; 0 turns it off.", resize_file_cache))
         .at(
@@ -284,18 +290,30 @@ async fn change_catalog(
         .map(Json)
 }
 
+async fn assess(Shared(surface): Shared<Surface>) -> Result<Json<Assessment>, ApiError> {
+    let assessed = surface.suspension.assess().await;
+    assessed.map(Json).map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))
+}
+
 /// The state of the compute after a stop request.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 struct Stopping {
-    /// `stopping`, or `running` if the compute is in use.
+    /// `stopping`, or `running` if the compute is in use or would lose data.
     state: &'static str,
     /// If the compute is in use: seconds since the last client connected, or 0 if a client is connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     unused_for_s: Option<u64>,
+    /// Why an idle compute keeps running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    obstacle: Option<Obstacle>,
+    /// If an idle compute is stopping: the size of its unlogged tables. The quorum has all of its commits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unlogged_bytes: Option<u64>,
 }
 
 async fn stop(Shared(surface): Shared<Surface>, body: Sent<StopRequest>) -> Result<Json<Stopping>, ApiError> {
     let request = body.read_or_default(r#"send {"mode":"fast"} or {"mode":"immediate"}"#)?;
+    let mut unlogged_bytes = None;
     if let Some(seconds) = request.unused_for_s {
         if seconds > 0 && !surface.conf_file.clients_wait() {
             return Err(ApiError::bad_request(
@@ -303,10 +321,12 @@ async fn stop(Shared(surface): Shared<Surface>, body: Sent<StopRequest>) -> Resu
                 "send 0, or pass the socket in OGEL_LISTEN_FD (--listen-fd)",
             ));
         }
-        let closed = surface.gate.close_if_unused(Duration::from_secs(seconds)).await;
-        let used = closed.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))?;
-        if let Use::Recent(unused_for) = used {
-            return Ok(Json(Stopping { state: "running", unused_for_s: Some(unused_for.as_secs()) }));
+        let closed = surface.gate.close_if_unused(Duration::from_secs(seconds), &surface.suspension).await;
+        let running = Stopping { state: "running", ..Stopping::default() };
+        match closed.map_err(|error| ApiError::unavailable(format!("{error:#}"), "try again"))? {
+            Use::Recent(time) => return Ok(Json(Stopping { unused_for_s: Some(time.as_secs()), ..running })),
+            Use::Obstructed(obstacle) => return Ok(Json(Stopping { obstacle: Some(obstacle), ..running })),
+            Use::None(prepared) => unlogged_bytes = Some(prepared.proceed()),
         }
     }
     tracing::info!("received a stop request over HTTP");
@@ -317,5 +337,5 @@ async fn stop(Shared(surface): Shared<Surface>, body: Sent<StopRequest>) -> Resu
         StopKind::Fast => StopMode::Fast,
         StopKind::Immediate => StopMode::Immediate,
     });
-    Ok(Json(Stopping { state: "stopping", unused_for_s: None }))
+    Ok(Json(Stopping { state: "stopping", unlogged_bytes, ..Stopping::default() }))
 }

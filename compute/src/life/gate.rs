@@ -20,13 +20,17 @@ use nix::{
     fcntl::{FcntlArg, FdFlag, fcntl},
     sys::socket::{getsockopt, sockopt::AcceptConn},
 };
+use ogel_api::suspension::Obstacle;
 use ogel_process::connections::Connections;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use crate::{
     config::SqlListen,
-    life::board::Board,
+    life::{
+        board::Board,
+        suspension::{Prepared, Suspension},
+    },
     postgres::{
         conf_file::ConfFile,
         processes,
@@ -105,10 +109,12 @@ impl Opened {
 }
 
 /// Whether clients need Postgres.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum Use {
     /// No, and none gets in any more.
-    None,
+    None(Prepared),
+    /// No, but a shutdown would lose data.
+    Obstructed(Obstacle),
     /// One is there, or the last one came so long ago.
     Recent(Duration),
 }
@@ -162,8 +168,8 @@ impl Gate {
     }
 
     /// Closes it for good if no client is connected and none has come for so long; else it is open afterwards. While Postgres starts or stops,
-    /// somebody may be waiting.
-    pub async fn close_if_unused(&self, since: Duration) -> anyhow::Result<Use> {
+    /// somebody may be waiting. It also reopens if the `suspension` would lose data.
+    pub async fn close_if_unused(&self, since: Duration, suspension: &Suspension) -> anyhow::Result<Use> {
         let _one_at_a_time = self.closing.lock().await;
         let shown = self.board.shown();
         let (Some(socket), Some(postmaster)) = (shown.socket, shown.pid) else {
@@ -178,11 +184,15 @@ impl Gate {
         if self.is_used()? {
             return Ok(Use::Recent(Duration::ZERO));
         }
-        closed.stays = unused_for >= since;
+        if unused_for < since {
+            return Ok(Use::Recent(unused_for));
+        }
+        let prepared = suspension.prepare().await?;
+        closed.stays = prepared.is_ok();
         if closed.stays {
             self.is_owed.store(false, Ordering::Relaxed);
         }
-        Ok(if closed.stays { Use::None } else { Use::Recent(unused_for) })
+        Ok(prepared.map_or_else(Use::Obstructed, Use::None))
     }
 
     /// Closes it before a stop, and lets those in who are logging in. They lose their sessions like all others, and are not refused.

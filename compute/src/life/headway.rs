@@ -22,7 +22,7 @@ pub struct Seen {
 }
 
 impl Seen {
-    fn lacks_quorum(self) -> bool {
+    pub(super) fn lacks_quorum(self) -> bool {
         let lacking_bytes = self.flush_lsn.bytes_since(self.commit_lsn);
         let is_part = self.flush_lsn.page_offset() == 0 && lacking_bytes <= LONGEST_PART_BYTES;
         lacking_bytes > 0 && !is_part

@@ -13,6 +13,7 @@
 //! - `ignored_settings`: retries a start without the stored settings that prevent it.
 //! - [`kept_cache`]: hands the file cache from a suspension to the next start.
 //! - [`gate`]: when clients are let in.
+//! - [`suspension`]: whether a shutdown can save the state of an idle compute.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
 //! - [`switch`]: another pageserver for the running Postgres.
 //! - [`stop`]: the wish to stop; [`headway`] says how long a stop may take.
@@ -37,4 +38,5 @@ pub mod start_checkpoint;
 pub mod status_file;
 pub mod stop;
 pub mod supervisor;
+pub mod suspension;
 pub mod switch;

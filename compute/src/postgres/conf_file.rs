@@ -282,6 +282,11 @@ impl ConfFile {
         check_address(&address).is_ok().then_some(address)
     }
 
+    /// The data directory of the current run of PostgreSQL.
+    pub fn pgdata(&self) -> Option<PathBuf> {
+        self.inner.lock().life.as_ref().map(|life| life.pgdata.clone())
+    }
+
     /// Where the running Postgres needs more room.
     pub fn disk_space_limits(&self) -> Limits {
         let machine = self.inner.lock().life.as_ref().map(|life| life.machine);

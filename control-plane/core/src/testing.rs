@@ -95,6 +95,7 @@ pub struct World {
 
 fn described(id: &str, spec: &ComputeSpec) -> Compute {
     Compute {
+        last_loss: None,
         settings_digest: None,
         id: id.to_owned(),
         tenant: spec.tenant,
@@ -118,7 +119,8 @@ fn metrics(machines: &Machines, id: &str, uri: &Uri) -> String {
 }
 
 fn listed(computes: Vec<Compute>) -> Computes {
-    Computes { computes, available_bytes: 1 << 40, is_leaving: false, postgres: None, pg_versions: BTreeMap::new() }
+    let (losses, available_bytes) = (BTreeMap::new(), 1 << 40);
+    Computes { computes, losses, available_bytes, is_leaving: false, postgres: None, pg_versions: BTreeMap::new() }
 }
 
 async fn host(

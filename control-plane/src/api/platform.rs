@@ -165,10 +165,14 @@ async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Wh
     for (branch, is_off, trouble, endpoint) in found.await? {
         let sleeps_after_s = sleeps_after(&endpoint).filter(|_| can_sleep).map(|after| after.as_secs());
         let outlook = parts.activity.outlook(&endpoint).await?;
-        let busy = if endpoint.is_awake { parts.maintenance.busy(&endpoint).await } else { None };
+        let (busy, obstacle) = match endpoint.is_awake {
+            true => tokio::join!(parts.maintenance.busy(&endpoint), parts.hosts.obstacle(&endpoint.id)),
+            false => (None, None),
+        };
         let Endpoint { id: endpoint, is_read_only, is_awake, reason, since, .. } = endpoint;
         all.push(Why {
             stop_warning: if is_awake { parts.hosts.warn_of_stop(&endpoint).await } else { None },
+            last_loss: parts.hosts.recent_loss(&endpoint),
             endpoint,
             branch,
             is_read_only,
@@ -179,7 +183,8 @@ async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Wh
             since,
             sleeps_after_s,
             outlook,
-            busy,
+            obstacle: obstacle.as_ref().map(|obstacle| obstacle.kind),
+            busy: obstacle.map(|obstacle| obstacle.because).or(busy),
             trouble,
         });
     }

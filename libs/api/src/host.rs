@@ -15,7 +15,10 @@ use ogel_ids::{TenantId, TimelineId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::postgres::PgMajor;
+use crate::{
+    postgres::PgMajor,
+    suspension::{Loss, Obstacle},
+};
 
 /// Header of `PUT /v1/computes/ID`: the [`TicketSecret`](crate::proxy::TicketSecret) for the life that begins. A
 /// header, since hosts refuse fields that they do not know.
@@ -126,9 +129,12 @@ pub struct Compute {
     /// Identifies the settings with which it was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_digest: Option<String>,
+    /// Its last idle suspension on this host that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<Loss>,
 }
 
-/// `POST /v1/computes/ID/suspend`: stops a compute unless it has a client.
+/// `POST /v1/computes/ID/suspend`: stops a compute unless it has a client, or would lose data.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Suspend {
@@ -186,7 +192,7 @@ pub struct KeptCache {
 }
 
 /// The result of a stop or a suspension.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct Stopped {
     /// For a stop, whether the compute existed. For a suspension, whether it is no longer running.
     pub stopped: bool,
@@ -196,6 +202,12 @@ pub struct Stopped {
     /// Its shutdown checkpoint did not reach the quorum, or its unlogged tables were not saved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_lossy: bool,
+    /// Why a compute without clients was not suspended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
+    /// Its last idle suspension on this host that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<Loss>,
 }
 
 /// A compute that runs or starts shall read from this pageserver, also after its restarts.
@@ -290,6 +302,9 @@ pub struct Computes {
     /// The host is shutting down, and accepts no further computes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_leaving: bool,
+    /// The last failed idle suspension of each compute, by name. It includes computes that are not running.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub losses: BTreeMap<String, Loss>,
 }
 
 /// `PUT /v1/computes/ID/file_cache`: pages that a compute keeps on its host's disk.

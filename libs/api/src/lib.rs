@@ -61,6 +61,7 @@ pub mod series;
 pub mod server_log;
 pub mod slots;
 pub mod standby;
+pub mod suspension;
 #[cfg(feature = "client")]
 pub mod ticket_key;
 pub mod upgrade;

@@ -4,7 +4,10 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::reasons::ComputeReason;
+use crate::{
+    reasons::ComputeReason,
+    suspension::{Loss, ObstacleKind},
+};
 
 /// Whether a compute runs, and why: `GET /ogel/v1/projects/ID/why`
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -43,6 +46,12 @@ pub struct Why {
     /// What a stop or restart would lose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop_warning: Option<String>,
+    /// The code of `busy`, if a suspension would lose data now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<ObstacleKind>,
+    /// The last shutdown within seven days that did not save the compute's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_loss: Option<Loss>,
 }
 
 /// Why a compute fails to start.

@@ -50,7 +50,8 @@ pub fn sentence(why: &Why) -> String {
         (None, true, None) => "it is never suspended automatically".to_owned(),
     };
     let state = if why.is_awake { "running" } else { "suspended" };
-    format!("{branch} ({endpoint}) has been {state} since {since:.0}, because {reason}; {end}")
+    let loss = why.last_loss.map(|loss| format!("\nwarning: {}", loss.text())).unwrap_or_default();
+    format!("{branch} ({endpoint}) has been {state} since {since:.0}, because {reason}; {end}{loss}")
 }
 
 /// Adds the addresses of the console, and of a proxy that serves other machines, to a command's JSON output. Returns

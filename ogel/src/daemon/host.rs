@@ -12,6 +12,7 @@ use ogel_api::{
     host::Computes,
     platform::Why,
     reasons::ComputeReason,
+    suspension::{Assessment, assessment_path},
 };
 use ogel_health::process::ProcessReport;
 use ogel_process::{node::Phase, tree};
@@ -127,12 +128,19 @@ impl Daemon {
         let door = self.door(&branch).await;
         let (Reason { text: reason, since }, is_awake) = (door.explain(self.began), door.process.phase.is_awake());
         let path = format!("/v1/computes/{}/busy", branch.node());
-        let busy: Busy = match is_awake && branch.sleeps_after_s.is_some() {
-            true => self.http.within(ANSWER_TIMEOUT).get(&local(self.host.port), &path).await.unwrap_or_default(),
-            false => Busy::default(),
+        let (http, host) = (self.http.within(ANSWER_TIMEOUT), local(self.host.port));
+        let (busy, Assessment { obstacle, .. }): (Busy, _) = match is_awake && branch.sleeps_after_s.is_some() {
+            true => {
+                let assessment = assessment_path(&branch.node());
+                let (busy, assessed) = tokio::join!(http.get(&host, &path), http.get(&host, &assessment));
+                (busy.unwrap_or_default(), assessed.unwrap_or_default())
+            }
+            false => Default::default(),
         };
+        let listed = http.get::<Computes>(&host, "/v1/computes?direct_ports=true").await;
         let why = Why {
             stop_warning: busy.stop_warning(),
+            last_loss: listed.ok().and_then(|mut listed| listed.losses.remove(&branch.node())),
             endpoint: branch.node(),
             branch: branch.name,
             is_read_only: false,
@@ -143,9 +151,8 @@ impl Daemon {
             since,
             sleeps_after_s: branch.sleeps_after_s,
             outlook: None,
-            busy: busy
-                .excess_unlogged_mb
-                .map(|mb| format!("{mb} MB of unlogged tables exceed ogel.unlogged_save_limit")),
+            obstacle: obstacle.as_ref().map(|obstacle| obstacle.kind),
+            busy: obstacle.map(|obstacle| obstacle.because),
             trouble: None,
         };
         Ok(WhyAnswer { why: why.into(), wakes: !is_awake && door.wakes })

@@ -15,6 +15,8 @@ use crate::{
     direct_ports::DirectPorts, hosts::Hosts, replication::slot_watch::SlotWatch, roles::known_roles::KnownRoles,
 };
 
+const CLIENT_CONNECTED: &str = "a client connected while it was being suspended";
+
 pub struct Stopper {
     pub store: Store,
     pub hosts: Arc<Hosts>,
@@ -54,7 +56,7 @@ impl Stopper {
         self.stop(wanted, options).await
     }
 
-    /// Suspends a compute unless its host finds a client. Returns whether it did.
+    /// Suspends a compute unless its host finds a client, or data that would be lost. Returns whether it did.
     pub async fn suspend_if_idle(&self, project: &str, id: &str, request: &Suspend) -> Result<bool, Problem> {
         scheduled_jobs::record(&self.store, &self.hosts, (project, id)).await?;
         // The catalog changes first, so that new logins wait for the project's lock. With a direct port, they wait in
@@ -70,12 +72,23 @@ impl Stopper {
         let done = match self.hosts.suspend(id, request).await {
             // The host may still be stopping the compute, under any client that is admitted now. A second request
             // waits for the first.
-            Err(_) if !follows_host => self.hosts.suspend(id, request).await,
+            Err(_) if !follows_host => {
+                let repeated = self.hosts.suspend(id, request).await;
+                // A host that has failed, or no longer has the compute, may have crashed during the shutdown.
+                if !repeated.as_ref().is_ok_and(|done| done.used.is_some()) {
+                    self.hosts.note_loss(id);
+                }
+                repeated
+            }
             done => done,
         };
         if !done.as_ref().is_ok_and(|done| done.stopped) {
             if !follows_host {
-                self.want_asleep(project, id, None).await?;
+                let reason = match done.as_ref().ok().and_then(|done| done.obstacle.as_ref()) {
+                    Some(obstacle) => format!("its suspension was canceled: {}", obstacle.because),
+                    None => CLIENT_CONNECTED.into(),
+                };
+                self.record_wanted_state(project, id, true, reason).await?;
             }
             return done.map(|_| false);
         }
@@ -95,11 +108,20 @@ impl Stopper {
         id: &str,
         reason: Option<String>,
     ) -> Result<(Endpoint, Branch), Problem> {
+        self.record_wanted_state(project, id, reason.is_none(), reason.unwrap_or_else(|| CLIENT_CONNECTED.into())).await
+    }
+
+    async fn record_wanted_state(
+        &self,
+        project: &str,
+        id: &str,
+        is_awake: bool,
+        reason: String,
+    ) -> Result<(Endpoint, Branch), Problem> {
         let (project, id) = (project.to_owned(), id.to_owned());
         let noted = self.store.with_late_copy(move |tx| {
             let (before, branch) = find::endpoint(tx, &project, &id)?;
-            let (now, is_awake) = (Timestamp::now(), reason.is_none());
-            let reason = reason.unwrap_or_else(|| "a client connected while it was being suspended".into());
+            let now = Timestamp::now();
             let endpoint = match before.is_awake == is_awake {
                 true => before,
                 false => Endpoint { is_awake, reason, since: now, updated_at: now, ..before },

@@ -41,8 +41,11 @@ impl Hosts {
 
     /// Gives a compute the ID of its endpoint. A point-in-time query has none.
     pub(super) fn with_endpoint_id(&self, compute: Compute) -> Option<Compute> {
-        let id = self.doors.lock().names.iter().find(|(_, name)| **name == compute.id)?.0.clone();
-        Some(Compute { id, ..compute })
+        Some(Compute { id: self.endpoint_of_door(&compute.id)?, ..compute })
+    }
+
+    pub(super) fn endpoint_of_door(&self, name: &str) -> Option<String> {
+        self.doors.lock().names.iter().find(|(_, own)| *own == name).map(|(id, _)| id.clone())
     }
 
     fn door_host(&self) -> &str {

@@ -72,12 +72,16 @@ impl Hosts {
         let left = self.placement.lock().time_until_lost(host, asked_at).unwrap_or(ANSWER_TIMEOUT);
         let response = timeout(left.clamp(PROBE_INTERVAL, ANSWER_TIMEOUT), self.http.get(host, &query)).await;
         let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
-        let Computes { computes, available_bytes, postgres, pg_versions, is_leaving } = response.map_err(silent)??;
+        let Computes { computes, available_bytes, postgres, pg_versions, is_leaving, losses } =
+            response.map_err(silent)??;
         if !self.is_registered(host) {
             return Err(ApiError::unavailable(format!("host {host} has unregistered"), "try again"));
         }
         let (direct, mut placed): (Vec<_>, Vec<_>) = computes.into_iter().partition(|one| one.idle_ms.is_some());
         self.note_releases(host, postgres, pg_versions);
+        for (name, loss) in losses {
+            self.merge_loss(&self.endpoint_of_door(&name).unwrap_or(name), Some(loss));
+        }
         let duplicates: Vec<String> = {
             let ids: Vec<&str> = placed.iter().map(|compute| compute.id.as_str()).collect();
             let mut placement = self.placement.lock();

@@ -41,6 +41,7 @@ use ogel_api::{
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
+    suspension::Loss,
 };
 use ogel_ids::{TenantId, TimelineId};
 use ogel_service::{
@@ -95,7 +96,7 @@ pub struct Hosts {
     /// The computes of each host, as it has last reported them.
     reported: Mutex<HashMap<String, Vec<Compute>>>,
     /// By endpoint.
-    losses: Mutex<HashMap<String, Timestamp>>,
+    losses: Mutex<HashMap<String, Loss>>,
 }
 
 #[derive(Default)]
@@ -314,6 +315,7 @@ impl Hosts {
         };
         self.placement.lock().note_started(id, &host, self.now());
         self.lags.lock().extend(lag_of(&compute));
+        self.merge_loss(id, compute.last_loss);
         self.ignored_settings.lock().insert(id.to_owned(), compute.ignored_settings.clone());
         Ok(compute)
     }
@@ -388,7 +390,7 @@ impl Hosts {
         Ok(stopped.into_iter().find_map(|stopped| stopped.used))
     }
 
-    /// Stops a compute unless it has a client.
+    /// Stops a compute unless it has a client, or would lose data.
     pub async fn suspend(&self, id: &str, request: &Suspend) -> Result<Stopped, Problem> {
         let (host, path) = self.place(id, "/suspend")?;
         self.placement.lock().note_suspending(id, self.now());
@@ -396,14 +398,12 @@ impl Hosts {
             // Up to 0.4, a host cannot check and stop in one step.
             Err(problem) if problem.status == StatusCode::NOT_FOUND => {
                 let stopped = self.clients(id).await? == 0;
-                Ok(Stopped {
-                    is_lossy: false,
-                    stopped,
-                    used: if stopped { self.stop(id, StopOptions::default()).await? } else { None },
-                })
+                let used = if stopped { self.stop(id, StopOptions::default()).await? } else { None };
+                Ok(Stopped { stopped, used, ..Stopped::default() })
             }
             Ok(done) if done.stopped => {
                 self.placement.lock().note_stopped(id, self.now());
+                self.merge_loss(id, done.last_loss);
                 Ok(done)
             }
             kept => kept,

@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use ogel_api::host::{Compute, ComputeState};
+use jiff::{SignedDuration, Timestamp};
+use ogel_api::{
+    host::{Compute, ComputeState},
+    suspension::{Assessment, Loss, Obstacle},
+};
 
 use super::{ANSWER_TIMEOUT, Hosts, path};
 
 /// A stop does not wait longer for the size of the unlogged tables.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A host waits five seconds for the compute's assessment.
+const ASSESSMENT_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Hosts {
     /// Whether a compute's host is shutting down, and another one can run it.
@@ -33,6 +38,12 @@ impl Hosts {
         tokio::time::timeout(SIZE_TIMEOUT, self.busy(id, true)).await.ok()?.ok()?.stop_warning()
     }
 
+    /// Why a suspension would lose data now. If that cannot be determined, the host checks again at the suspension.
+    pub async fn obstacle(&self, id: &str) -> Option<Obstacle> {
+        let (host, path) = self.place(id, "/suspension").ok()?;
+        self.http.within(ASSESSMENT_TIMEOUT).get::<Assessment>(&host, &path).await.ok()?.obstacle
+    }
+
     /// A warning if a stop of this compute has lost something since then.
     pub fn warn_of_loss(&self, id: &str, since: Timestamp) -> Option<String> {
         let warning = "the compute could not save its state at shutdown, so its sessions have ended and its unlogged \
@@ -42,11 +53,26 @@ impl Hosts {
 
     /// Ends the sessions that have begun so far, when they next use the compute.
     pub fn note_loss(&self, id: &str) {
-        self.losses.lock().insert(id.to_owned(), Timestamp::now());
+        // The previous loss may have the time of a host whose clock is ahead.
+        let after_last = self.last_loss(id).and_then(|at| at.checked_add(SignedDuration::from_micros(1)).ok());
+        self.merge_loss(id, Some(Loss::unknown(Timestamp::now().max(after_last.unwrap_or(Timestamp::MIN)))));
+    }
+
+    /// Records a loss unless it, or a later one, is known. Hosts report each loss repeatedly.
+    pub(super) fn merge_loss(&self, id: &str, loss: Option<Loss>) {
+        let mut losses = self.losses.lock();
+        if let Some(loss) = loss.filter(|loss| losses.get(id).is_none_or(|known| known.at < loss.at)) {
+            losses.insert(id.to_owned(), loss);
+        }
+    }
+
+    /// The last loss of a compute, as long as users are told of it.
+    pub fn recent_loss(&self, id: &str) -> Option<Loss> {
+        self.losses.lock().get(id).copied().filter(|loss| loss.is_recent(Timestamp::now()))
     }
 
     /// The last stop of a compute that may have lost something that its sessions have seen.
     pub fn last_loss(&self, id: &str) -> Option<Timestamp> {
-        self.losses.lock().get(id).copied()
+        self.losses.lock().get(id).map(|loss| loss.at)
     }
 }

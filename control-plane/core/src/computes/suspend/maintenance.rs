@@ -18,6 +18,10 @@ use fleet::tier::{
 };
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
+use ogel_api::{
+    busy::Busy,
+    suspension::{Obstacle, ObstacleKind},
+};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -105,29 +109,19 @@ impl MaintenanceWatch {
         if self.budgets.stage_of_endpoint(id) < Stage::Stopped && self.has_job_soon(id).await {
             return Next::Stays;
         }
-        // A budget that comes to its end has computes sleep sooner, whatever they do.
-        if self.budgets.stage_of_endpoint(id).longest_idle().is_some() {
-            return Next::Sleeps;
-        }
         let is_fresh = |at: Timestamp| (SignedDuration::ZERO..LOOK_EVERY).contains(&now.duration_since(at));
         let seen = self.maintained.lock().get(id).and_then(|one| one.seen.as_ref().map(|(_, at)| *at));
         if seen.is_some_and(is_fresh) {
             return Next::Stays;
         }
         // Where visits are short, what has begun a moment ago would begin anew with each of them.
-        let busy = timeout(PATIENCE, self.hosts.busy(id, true)).await.ok().and_then(Result::ok);
-        // A compute that does not respond has probably not emptied its tables meanwhile.
-        let was_held = self.maintained.lock().get(id).is_some_and(|one| one.holds_unlogged_rows);
-        if busy.as_ref().map_or(was_held, |busy| busy.excess_unlogged_mb.is_some()) {
-            let seen = Some(("unlogged tables".into(), now));
-            let held = Maintained { seen, holds_unlogged_rows: true, ..Maintained::default() };
-            self.maintained.lock().insert(id.clone(), held);
+        let (busy, obstacle) = self.inspect(id).await;
+        if self.is_obstructed(id, obstacle, busy.is_some(), now) || self.awaits_report(id, busy.is_some(), now) {
             return Next::Stays;
         }
-        if self.awaits_report(id, busy.is_some(), now) {
-            return Next::Stays;
-        }
-        let work = busy.and_then(|busy| busy.maintenance).map(|work| work.name);
+        // A budget that is nearly exhausted interrupts maintenance, which can be repeated.
+        let has_budget = self.budgets.stage_of_endpoint(id).longest_idle().is_none();
+        let work = busy.and_then(|busy| busy.maintenance).map(|work| work.name).filter(|_| has_budget);
         let mut all = self.maintained.lock();
         let maintained = all.entry(id.clone()).or_default();
         let next = maintained.rule.next(work.as_deref(), *last_use, now, *after, &RULES);
@@ -148,6 +142,35 @@ impl MaintenanceWatch {
         next
     }
 
+    /// The activity of a compute, if it reports that, and why its suspension would lose data.
+    async fn inspect(&self, id: &str) -> (Option<Busy>, Option<Obstacle>) {
+        let (busy, obstacle) = tokio::join!(timeout(PATIENCE, self.hosts.busy(id, true)), self.hosts.obstacle(id));
+        let busy = busy.ok().and_then(Result::ok);
+        // Hosts of earlier releases report only the size.
+        let obstacle = obstacle.or_else(|| busy.as_ref()?.excess_unlogged_mb.map(Obstacle::unlogged_tables));
+        (busy, obstacle)
+    }
+
+    /// Postpones a suspension that would lose data, without a time limit.
+    fn is_obstructed(&self, id: &str, obstacle: Option<Obstacle>, has_reported: bool, now: Timestamp) -> bool {
+        let mut all = self.maintained.lock();
+        let known = all.get(id);
+        // A compute that does not respond has probably not emptied its tables meanwhile.
+        let was_held = !has_reported && known.is_some_and(|one| one.holds_unlogged_rows);
+        let holds_unlogged_rows = match &obstacle {
+            Some(obstacle) => was_held || obstacle.kind != ObstacleKind::Quorum,
+            None if was_held => true,
+            None => return false,
+        };
+        let reason = obstacle.map_or_else(|| "it holds unlogged rows".into(), |obstacle| obstacle.because);
+        if known.is_none_or(|one| one.seen.is_none()) {
+            tracing::info!(endpoint = id, reason, "postponing a suspension that would lose data");
+        }
+        let seen = Some((reason, now));
+        all.insert(id.to_owned(), Maintained { seen, holds_unlogged_rows, ..Maintained::default() });
+        true
+    }
+
     fn awaits_report(&self, id: &str, has_reported: bool, now: Timestamp) -> bool {
         let mut all = self.maintained.lock();
         let since = &mut all.entry(id.to_owned()).or_default().silent_since;
@@ -166,10 +189,9 @@ impl MaintenanceWatch {
         is_soon
     }
 
-    /// Whether a suspension may empty a compute's unlogged tables, or interrupt its pg_cron job.
+    /// Whether a suspension may lose a compute's data, or interrupt its pg_cron job.
     pub async fn would_lose_work(&self, id: &str) -> bool {
-        !matches!(timeout(PATIENCE, self.hosts.busy(id, true)).await, Ok(Ok(busy)) if busy.excess_unlogged_mb.is_none())
-            || self.has_job_soon(id).await
+        !matches!(self.inspect(id).await, (Some(_), None)) || self.has_job_soon(id).await
     }
 
     /// Whether nothing but its maintenance keeps a compute awake.

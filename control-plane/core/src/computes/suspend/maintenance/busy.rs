@@ -2,7 +2,10 @@
 
 use control_plane_catalog::Endpoint;
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
-use ogel_api::busy::{Busy, Ongoing};
+use ogel_api::{
+    busy::{Busy, Ongoing},
+    suspension::Obstacle,
+};
 
 use super::MaintenanceWatch;
 
@@ -15,9 +18,7 @@ fn sentence(busy: Busy, now: Timestamp, maintained_until: Option<Timestamp>, zon
         return Some(format!("`{name}` has left a transaction open since {}", ago(age_s)?));
     }
     if let Some(size_mb) = busy.excess_unlogged_mb {
-        return Some(format!(
-            "its unlogged tables ({size_mb} MB) exceed ogel.unlogged_save_limit, and would be emptied"
-        ));
+        return Some(Obstacle::unlogged_tables(size_mb).because);
     }
     match busy.statements {
         0 => {

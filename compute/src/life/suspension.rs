@@ -1,0 +1,203 @@
+//! Checks that the shutdown of an idle compute can save its state, and reserves the disk space for that (hazard H19).
+//!
+//! A shutdown cannot be undone, and a compute's directory is discarded afterward. So whatever the shutdown needs is
+//! verified while the compute can still keep running.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::Context;
+use nix::{
+    errno::Errno,
+    fcntl::{FallocateFlags, fallocate},
+};
+use ogel_api::suspension::{Assessment, Obstacle, ObstacleKind};
+use ogel_ids::Lsn;
+use ogel_pgwire::Client;
+use ogel_service::disk_space;
+use quorum::proposer::NodeState;
+
+use crate::{
+    life::{board::Board, headway::Seen},
+    postgres::{conf_file::ConfFile, run_user::RunUser, session, settings::parse_size},
+    propose::Progress,
+};
+
+/// `compute-ext/state/unlogged_archive.c` shrinks this file as it writes the archive.
+const RESERVE_FILE: &str = "ogel_archive_reserve";
+/// The space that must stay free in addition to the archive: for the rest of the shutdown's WAL and, beside a large
+/// archive, for the WAL of other computes.
+const MIN_MARGIN_BYTES: u64 = 16 << 20;
+const MAX_MARGIN_BYTES: u64 = 64 << 20;
+/// A quorum that takes longer to acknowledge WAL counts as unavailable.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+const QUORUM_POLL: Duration = Duration::from_millis(2);
+
+/// The checks of one compute.
+#[derive(Clone)]
+pub struct Suspension {
+    /// Shows PostgreSQL's socket and the safekeepers.
+    pub board: Board,
+    /// The WAL positions.
+    pub progress: Progress,
+    /// Knows the current data directory.
+    pub conf_file: ConfFile,
+    /// Owns PostgreSQL's files.
+    pub run_user: RunUser,
+    /// A replica has no state to save.
+    pub is_replica: bool,
+}
+
+/// A compute whose shutdown can begin. Dropping it releases the reserved disk space.
+#[derive(Debug, Default)]
+pub struct Prepared {
+    unlogged_bytes: u64,
+    reserve: Option<PathBuf>,
+}
+
+impl Prepared {
+    /// Leaves the reserved space to the shutdown. Returns the size of the unlogged tables.
+    pub fn proceed(mut self) -> u64 {
+        self.reserve = None;
+        self.unlogged_bytes
+    }
+}
+
+impl Drop for Prepared {
+    fn drop(&mut self) {
+        if let Some(path) = &self.reserve {
+            let _it_is_deleted_with_the_directory = fs::remove_file(path);
+        }
+    }
+}
+
+/// What a shutdown has to save.
+#[derive(Debug, Clone, Copy)]
+struct Unlogged {
+    bytes: u64,
+    /// 0 if the user has chosen not to save the tables.
+    limit_bytes: u64,
+}
+
+impl Unlogged {
+    async fn read(session: &mut Client) -> anyhow::Result<Self> {
+        let bytes = show(session, "ogel.unlogged_bytes").await?.parse().ok();
+        let limit_bytes = parse_size(&show(session, "ogel.unlogged_save_limit").await?);
+        let (bytes, limit_bytes) = bytes.zip(limit_bytes).context("could not parse the size of the unlogged tables")?;
+        Ok(Self { bytes, limit_bytes })
+    }
+
+    /// The WAL that the archive takes if its pages are incompressible.
+    fn archive_bytes(self) -> u64 {
+        if self.limit_bytes == 0 { 0 } else { self.bytes + self.bytes / 64 }
+    }
+
+    fn obstacle(self, free_bytes: u64) -> Option<Obstacle> {
+        if self.limit_bytes > 0 && self.bytes > self.limit_bytes {
+            return Some(Obstacle::unlogged_tables(self.bytes.div_ceil(1 << 20)));
+        }
+        (free_bytes < self.needed_bytes()).then(|| self.lack_of_space(free_bytes))
+    }
+
+    fn needed_bytes(self) -> u64 {
+        self.archive_bytes() + self.archive_bytes().clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES)
+    }
+
+    fn lack_of_space(self, free_bytes: u64) -> Obstacle {
+        let (needed_mb, free_mb) = (self.needed_bytes().div_ceil(1 << 20), free_bytes >> 20);
+        let because =
+            format!("its shutdown needs {needed_mb} MB of disk space to save its state, and the host has {free_mb} MB");
+        Obstacle { kind: ObstacleKind::DiskSpace, because }
+    }
+}
+
+fn no_quorum() -> Obstacle {
+    let because = "no quorum of safekeepers is acknowledging its WAL, so a shutdown could not save its state";
+    Obstacle { kind: ObstacleKind::Quorum, because: because.into() }
+}
+
+async fn show(session: &mut Client, name: &str) -> anyhow::Result<String> {
+    let shown = session.simple_query(&format!("SHOW {name}")).await?;
+    Ok(shown.value(0, name).unwrap_or_default().to_owned())
+}
+
+impl Suspension {
+    /// Reports what prevents a suspension now. It writes nothing, so it can miss a quorum that has just become
+    /// unreachable.
+    pub async fn assess(&self) -> anyhow::Result<Assessment> {
+        let Some((socket, pgdata)) = self.running_primary() else { return Ok(Assessment::default()) };
+        let flush_lsn = self.progress.flush_lsn();
+        let is_current = |commit_lsn| !Seen { commit_lsn, flush_lsn, saver_bytes: 0 }.lacks_quorum();
+        if !self.has_streaming_quorum().await || !self.commit_reaches(is_current).await {
+            return Ok(Assessment { obstacle: Some(no_quorum()), unlogged_bytes: 0 });
+        }
+        let unlogged = Unlogged::read(&mut session::connect_to_server(&socket).await?).await?;
+        Ok(Assessment { obstacle: unlogged.obstacle(free_bytes(&pgdata)?), unlogged_bytes: unlogged.bytes })
+    }
+
+    /// Reserves the disk space for the unlogged tables, and waits until the quorum has a new WAL record, and with it
+    /// all asynchronous commits. No client may be able to connect.
+    pub async fn prepare(&self) -> anyhow::Result<Result<Prepared, Obstacle>> {
+        let Some((socket, pgdata)) = self.running_primary() else { return Ok(Ok(Prepared::default())) };
+        let mut session = session::connect_to_server(&socket).await?;
+        let (unlogged, owner) = (Unlogged::read(&mut session).await?, self.run_user);
+        // The disk comes first, because PostgreSQL panics if it cannot write the record.
+        let prepared = match ogel_service::task::spawn_blocking(move || reserve(unlogged, &pgdata, owner)).await?? {
+            Ok(prepared) => prepared,
+            Err(obstacle) => return Ok(Err(obstacle)),
+        };
+        let probe: Lsn = show(&mut session, "ogel.probe_lsn").await?.parse().context("could not parse an LSN")?;
+        Ok(if self.commit_reaches(|commit_lsn| commit_lsn >= probe).await { Ok(prepared) } else { Err(no_quorum()) })
+    }
+
+    /// Its socket and its data directory.
+    fn running_primary(&self) -> Option<(PathBuf, PathBuf)> {
+        self.board.shown().socket.zip(self.conf_file.pgdata()).filter(|_| !self.is_replica)
+    }
+
+    async fn has_streaming_quorum(&self) -> bool {
+        let Some(query) = self.board.shown().nodes else { return false };
+        let nodes = query.nodes().await;
+        nodes.iter().filter(|node| node.state == NodeState::Streaming).count() > nodes.len() / 2
+    }
+
+    async fn commit_reaches(&self, is_enough: impl Fn(Lsn) -> bool) -> bool {
+        let deadline = tokio::time::Instant::now() + QUORUM_TIMEOUT;
+        while !is_enough(self.progress.commit_lsn()) {
+            if tokio::time::Instant::now() >= deadline {
+                return false;
+            }
+            tokio::time::sleep(QUORUM_POLL).await;
+        }
+        true
+    }
+}
+
+fn free_bytes(pgdata: &Path) -> anyhow::Result<u64> {
+    disk_space::free_bytes(pgdata).context("could not determine the free disk space")
+}
+
+/// Allocates the space, so that the next compute's check does not count it as free, and no other process takes it.
+fn reserve(unlogged: Unlogged, pgdata: &Path, owner: RunUser) -> anyhow::Result<Result<Prepared, Obstacle>> {
+    let path = pgdata.join(RESERVE_FILE);
+    let _it_is_usually_missing = fs::remove_file(&path);
+    let free_bytes = free_bytes(pgdata)?;
+    if let Some(obstacle) = unlogged.obstacle(free_bytes) {
+        return Ok(Err(obstacle));
+    }
+    if unlogged.archive_bytes() == 0 {
+        return Ok(Ok(Prepared { unlogged_bytes: unlogged.bytes, reserve: None }));
+    }
+    let failure = "could not reserve disk space for the unlogged tables";
+    let file = owner.create_file(&path).context(failure)?;
+    let prepared = Prepared { unlogged_bytes: unlogged.bytes, reserve: Some(path) };
+    match fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(unlogged.archive_bytes())?) {
+        // Some file systems cannot reserve space. The check above is then the only protection.
+        Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(Ok(prepared)),
+        Err(Errno::ENOSPC | Errno::EDQUOT) => Ok(Err(unlogged.lack_of_space(free_bytes))),
+        Err(error) => Err(error).context(failure),
+    }
+}
