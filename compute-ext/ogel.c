@@ -64,6 +64,7 @@
 #include "shutdown_checkpoint.h"
 #include "slot_state.h"
 #include "smgr_select.h"
+#include "spill_files.h"
 #include "state_keeper.h"
 #include "storage/ipc.h"
 #include "storage/lwlock.h"
@@ -273,6 +274,7 @@ _PG_init(void)
 	explain_install();
 	fork_install();
 	host_limits_install();
+	spill_files_install();
 	overdue_autovacuum_install();
 	owner_cron_install();
 	owner_grants_install();

@@ -21,6 +21,8 @@ const WORTH_MEASURING_BYTES: u64 = 16 << 20;
 const MEASURING_SHARE: u32 = 20;
 /// How PostgreSQL names temporary files: `pgsql_tmpPROCESS.NUMBER`.
 const TEMPORARY: &str = "pgsql_tmp";
+/// Has a directory for each replication slot, in which logical decoding spills large transactions.
+const SLOTS: &str = "pg_replslot";
 
 /// What the local files of a compute may take now.
 pub fn allowed_bytes(limit: Option<u64>, free_bytes: u64, total_bytes: u64) -> u64 {
@@ -69,6 +71,8 @@ pub struct Files {
     pub bytes: u64,
     /// Temporary files, by the process whose they are.
     pub temporary: HashMap<i32, u64>,
+    /// The files of each replication slot, by its name.
+    pub slots: HashMap<String, u64>,
 }
 
 impl Files {
@@ -76,6 +80,11 @@ impl Files {
     pub fn of(folder: &Path) -> Self {
         let mut files = Self::default();
         files.add(folder, None);
+        for slot in fs::read_dir(folder.join(SLOTS)).into_iter().flatten().flatten() {
+            let mut own = Self::default();
+            own.add(&slot.path(), None);
+            files.slots.insert(slot.file_name().to_string_lossy().into_owned(), own.bytes);
+        }
         files
     }
 
@@ -99,6 +108,12 @@ impl Files {
     /// The process with most temporary files.
     pub fn largest_temporary(&self) -> Option<(i32, u64)> {
         self.temporary.iter().map(|(process, bytes)| (*process, *bytes)).max_by_key(|(_, bytes)| *bytes)
+    }
+
+    /// Among the slots that a process is decoding, the one with the largest files: its name, that process, and the size.
+    pub fn largest_slot(&self, decoders: &HashMap<String, i32>) -> Option<(&str, i32, u64)> {
+        let active = self.slots.iter().filter_map(|(slot, bytes)| Some((slot.as_str(), *decoders.get(slot)?, *bytes)));
+        active.max_by_key(|(.., bytes)| *bytes)
     }
 }
 

@@ -3,6 +3,7 @@
 //! | | who is bound | beyond it |
 //! |---|---|---|
 //! | [`disk`] | temporary and unlogged tables, sorts and hashes | their statements fail (53100); permanent tables go on |
+//! | `slots` | logical decoding, and the WAL of slots | the decoding fails (53100), or the slot is invalidated |
 //! | [`memory`] | each process, and all together | the allocation fails, or the largest statement is ended (53200) |
 //! | [`oom`] | nobody, but the kernel knows whom to end first | a session of whoever takes most |
 //!
@@ -15,6 +16,7 @@ pub mod oom;
 pub mod pause;
 pub mod refusal;
 pub mod sessions;
+pub(crate) mod slots;
 mod watch;
 
 use clap::Parser;

@@ -34,6 +34,21 @@ impl Refusal {
         }
     }
 
+    /// The same disk limit, for the logical decoding of a slot whose files take `bytes`.
+    pub fn of_decoding(self, slot: &str, bytes: u64) -> Self {
+        Self {
+            message: "this compute has no disk space left for logical decoding",
+            detail: format!(
+                "Replication slot \"{slot}\" has {} MB of decoded changes on disk. {}",
+                bytes >> 20,
+                self.detail
+            ),
+            hint: "The slot has lost no changes. Enable the streaming of transactions in progress, drop temporary and \
+                   unlogged tables, or ask the operator for more disk space.",
+            ..self
+        }
+    }
+
     /// All processes take `used` of `allowed` bytes.
     pub fn memory(used: u64, allowed: u64) -> Self {
         Self {

@@ -12,6 +12,9 @@ use crate::postgres::{run_user::RunUser, session};
 
 /// A statement that was cancelled gives back what it had within this time, or its session is ended.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Matches the processes that may be canceled. The supervisor's WAL sender is the one without a database.
+const WORKS_FOR_CLIENT: &str = "(backend_type IN ('client backend', 'parallel worker', 'pg_cron')
+    OR backend_type LIKE 'logical replication % worker' OR backend_type = 'walsender' AND datid IS NOT NULL)";
 
 /// Ends them, one at a time.
 #[derive(Debug)]
@@ -52,7 +55,7 @@ impl Sessions {
         let query = format!(
             "SELECT coalesce(leader_pid, pid) FROM pg_stat_activity
              JOIN unnest(ARRAY{processes:?}::int[]) WITH ORDINALITY AS candidate (pid, place) USING (pid)
-             WHERE backend_type IN ('client backend', 'parallel worker') ORDER BY place LIMIT 1"
+             WHERE {WORKS_FOR_CLIENT} ORDER BY place LIMIT 1"
         );
         let found = client.simple_query(&query).await?.rows.pop().and_then(|mut row| row.pop()?);
         let Some(process) = found.and_then(|id| id.parse::<i32>().ok()) else { return Ok(()) };

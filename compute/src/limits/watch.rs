@@ -1,11 +1,13 @@
 //! Looks at what a running PostgreSQL takes, and sees to it that it keeps within its limits.
 
 use std::{
+    collections::HashMap,
     path::Path,
     time::{Duration, Instant, SystemTime},
 };
 
 use nix::sys::statvfs::statvfs;
+use ogel_pgwire::WireError;
 use tokio::time::{sleep_until, timeout};
 
 use super::{
@@ -15,6 +17,7 @@ use super::{
     pause::{self, DISK_BYTES_PER_S, MEMORY_BYTES_PER_S},
     refusal::Refusal,
     sessions::Sessions,
+    slots,
 };
 use crate::{
     life::board::Board,
@@ -106,12 +109,34 @@ impl<'a> Watch<'a> {
             }
             self.disk = next;
         }
-        match files.largest_temporary().filter(|(_, bytes)| *bytes > WORTH_ENDING_BYTES) {
-            Some((process, _)) if next == Use::Beyond => {
+        match if next == Use::Beyond { self.largest_user(&files, refusal).await } else { None } {
+            Some((process, refusal)) => {
                 end_statement(&mut self.sorters, self.board, &[process], measured_at, &refusal).await;
             }
-            _ => self.sorters.calm(),
+            None => self.sorters.calm(),
         }
+    }
+
+    /// The process whose cancellation frees the most disk space, and the error for its client.
+    async fn largest_user(&self, files: &Files, refusal: Refusal) -> Option<(i32, Refusal)> {
+        let sorter = files.largest_temporary().filter(|(_, bytes)| *bytes > WORTH_ENDING_BYTES);
+        let least_bytes = sorter.map_or(WORTH_ENDING_BYTES, |(_, bytes)| bytes);
+        if files.slots.values().any(|bytes| *bytes > least_bytes)
+            && let Some((slot, process, bytes)) = files.largest_slot(&self.decoders().await)
+            && bytes > least_bytes
+        {
+            return Some((process, refusal.of_decoding(slot, bytes)));
+        }
+        sorter.map(|(process, _)| (process, refusal))
+    }
+
+    async fn decoders(&self) -> HashMap<String, i32> {
+        let Some(socket) = self.board.shown().socket else { return HashMap::new() };
+        let found = timeout(TIME_LIMIT, slots::decoders(&socket)).await;
+        found.unwrap_or(Err(WireError::TimedOut("listing the replication slots"))).unwrap_or_else(|error| {
+            tracing::warn!(%error, "could not find the logical decoding that exceeds the disk limit");
+            HashMap::new()
+        })
     }
 
     fn enter(&self, next: Use, refusal: &Refusal) -> anyhow::Result<()> {

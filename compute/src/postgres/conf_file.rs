@@ -341,6 +341,7 @@ impl ConfFile {
         let space = if inner.saves_disk { inner.space.max(DiskSpace::Scarce) } else { inner.space };
         let gate = if inner.accepts_clients { "" } else { "accept_clients = off\n" };
         let conf = settings::postgresql_conf(self.pg_version, &inner.settings(), &self.pageserver.address(), *machine)
+            + &limits::slots::retention_setting(&inner.user, self.limits.disk_bytes)
             + space.settings()
             + gate;
         // Postgres may be reading the old one.
