@@ -8,6 +8,10 @@
  * Login triggers remain reserved for superusers: they would run in sessions
  * that the proxy shares, and a faulty one would lock the owner out.
  *
+ * OgelBase's own sessions that log in as an owner must not fire its triggers.
+ * They cannot set event_triggers, which would also disable a superuser's, so they
+ * set ogel.owner_event_triggers instead.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -30,12 +34,15 @@
 #include "commands/user.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 static ProcessUtility_hook_type next_utility_hook = NULL;
 static needs_fmgr_hook_type next_needs_hook = NULL;
 static fmgr_hook_type next_fmgr_hook = NULL;
+
+static bool owner_event_triggers = true;
 
 /* The user of the innermost statement.  A SECURITY DEFINER trigger hides it. */
 static Oid	statement_user = InvalidOid;
@@ -67,6 +74,8 @@ may_fire(Oid function)
 		if (trigger->evtfoid == function && superuser_arg(trigger->evtowner))
 			return true;
 	}
+	if (!owner_event_triggers && is_project_owner(GetSessionUserId()))
+		return false;
 	for (int i = 0; i < lengthof(users); i++)
 		if (OidIsValid(users[i]) && (i == 0 || users[i] != users[i - 1]) && is_privileged_role(users[i]))
 			return false;
@@ -223,6 +232,10 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 void
 owner_event_triggers_install(void)
 {
+	DefineCustomBoolVariable("ogel.owner_event_triggers",
+							 "Fires the event triggers of project owners. Only an owner's session can skip them.",
+							 NULL,
+							 &owner_event_triggers, true, PGC_USERSET, 0, NULL, NULL, NULL);
 	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = process_utility;
 	next_needs_hook = needs_fmgr_hook;

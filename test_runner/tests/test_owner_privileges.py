@@ -60,7 +60,7 @@ def test_only_owners_have_the_privileges_and_imports_keep_them(project: Project,
             "ALTER ROLE ALL SET app.mode = 'a'",
             "ALTER DATABASE postgres SET app.mode = 'a'",
             "ALTER ROLE gate SET session_preload_libraries = dblink",
-            "ALTER ROLE gate SET auto_explain.log_min_duration = 0",
+            "ALTER ROLE gate SET auto_explain.future_parameter = 0",
             'ALTER ROLE gate SET "PostGIS.enable_outdb_rasters" = on',
         )
     with project.connect(dbname="gate") as owner:
@@ -91,9 +91,22 @@ def test_event_triggers_never_run_as_a_superuser(project: Project) -> None:
     assert project.sql("TABLE fired") == [(project.name, "CREATE EXTENSION")] * 2
 
 
+def test_our_own_sessions_fire_no_event_trigger_of_an_owner(project: Project) -> None:
+    project.sql(f"CREATE TABLE orders AS SELECT 1 AS id; {TRIGGERS}; ALTER EVENT TRIGGER a ENABLE ALWAYS")
+    ((xid,),) = project.sql("WITH gone AS (DELETE FROM orders) SELECT txid_current()")
+    assert project.ogel("undo", str(xid), "--yes")["outcome"] == "applied"
+    project.ogel("extension", "enable", "amcheck")
+    assert (project.sql("TABLE orders"), project.sql("TABLE fired")) == ([(1,)], [])
+    password = project.ogel("role", "create", "reader", "--read-only")["password"]
+    with project.connect(user=f"reader.{project.endpoint()}", password=password) as connection:
+        project.sql("GRANT INSERT ON fired TO reader")
+        connection.execute("SET ogel.owner_event_triggers = off; CREATE TEMP TABLE not_an_owner ()")
+    assert project.sql("SELECT DISTINCT tag FROM fired WHERE who = 'reader'") == [("CREATE TABLE",)]
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_a_major_upgrade_fires_event_triggers_only_as_the_owner(shared_cluster: Cluster) -> None:
+def test_a_major_upgrade_fires_no_event_trigger(shared_cluster: Cluster) -> None:
     """The upgrade connects as the owner to update its extensions, and as a superuser for everything else."""
     project = Project(shared_cluster, "with_triggers", pg_version=PG_MAJORS[-1])
     project.sql(f"CREATE EXTENSION amcheck; {TRIGGERS}; ALTER EVENT TRIGGER a ENABLE ALWAYS")
@@ -102,7 +115,7 @@ def test_a_major_upgrade_fires_event_triggers_only_as_the_owner(shared_cluster: 
     outdated = "SELECT name FROM pg_available_extensions WHERE installed_version <> default_version"
     wait_until(lambda: not project.sql(outdated), "the extensions are updated")
     project.sql("CREATE TABLE after_upgrade ()")
-    assert project.sql("TABLE fired") == [(project.name, "ALTER EXTENSION")] * 2 + [(project.name, "CREATE TABLE")] * 2
+    assert project.sql("TABLE fired") == [(project.name, "CREATE TABLE")] * 2
     project.remove()
 
 

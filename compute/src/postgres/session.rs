@@ -2,6 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
+use ogel_api::postgres::SKIP_EVENT_TRIGGERS;
 use ogel_pgwire::{Address, Client, ConnectOptions, ServerMessage, WireError, sqlstate};
 
 use crate::postgres::SUPERVISOR;
@@ -81,7 +82,7 @@ pub async fn connect_to(socket: &Path, database: &str) -> Result<Option<Client>,
 }
 
 /// A session with this role's rights and settings and no others. Unlike `SET ROLE`, nothing in it can get back a
-/// superuser's.
+/// superuser's. It fires no event trigger of an owner.
 pub async fn connect_as(socket: &Path, database: &str, role: &str) -> Result<Client, WireError> {
     // Users can give a role the name by which the extension knows the supervisor.
     if role == SUPERVISOR || role.contains('\0') || database.contains('\0') {
@@ -94,5 +95,6 @@ pub async fn connect_as(socket: &Path, database: &str, role: &str) -> Result<Cli
         .parameter("application_name", "ogel-upgrade")
         .setting("client_encoding", "SQL_ASCII");
     options.timeout = TIME_LIMIT;
-    Client::connect(&options).await
+    let mut client = Client::connect(&options).await?;
+    client.simple_query(SKIP_EVENT_TRIGGERS).await.map(|_| client)
 }

@@ -10,6 +10,7 @@ mod roles;
 use std::net::ToSocketAddrs;
 
 use anyhow::Context;
+use ogel_api::postgres::SKIP_EVENT_TRIGGERS;
 use ogel_import_api::{
     job::{Job, JobTarget},
     source_url::SslMode,
@@ -121,7 +122,8 @@ impl<'a> Target<'a> {
     pub fn connect(&self, database: &str) -> anyhow::Result<Connection> {
         let settings =
             [("application_name", "ogel import"), ("client_encoding", "UTF8"), ("synchronous_commit", "off")];
-        self.importer.connect(database, &settings)
+        let mut session = self.importer.connect(database, &settings)?;
+        session.execute(SKIP_EVENT_TRIGGERS).map(|_| session)
     }
 
     pub fn has_import_role(&self) -> anyhow::Result<bool> {

@@ -9,6 +9,12 @@ use utoipa::ToSchema;
 /// The same list that builds take their source by.
 const RELEASES: &str = include_str!("../../../pgxn/versions");
 
+/// Turns off the event triggers that the session's role may skip: all for a superuser, and those of owners for a project
+/// owner. For OgelBase's own sessions. It also succeeds on a server that lacks the extension's setting.
+pub const SKIP_EVENT_TRIGGERS: &str = "SELECT pg_catalog.set_config(name, 'off', false) FROM pg_catalog.pg_settings
+    WHERE name = 'ogel.owner_event_triggers'
+        OR name = 'event_triggers' AND pg_catalog.has_parameter_privilege('event_triggers', 'SET')";
+
 /// A major version of PostgreSQL, such as 18. The version of a timeline never changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]

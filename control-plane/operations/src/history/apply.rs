@@ -462,7 +462,9 @@ impl Change<'_> {
         let tables = &self.differences.tables;
         for (comparison, _) in tables {
             let pairs = comparison.pairs();
-            target.execute(&plan::create_tables(comparison)).await?;
+            // Replica mode skips the event triggers that the session could not turn off.
+            let create = plan::create_tables(comparison);
+            target.execute(&format!("BEGIN; SET LOCAL session_replication_role = replica; {create}; COMMIT")).await?;
             source.copy_to(&format!("TABLE {pairs}"), target, &pairs).await?;
         }
         let named = tables.iter().map(|(comparison, _)| comparison.table.name.clone());

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use control_plane_catalog::problem::Problem;
+use ogel_api::postgres::SKIP_EVENT_TRIGGERS;
 use ogel_pgwire::{Client, ConnectOptions, Frame, ServerMessage, WireError, sqlstate};
 use row_history::Refusal;
 use serde::de::DeserializeOwned;
@@ -66,7 +67,7 @@ pub struct Connection {
 impl Connection {
     pub async fn open(client: Client) -> Result<Self, Failure> {
         let mut connection = Self { client, error: None };
-        connection.execute(row_history::RESTRICT_SEARCH_PATH).await?;
+        connection.execute(&format!("{}; {SKIP_EVENT_TRIGGERS}", row_history::RESTRICT_SEARCH_PATH)).await?;
         Ok(connection)
     }
 
