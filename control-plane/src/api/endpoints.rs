@@ -20,6 +20,7 @@ use ogel_api::{
     v2::{
         CreateEndpoint, Right, UpdateEndpoint,
         answers::{ChangedEndpoint, Endpoints, OneEndpoint},
+        with_changes,
     },
 };
 use ogel_service::http::{
@@ -125,9 +126,14 @@ async fn update(
 ) -> Result<Json<ChangedEndpoint>, Problem> {
     let changes = wanted.endpoint;
     let is_trusted = unchecked && parts.hosts.is_door(&id) && access::is_unlimited();
-    if let Some(settings) = changes.settings.as_ref().filter(|_| !is_trusted) {
+    let (replaces, merges) =
+        (changes.settings.as_ref().map(|all| &all.pg_settings), changes.pg_settings_changes.as_ref());
+    if replaces.is_some() && merges.is_some() {
+        return Err(Problem::bad_request("cannot combine settings with pg_settings_changes; hint: omit one"));
+    }
+    if !is_trusted {
         let of = SettingsOf::Endpoint { project: project.clone(), id: id.clone() };
-        parts.endpoints.check_settings(&settings.pg_settings, of).await?;
+        parts.endpoints.check_update(replaces, merges, of).await?;
     }
     let _guard = parts.locks.take(&project).await;
     let asked = project.clone();
@@ -142,6 +148,8 @@ async fn update(
             restrictions::check(tx, &asked, Restricted::SetIdleTimeout)?;
         }
         endpoint.settings = changes.settings.unwrap_or(endpoint.settings);
+        endpoint.settings.pg_settings =
+            with_changes(endpoint.settings.pg_settings, &changes.pg_settings_changes.unwrap_or_default());
         endpoint.min_cu = changes.autoscaling_limit_min_cu.or(endpoint.min_cu);
         endpoint.max_cu = changes.autoscaling_limit_max_cu.or(endpoint.max_cu);
         endpoint.suspend_s = changes.suspend_timeout_seconds.or(endpoint.suspend_s);

@@ -27,6 +27,7 @@ use ogel_api::{
     v2::{
         CreateProject, Created, Right, UpdateProject,
         answers::{ChangedProject, OneOperation, OneProject, Operations, Pagination, Projects, SharedProjects, Uri},
+        with_changes,
     },
 };
 use ogel_service::http::{New, described::get};
@@ -181,10 +182,14 @@ async fn update(
     if let Some(name) = &changes.name {
         check_project(name).map_err(Problem::bad_request)?;
     }
-    if let Some(defaults) = &changes.default_endpoint_settings {
-        let of = SettingsOf::Project(id.clone());
-        parts.endpoints.check_settings(&defaults.pg_settings, of).await?;
+    let replaces = changes.default_endpoint_settings.as_ref().map(|defaults| &defaults.pg_settings);
+    let merges = changes.pg_settings_changes.as_ref();
+    if replaces.is_some() && merges.is_some() {
+        return Err(Problem::bad_request(
+            "cannot combine default_endpoint_settings with pg_settings_changes; hint: omit one",
+        ));
     }
+    parts.endpoints.check_update(replaces, merges, SettingsOf::Project(id.clone())).await?;
     if let Some(seconds) = changes.history_retention_seconds {
         parts.projects.storage.check_retains(seconds).await?;
     }
@@ -223,6 +228,8 @@ async fn update(
         project.name = changes.name.unwrap_or(project.name);
         project.history_retention_s = changes.history_retention_seconds.unwrap_or(project.history_retention_s);
         project.defaults = changes.default_endpoint_settings.unwrap_or(project.defaults);
+        project.defaults.pg_settings =
+            with_changes(project.defaults.pg_settings, &changes.pg_settings_changes.unwrap_or_default());
         project.bare_names = changes.bare_names.unwrap_or(project.bare_names);
         project.updated_at = Timestamp::now();
         project.save(tx)?;

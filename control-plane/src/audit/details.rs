@@ -49,6 +49,7 @@ pub fn add(details: &mut BTreeMap<String, String>, fields: &Value, parents: &[&s
                 continue;
             }
             Value::Null if field == "expires_at" => "never".into(),
+            Value::Null if parents.ends_with(&["pg_settings_changes"]) => "removed".into(),
             Value::Null => continue,
             Value::Array(items) if items.is_empty() && !is_public => continue,
             Value::Bool(_) => value.to_string(),

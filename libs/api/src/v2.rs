@@ -17,6 +17,18 @@ pub mod consumption;
 /// Settings of PostgreSQL by name, as clients send them: texts, numbers and truth values.
 pub type PgSettings = BTreeMap<String, Value>;
 
+/// Applies the `pg_settings_changes` of a request. Names are not case-sensitive.
+pub fn with_changes(mut settings: PgSettings, changes: &PgSettings) -> PgSettings {
+    for (name, value) in changes {
+        let name = name.trim().to_ascii_lowercase();
+        settings.retain(|stored, _| !stored.trim().eq_ignore_ascii_case(&name));
+        if !value.is_null() {
+            settings.insert(name, value.clone());
+        }
+    }
+    settings
+}
+
 /// Usage counters for external billing.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[allow(missing_docs)]
@@ -348,6 +360,11 @@ pub struct ProjectChanges {
     pub name: Option<String>,
     pub history_retention_seconds: Option<u32>,
     pub default_endpoint_settings: Option<EndpointDefaults>,
+    /// An OgelBase extension: sets these PostgreSQL settings, removes those whose value is null, and keeps all others.
+    /// Concurrent changes of different settings all apply. Cannot be combined with `default_endpoint_settings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<BTreeMap<String, Value>>)]
+    pub pg_settings_changes: Option<PgSettings>,
     /// An OgelBase extension.
     pub bare_names: Option<BareNames>,
     pub settings: crate::slots::ProjectSettings,
@@ -483,6 +500,11 @@ pub struct EndpointChanges {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch_id: Option<String>,
     pub settings: Option<EndpointSettings>,
+    /// An OgelBase extension: sets these PostgreSQL settings, removes those whose value is null, and keeps all others.
+    /// Concurrent changes of different settings all apply. Cannot be combined with `settings`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<BTreeMap<String, Value>>)]
+    pub pg_settings_changes: Option<PgSettings>,
     pub autoscaling_limit_min_cu: Option<f64>,
     pub autoscaling_limit_max_cu: Option<f64>,
     pub suspend_timeout_seconds: Option<i64>,

@@ -7,10 +7,14 @@ use clap::Subcommand;
 use ogel_api::{
     branches::SwitchedOff,
     platform::Why,
-    v2::answers::{ChangedEndpoint, OneEndpoint},
+    v2::{
+        PgSettings,
+        answers::{ChangedEndpoint, OneEndpoint},
+        with_changes,
+    },
 };
 use reqwest::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{ignored_settings, node::act, print, say, to_the_end, why::of_project};
 use crate::{
@@ -192,15 +196,14 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String], 
     let reached = project.reach(branch, false).await?;
     let path = format!("/projects/{}/endpoints/{}", project.id, reached.endpoint);
     let OneEndpoint { endpoint } = parse(project.api.get(&path).await?)?;
-    let before = endpoint.settings.pg_settings;
-    let mut settings = before.clone();
-    for change in changes {
-        match change.split_once('=') {
-            Some((name, value)) => settings.insert(name.trim().to_ascii_lowercase(), value.trim().into()),
-            None => settings.remove(&change.trim().to_ascii_lowercase()),
-        };
-    }
-    if settings == before {
+    let entry = |change: &String| {
+        let (name, value) =
+            change.split_once('=').map_or((&**change, Value::Null), |(name, value)| (name, value.trim().into()));
+        (name.trim().to_ascii_lowercase(), value)
+    };
+    let changes: PgSettings = changes.iter().map(entry).collect();
+    let are_applied = |settings: &PgSettings| with_changes(settings.clone(), &changes) == *settings;
+    if are_applied(&endpoint.settings.pg_settings) {
         return Ok(());
     }
     if endpoint.current_state == "active" && !matches!(verb, Verb::Restart { .. }) {
@@ -213,6 +216,13 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String], 
     }
     // The caller has checked the settings of a local branch, whose superuser may set more than a tenant.
     let path = path + if project.is_here() { "?unchecked=true" } else { "" };
+    let changed = json!({ "endpoint": { "pg_settings_changes": changes } });
+    let OneEndpoint { endpoint } = parse(project.api.ask(Method::PATCH, &path, Some(&changed)).await?)?;
+    if are_applied(&endpoint.settings.pg_settings) {
+        return Ok(());
+    }
+    // An earlier release ignores that field, and can only replace all settings.
+    let settings = with_changes(endpoint.settings.pg_settings, &changes);
     let changed = json!({ "endpoint": { "settings": { "pg_settings": settings } } });
     project.api.ask(Method::PATCH, &path, Some(&changed)).await.map(drop)
 }

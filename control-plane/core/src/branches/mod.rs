@@ -16,7 +16,7 @@ use control_plane_catalog::{
     Branch, Endpoint, Operation, Record, Store, Unfinished, caller,
     deleted::Deletion,
     find,
-    new::{check_kind, new_endpoint, new_id, with_defaults},
+    new::{check_kind, new_endpoint, new_id},
     operation_log, passwords,
     problem::Problem,
     revocations, roles,
@@ -33,7 +33,7 @@ use rusqlite::Transaction;
 
 use crate::{
     access,
-    computes::start::Starter,
+    computes::{settings, start::Starter},
     deletion::{Deletions, removals::Removals},
     direct_ports::ports,
     projects::{
@@ -232,7 +232,7 @@ impl Branches {
                 passwords::keep(tx, &entered.id)?;
             }
             let project = find::project(tx, &entered.project)?;
-            endpoints.into_iter().try_for_each(|endpoint| with_defaults(endpoint, &project).save(tx))?;
+            endpoints.into_iter().try_for_each(|endpoint| settings::inherit(tx, &project, endpoint)?.save(tx))?;
             ports::assign(tx, &entered.project)?;
             Unfinished::forget(tx, entered.timeline)?;
             operation_log::note(tx, "create_branch", &entered, None, entered.created_at)

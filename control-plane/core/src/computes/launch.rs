@@ -2,17 +2,13 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use control_plane_catalog::{
-    Endpoint, Project, Store, find, problem::Problem, secrets::Vault, upgrades::rehearsal_settings,
-};
+use control_plane_catalog::{Endpoint, Project, Store, problem::Problem, secrets::Vault};
 use jiff::Timestamp;
 use ogel_api::{
-    copies::{BRANCH_KEY, KEPT_STATE, REDACT_CREDENTIALS},
     doors::DoorAction,
     host::{StopOptions, settings_digest},
     postgres::PgMajor,
     proxy::Awake,
-    v2::PgSettings,
 };
 use ogel_ids::TimelineId;
 use ogel_service::http::ErrorCode;
@@ -21,16 +17,14 @@ use super::{
     pauses::{Pause, Pauses},
     quiesce,
     runs::ComputeRuns,
-    settings::settings,
+    settings,
     start_failures::StartFailures,
 };
 use crate::{
-    branches::lineage,
     config::Config,
     direct_ports::DirectPorts,
     hosts::{Hosts, Serves},
     pageservers::{Lease, Pageservers},
-    roles::own_passwords,
 };
 
 pub struct Launcher {
@@ -94,7 +88,8 @@ impl Launcher {
         endpoint: &Endpoint,
         timeline: TimelineId,
     ) -> Result<BTreeMap<String, String>, Problem> {
-        Ok(settings(project, &self.inherited_settings(endpoint, timeline).await?, endpoint))
+        let (project, endpoint) = (project.clone(), endpoint.clone());
+        self.store.with_late_copy(move |tx| settings::derive(tx, &project, &endpoint, Some(timeline))).await
     }
 
     /// Stops a compute between transactions, if it has other settings or its host is shutting down.
@@ -120,31 +115,6 @@ impl Launcher {
         self.runs.end_with(&endpoint.id, StopOptions { keep_cache: !moves }).await?;
         tracing::info!(endpoint = endpoint.id, moves, ?drained_in, stopped_in = ?began.elapsed(), "restarting a compute");
         Ok(Some((pause, lease)))
-    }
-
-    /// What a replica that follows takes from the compute that writes its branch. PostgreSQL replays only with limits
-    /// as high as the writer's, and with the libraries whose records and types are in the WAL. Below
-    /// those are the settings of a timeline that the rehearsal of an upgrade has left (H87).
-    async fn inherited_settings(&self, endpoint: &Endpoint, timeline: TimelineId) -> Result<PgSettings, Problem> {
-        let followed = endpoint.follows.then(|| endpoint.branch.clone());
-        let branch = endpoint.branch.clone();
-        let found = self.store.with_late_copy(move |tx| {
-            let mut settings = rehearsal_settings(tx, timeline)?;
-            let writer = followed.map(|branch| find::writer_of(tx, &branch)).transpose()?.flatten();
-            settings.extend(writer.into_iter().flat_map(|writer| writer.settings.pg_settings));
-            if lineage::is_retired(tx, &branch)? {
-                settings.insert(KEPT_STATE.into(), "on".into());
-            }
-            if tx.prepare_cached("SELECT 1 FROM branch WHERE id = ? AND NOT is_default")?.exists([&branch])? {
-                settings.insert(BRANCH_KEY.into(), branch.as_str().into());
-            }
-            // The parent's saved statements can contain credentials.
-            if own_passwords::is_enabled(tx, &branch)? {
-                settings.insert(REDACT_CREDENTIALS.into(), "on".into());
-            }
-            Ok(settings)
-        });
-        found.await
     }
 
     /// What a proxy needs to reach a compute.

@@ -60,19 +60,14 @@ fn named(settings: &PgSettings, reason: &str) -> Option<String> {
 /// The command that takes back the setting that a reason names, or else the one that tries again.
 fn next_step(project: &Project, endpoint: &Endpoint, reason: &str) -> String {
     let path = format!("/projects/{}/endpoints/{}", project.id, endpoint.id);
-    let (name, path, change) = if let Some(name) = named(&endpoint.settings.pg_settings, reason) {
-        let mut settings = endpoint.settings.clone();
-        settings.pg_settings.remove(&name);
-        (name, path, json!({ "endpoint": { "settings": settings } }))
+    let (name, path, object) = if let Some(name) = named(&endpoint.settings.pg_settings, reason) {
+        (name, path, "endpoint")
     } else if let Some(name) = named(&project.defaults.pg_settings, reason) {
-        let mut defaults = project.defaults.clone();
-        defaults.pg_settings.remove(&name);
-        let change = json!({ "project": { "default_endpoint_settings": defaults } });
-        (name, format!("/projects/{}", project.id), change)
+        (name, format!("/projects/{}", project.id), "project")
     } else {
         return format!("check the log of the compute host, then retry with `ogel api -X POST {path}/start`");
     };
-    let change = quote::shell(&change.to_string());
+    let change = quote::shell(&json!({ object: { "pg_settings_changes": { &name: null } } }).to_string());
     format!("remove the setting {name} with `ogel api -X PATCH {path} -d {change}`")
 }
 
@@ -250,11 +245,11 @@ mod tests {
             "check the log of the compute host, then retry with `ogel api -X POST /projects/pr/endpoints/ep/start`";
         assert_eq!(next_step(&project, &endpoint, &reason), again);
         project.defaults.pg_settings = settings(r#"{"shared_buffers": "900GB"}"#);
-        let of_project = r#"remove the setting shared_buffers with `ogel api -X PATCH /projects/pr -d '{"project":{"default_endpoint_settings":{}}}'`"#;
+        let of_project = r#"remove the setting shared_buffers with `ogel api -X PATCH /projects/pr -d '{"project":{"pg_settings_changes":{"shared_buffers":null}}}'`"#;
         assert_eq!(next_step(&project, &endpoint, &reason), of_project);
         endpoint.settings =
             EndpointSettings { pg_settings: settings(r#"{"Shared_Buffers": "900GB", "search_path": "'a'"}"#) };
-        let of_endpoint = r#"remove the setting Shared_Buffers with `ogel api -X PATCH /projects/pr/endpoints/ep -d '{"endpoint":{"settings":{"pg_settings":{"search_path":"'\''a'\''"}}}}'`"#;
+        let of_endpoint = r#"remove the setting Shared_Buffers with `ogel api -X PATCH /projects/pr/endpoints/ep -d '{"endpoint":{"pg_settings_changes":{"Shared_Buffers":null}}}'`"#;
         assert_eq!(next_step(&project, &endpoint, &reason), of_endpoint);
     }
 

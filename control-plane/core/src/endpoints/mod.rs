@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use control_plane_catalog::{
     Branch, Endpoint, Record, Store, Unfinished, find,
-    new::{check_kind, new_endpoint, texts, with_defaults},
+    new::{check_kind, new_endpoint, texts},
     operation_log,
     problem::Problem,
 };
@@ -21,13 +21,13 @@ use ogel_api::{
     postgres::PgMajor,
     reasons::ComputeReason,
     slots::OWNERS_PUBLISH,
-    v2::{EndpointType, NewEndpointOptions, PgSettings},
+    v2::{EndpointType, NewEndpointOptions, PgSettings, with_changes},
 };
 use rusqlite::{Transaction, params};
 
 use crate::{
     computes::{
-        setting_rules,
+        setting_rules, settings,
         start::{Started, Starter},
         stop::Stopper,
     },
@@ -42,6 +42,7 @@ use crate::{
 };
 
 /// Whose version of PostgreSQL has to know a setting.
+#[derive(Clone)]
 pub enum SettingsOf {
     NewProject(PgMajor),
     /// The defaults of an existing project.
@@ -57,6 +58,28 @@ pub enum SettingsOf {
         project: String,
         id: String,
     },
+}
+
+impl SettingsOf {
+    /// Returns the version, the stored settings, and whether the compute replays WAL.
+    fn find(self, tx: &Transaction<'_>) -> Result<(PgMajor, PgSettings, bool), Problem> {
+        let none = PgSettings::new();
+        Ok(match self {
+            Self::NewProject(version) => (version, none, false),
+            Self::Project(id) => {
+                let project = find::project(tx, &id)?;
+                (project.pg_version, project.defaults.pg_settings, false)
+            }
+            Self::Branch { project, branch: Some(id), follows } => {
+                (find::branch(tx, &project, &id)?.pg_version, none, follows)
+            }
+            Self::Branch { project, branch: None, follows } => (find::project(tx, &project)?.pg_version, none, follows),
+            Self::Endpoint { project, id } => {
+                let (endpoint, branch) = find::endpoint(tx, &project, &id)?;
+                (branch.pg_version, endpoint.settings.pg_settings, endpoint.follows)
+            }
+        })
+    }
 }
 
 pub struct Endpoints {
@@ -87,29 +110,25 @@ impl Endpoints {
                  owners; hint: enable logical replication with `ogel project publish PROJECT`"
             )));
         }
-        let found = self.store.with(move |tx| {
-            let none = PgSettings::new();
-            Ok(match of {
-                SettingsOf::NewProject(version) => (version, none, false),
-                SettingsOf::Project(id) => {
-                    let project = find::project(tx, &id)?;
-                    (project.pg_version, project.defaults.pg_settings, false)
-                }
-                SettingsOf::Branch { project, branch: Some(id), follows } => {
-                    (find::branch(tx, &project, &id)?.pg_version, none, follows)
-                }
-                SettingsOf::Branch { project, branch: None, follows } => {
-                    (find::project(tx, &project)?.pg_version, none, follows)
-                }
-                SettingsOf::Endpoint { project, id } => {
-                    let (endpoint, branch) = find::endpoint(tx, &project, &id)?;
-                    (branch.pg_version, endpoint.settings.pg_settings, endpoint.follows)
-                }
-            })
-        });
-        let (pg_version, stored, follows) = found.await?;
+        let (pg_version, stored, follows) = self.store.with(move |tx| of.find(tx)).await?;
         setting_rules::check(wanted, &stored, follows)?;
         self.hosts.check_settings(settings, pg_version).await
+    }
+
+    /// As [`Self::check_settings`], for an update that either `replaces` the settings of a project or an endpoint, or
+    /// `changes` some of them.
+    pub async fn check_update(
+        &self,
+        replaces: Option<&PgSettings>,
+        changes: Option<&PgSettings>,
+        of: SettingsOf,
+    ) -> Result<(), Problem> {
+        let Some(changes) = changes else {
+            return self.check_settings(replaces.unwrap_or(&PgSettings::new()), of).await;
+        };
+        let asked = of.clone();
+        let (_, stored, _) = self.store.with(move |tx| asked.find(tx)).await?;
+        self.check_settings(&with_changes(stored, changes), of).await
     }
 
     /// Adds an endpoint to a branch. It sleeps until it is started, or somebody connects.
@@ -118,7 +137,7 @@ impl Endpoints {
         let (project, id, options) = (project.to_owned(), id.to_owned(), options.clone());
         let entered = self.store.with(move |tx| {
             let branch = find::branch(tx, &project, &id)?;
-            let endpoint = with_defaults(new_endpoint(&branch.id, &options), &find::project(tx, &project)?);
+            let endpoint = settings::inherit(tx, &find::project(tx, &project)?, new_endpoint(&branch.id, &options))?;
             check_writers(tx, &branch, &endpoint)?;
             endpoint.save(tx)?;
             Ok(endpoint)

@@ -12,7 +12,7 @@ use control_plane_catalog::{
 use control_plane_core::{
     access,
     branches::{BranchWithChildren, check_name},
-    computes::settings::settings,
+    computes::settings,
     projects::limits::check_branches,
 };
 use fleet::catalog::{ids::Kind, names::numbered};
@@ -22,7 +22,7 @@ use ogel_api::{
     postgres::PgMajor,
     upgrade::{Findings, TIME_LIMIT},
     upgrades::{DEFAULT_MAX_PAUSE_S, NewUpgrade, UP_TO_DATE, Upgrade, UpgradeState},
-    v2::{EndpointSettings, PgSettings},
+    v2::EndpointSettings,
 };
 use ogel_ids::TimelineId;
 use rusqlite::Transaction;
@@ -40,6 +40,7 @@ pub struct Plan {
     pub writer: Endpoint,
     /// The name of the compute that a rehearsal runs on the new timeline.
     pub tried_compute: Option<String>,
+    settings: BTreeMap<String, String>,
 }
 
 /// The version that a branch gets, of those that hosts have.
@@ -111,12 +112,13 @@ impl Plan {
             writer.settings.pg_settings.extend(quiet);
         }
         let tried_compute = wanted.rehearsal.then(|| new_id(Kind::Endpoint));
-        Ok(Self { id: secrets::uuid(), wanted, to, max_pause, project, branch, writer, tried_compute })
+        let settings = settings::derive(tx, &project, &writer, None)?;
+        Ok(Self { id: secrets::uuid(), wanted, to, max_pause, project, branch, writer, tried_compute, settings })
     }
 
     /// The PostgreSQL settings of the computes on either side.
     pub fn settings(&self) -> BTreeMap<String, String> {
-        let mut all = settings(&self.project, &PgSettings::new(), &self.writer);
+        let mut all = self.settings.clone();
         if self.wanted.rehearsal {
             all.extend(Disposable::TrialUpgrade.settings());
         }

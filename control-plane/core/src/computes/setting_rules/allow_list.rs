@@ -86,9 +86,18 @@ enum Bound {
     },
 }
 
+/// Whether a parameter, named in lower case, is on the list with any value.
+pub fn affects_only_its_compute(name: &str) -> bool {
+    is_unbounded(name) || BOUNDED.iter().any(|(allowed, _)| *allowed == name)
+}
+
+fn is_unbounded(name: &str) -> bool {
+    [SESSION, MONITORING, TUNING].into_iter().flat_map(str::split_whitespace).any(|allowed| allowed == name)
+}
+
 /// Checks one setting, whose name is in lower case. The error is the reason for refusing it.
 pub fn check(name: &str, value: &str) -> Result<(), String> {
-    if [SESSION, MONITORING, TUNING].into_iter().flat_map(str::split_whitespace).any(|allowed| allowed == name) {
+    if is_unbounded(name) {
         return Ok(());
     }
     let (_, bound) = BOUNDED.iter().find(|(allowed, _)| *allowed == name).ok_or("it is not on the allow list")?;
