@@ -36,7 +36,7 @@ def test_entries_name_the_key_the_object_and_the_outcome_but_no_secret(project: 
         (dev, {"branch.name": "dev", "branch.protected": "true"}, "succeeded", 1),
         (dev, {"branch.protected": "false"}, "succeeded", 1),
         (dev, {"hard_delete": "true"}, "succeeded", 1),
-        (main | {"role": name}, {}, "succeeded", 3),
+        (main | {"role": name}, {"returned": "password"}, "succeeded", 3),
         (main, {"xid": "99999", "password": "(omitted)"}, "failed", 1),
     ]
 

@@ -61,7 +61,7 @@ CHANGES = {
 NOT_FOR_OWN_BRANCHES = re.compile(
     r"snapshot|upgrades|imports|replicas|consumption|masking/|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
 )
-AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log")
+AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/schema", "/compare_schema")
 
 
 def routes(key: Key) -> Iterator[tuple[str, str, dict[str, Any]]]:

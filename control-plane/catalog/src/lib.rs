@@ -24,6 +24,7 @@ pub mod names;
 pub mod new;
 pub mod operation_log;
 pub mod pageservers;
+pub mod password_reads;
 pub mod passwords;
 mod port_policy;
 pub mod problem;
@@ -37,6 +38,7 @@ pub mod secrets;
 pub mod slots;
 pub mod start_failures;
 pub mod storage_usage;
+pub mod superuser_sessions;
 mod table;
 pub mod timelines;
 pub mod upgrades;
@@ -70,7 +72,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 25] = [
+const MIGRATIONS: [&str; 26] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -96,6 +98,7 @@ const MIGRATIONS: [&str; 25] = [
     include_str!("migrations/0024.sql"),
     include_str!("migrations/0025.sql"),
     include_str!("migrations/0026.sql"),
+    include_str!("migrations/0028.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

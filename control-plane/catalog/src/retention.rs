@@ -3,7 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use rusqlite::{Transaction, params};
 
-use crate::{problem::Problem, storage_usage, usage::PROXY_KEPT_H, values::Time};
+use crate::{password_reads, problem::Problem, storage_usage, usage::PROXY_KEPT_H, values::Time};
 
 const DAY_H: i64 = 24;
 /// Hours are kept for as long as anybody asks for them: a month, and some days to look back at it.
@@ -43,6 +43,7 @@ pub fn forget_old(tx: &Transaction<'_>, now: Timestamp) -> Result<(), Problem> {
     tx.execute("DELETE FROM gone WHERE since < ?", [before(DONE_KEPT)])?;
     let timelines = "SELECT timeline FROM branch UNION ALL SELECT timeline FROM deleted_branch";
     tx.execute(&format!("DELETE FROM applied_revocation WHERE to_timeline NOT IN ({timelines})"), [])?;
+    password_reads::prune(tx)?;
     let silent = "SELECT number FROM proxy WHERE heard < ?";
     let since = now.as_second().div_euclid(3600) - PROXY_KEPT_H;
     tx.execute(&format!("DELETE FROM sent WHERE proxy IN ({silent})"), [since])?;

@@ -1,5 +1,7 @@
 //! Creates, lists and revokes API keys.
 
+use std::time::Duration;
+
 use axum::{
     Json,
     extract::{Path, State},
@@ -15,9 +17,13 @@ use ogel_service::{
     auth::new_api_key,
     http::described::{delete, get},
 };
+use tokio::time::timeout;
 
-use super::{Routes, Server, account::NAME, view::USER};
+use super::{Routes, Server, account::NAME, run_to_completion, view::USER};
 use crate::{audit, request::JsonBody};
+
+/// How long a revocation waits for the key's superuser sessions to end.
+const SESSIONS_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn routes() -> Routes {
     Routes::default()
@@ -141,6 +147,16 @@ async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json
     });
     let key = revoked.await?;
     audit::note_object("key", &key.name);
+    let id = key.id;
+    let ended = run_to_completion(async move { parts.roles.end_superuser_sessions(Some(id)).await });
+    let ended = timeout(SESSIONS_TIMEOUT, ended).await.unwrap_or_else(|_| Err(Problem::not_now("timed out")));
+    ended.map_err(|problem| {
+        Problem::not_now(format!(
+            "revoked the key, but could not end its superuser sessions: {}; hint: the control plane retries, and `ogel \
+             key passwords {id}` lists the passwords that the key has read",
+            problem.message.split("; hint:").next().unwrap_or_default()
+        ))
+    })?;
     Ok(Json(RevokedKey {
         id: key.id,
         name: key.name,

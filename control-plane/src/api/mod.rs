@@ -18,6 +18,7 @@ mod follower;
 mod gate;
 mod history;
 mod imports;
+mod key_passwords;
 mod keys;
 mod logs;
 mod masking;
@@ -88,6 +89,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(logs::routes())
         .merge(history::routes())
         .merge(imports::routes())
+        .merge(key_passwords::routes())
         .merge(masking::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())

@@ -12,7 +12,7 @@ use ogel_api::{
 use ogel_service::http::described::{get, post};
 
 use super::{Ids, Routes, Server, run_to_completion};
-use crate::request::JsonBody;
+use crate::{audit, request::JsonBody};
 
 pub fn routes() -> Routes {
     let removes = "Removes a role from all branches, including deleted ones and any that are restored later.";
@@ -46,5 +46,12 @@ async fn replace_password(
 ) -> Result<Json<RevokedRole>, Problem> {
     let named = branch.unwrap_or_else(|| find::DEFAULT.into());
     let branch = parts.store.with(move |tx| find::meant(tx, &find::project(tx, &project)?.id, &named)).await?;
-    run_to_completion(async move { parts.roles.replace_password_everywhere(branch, &role).await }).await.map(Json)
+    let replaced = run_to_completion(async move {
+        let id = branch.id.clone();
+        let report = parts.roles.replace_password_everywhere(branch, &role, None).await?;
+        Ok((report, parts.store.with(move |tx| find::role(tx, &id, &role)).await?))
+    });
+    let (report, role) = replaced.await?;
+    audit::note_password(&role);
+    Ok(Json(report))
 }

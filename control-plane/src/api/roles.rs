@@ -22,7 +22,7 @@ use ogel_service::http::{
 };
 
 use super::{Ids, Routes, Server, run_to_completion, view};
-use crate::request::JsonBody;
+use crate::{audit, request::JsonBody};
 
 type Names = Path<(String, String, String)>;
 
@@ -94,6 +94,7 @@ async fn reveal_password(State(parts): Server, Path(names): Names) -> Result<Jso
     own_passwords::check_access(&parts.roles.superusers, &role.branch).await?;
     let password = role.password.as_ref().and_then(|sealed| parts.vault.reveal(sealed));
     let password = password.ok_or_else(|| Problem::no_password(&project, &role.branch, &role.name))?;
+    audit::note_password(&role);
     Ok(Json(Password { password }))
 }
 

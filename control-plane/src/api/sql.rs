@@ -121,8 +121,17 @@ fn note_target(Session { target, .. }: &Session) {
     }
 }
 
-/// A session, if whoever asks could have opened it.
+/// A session, if the caller could open it now. Its branch may have become protected or the default since.
 pub(super) async fn session(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
+    let session = session_to_stop(parts, id).await?;
+    if access::has_only_own_branches() {
+        own_passwords::check_access(&parts.roles.superusers, &session.target.branch_id).await?;
+    }
+    Ok(session)
+}
+
+/// A session that the caller may cancel or close.
+async fn session_to_stop(parts: &Parts, id: &str) -> Result<Arc<Session>, Problem> {
     let session = parts.sql.find(id)?;
     note_target(&session);
     access::check_project(&session.target.project)?;
@@ -144,13 +153,13 @@ struct Stopped {
 }
 
 async fn close_session(State(parts): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    let was_running = session(&parts, &id).await?.cancel();
+    let was_running = session_to_stop(&parts, &id).await?.cancel();
     run_to_completion(async move { parts.sql.close(&id).await }).await?;
     Ok(Json(Stopped { was_running }))
 }
 
 async fn cancel(State(parts): Server, Path(id): Path<String>) -> Result<Json<Stopped>, Problem> {
-    Ok(Json(Stopped { was_running: session(&parts, &id).await?.cancel() }))
+    Ok(Json(Stopped { was_running: session_to_stop(&parts, &id).await?.cancel() }))
 }
 
 /// A request to run SQL.

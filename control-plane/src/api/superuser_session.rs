@@ -4,7 +4,7 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{find, problem::Problem, roles::POSTGRES, secrets};
+use control_plane_catalog::{find, problem::Problem, roles::POSTGRES, secrets, superuser_sessions};
 use ogel_api::{
     catalog::Change,
     roles::{SESSION_ROLE, SuperuserSession},
@@ -20,7 +20,7 @@ use crate::request::NoBody;
 pub fn routes() -> Routes {
     let path = "/projects/{project}/branches/{branch}/superuser-sessions";
     Routes::default()
-        .at(path, post("Creates a superuser role that expires after 12 hours.", open))
+        .at(path, post("Creates a superuser role that lasts until its key ends, and at most 12 hours.", open))
         .at(&format!("{path}/{{role}}"), delete("Terminates the sessions of such a role, and drops it.", close))
 }
 
@@ -28,7 +28,7 @@ async fn open(State(parts): Server, Path((project, id)): Ids, _: NoBody) -> Resu
     let opened = run_to_completion(async move {
         let branch = parts.store.with(move |tx| find::meant(tx, &project, &id)).await?;
         let (branch, endpoint) = parts.endpoints.reach(&branch.project, &branch.id, true).await?;
-        let (role, password) = (format!("{SESSION_ROLE}{}", hex::encode(secrets::random::<6>())), secrets::password());
+        let (role, password) = (superuser_sessions::new_role_name(), secrets::password());
         let change = Change::OpenSuperuserSession { name: role.clone(), verifier: secrets::verifier(&password) };
         parts.roles.change(&branch.project, &branch.id, vec![change]).await?;
         let id = branch.id.clone();

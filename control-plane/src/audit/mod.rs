@@ -24,7 +24,7 @@ use axum::{
     middleware::Next,
     response::Response,
 };
-use control_plane_catalog::{ApiKey, audit::Entry, problem::Problem};
+use control_plane_catalog::{ApiKey, Role, audit::Entry, password_reads, problem::Problem};
 use control_plane_operations::Parts;
 use jiff::Timestamp;
 use ogel_api::{audit::AUTHENTICATE, proxy::CLIENT_ADDRESS, v2::KeyScope};
@@ -32,11 +32,14 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 /// The ends of the routes that return credentials or data, or that clients repeat often.
-const ACCESS_ROUTES: [&str; 19] = [
+const ACCESS_ROUTES: [&str; 21] = [
     "/reveal_password",
     "/connection_uri",
     "/reach",
     "/server-log",
+    // A schema contains the passwords of user mappings and subscriptions.
+    "/{branch}/schema",
+    "/compare_schema",
     "/{branch}/look",
     "/{project}/sql",
     "/sql/{session}",
@@ -79,6 +82,8 @@ struct Draft {
     kind: Kind,
     stage: Stage,
     started: Instant,
+    /// The verifiers of the passwords in the response.
+    verifiers: Vec<String>,
 }
 
 tokio::task_local! {
@@ -117,11 +122,19 @@ impl Draft {
         if let Ok(Query(query)) = Query::<BTreeMap<String, String>>::try_from_uri(request.uri()) {
             details::add(&mut entry.details, &details::typed(query), &[]);
         }
-        Self { parts, entry, kind, stage: Stage::Unauthenticated, started: Instant::now() }
+        Self { parts, entry, kind, stage: Stage::Unauthenticated, started: Instant::now(), verifiers: Vec::new() }
     }
 
     async fn finish(self, status: StatusCode) -> Result<(), Problem> {
-        let Self { parts, mut entry, kind, stage, started } = self;
+        let Self { parts, mut entry, kind, stage, started, verifiers } = self;
+        if let Some(key) = entry.key_id.filter(|_| status.is_success() && !verifiers.is_empty()) {
+            entry.details.insert("returned".into(), "password".into());
+            let at = entry.at;
+            let recorded = parts.store.with_late_copy(move |tx| {
+                verifiers.iter().try_for_each(|one| password_reads::record(tx, key, one, at))
+            });
+            recorded.await?;
+        }
         entry.status = Some(status.as_u16().into());
         entry.ms = u32::try_from(started.elapsed().as_millis()).unwrap_or(u32::MAX);
         match (stage, status) {
@@ -170,6 +183,12 @@ pub fn note_caller(key: Option<&ApiKey>) {
 /// Names an object that the path of the current request does not contain.
 pub fn note_object(kind: &str, name: &str) {
     with_draft(|draft| draft.entry.object.insert(kind.to_owned(), details::name(name)));
+}
+
+/// Notes that the response to the current request contains the password of this role. Must be called in the request's
+/// own task.
+pub fn note_password(role: &Role) {
+    with_draft(|draft| draft.verifiers.extend(role.verifier.clone()));
 }
 
 /// Adds the fields of the current request's body.

@@ -47,6 +47,7 @@ pub mod extensions;
 pub mod history;
 pub mod host;
 pub mod ignored_settings;
+pub mod keys;
 pub mod metrics;
 pub mod overview;
 pub mod pageservers;

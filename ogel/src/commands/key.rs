@@ -9,7 +9,7 @@ use ogel_api::v2::{CreateApiKey, KeyScope, Right};
 use reqwest::Method;
 use serde_json::json;
 
-use super::{branch_policy::Expiration, print};
+use super::{branch_policy::Expiration, key_passwords, print};
 use crate::{
     errors::Code,
     layout::Layout,
@@ -57,10 +57,18 @@ enum KeyVerb {
     /// List API keys with their IDs and permissions
     #[command(visible_alias = "ls")]
     List,
-    /// Revoke an API key
+    /// List the role passwords that an API key has read, and that are still valid
+    Passwords {
+        /// Name or ID of the key; only the ID if it is revoked
+        key: String,
+    },
+    /// Revoke an API key, end its sessions, and list the role passwords that it has read
     Revoke {
         /// Name or ID of the key
         key: String,
+        /// Also replace those passwords, which applications may be using. Accepts the ID of a revoked key too
+        #[arg(long)]
+        replace_passwords: bool,
     },
 }
 
@@ -154,6 +162,10 @@ fn key_id(keys: &[ApiKey], named: &str) -> anyhow::Result<String> {
     }
 }
 
+async fn find_id(api: &Api, named: &str) -> anyhow::Result<String> {
+    key_id(&parse::<Vec<ApiKey>>(api.get("/api_keys").await?)?, named)
+}
+
 /// Carries out `ogel key`.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let api = Api::open(layout).await?;
@@ -175,10 +187,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             let row = |key: &ApiKey| format!("{:>4}  {}{}{}", key.id, key.name, limits(key), expiration(key));
             print(json, &keys.raw, |_| keys.iter().map(row).collect::<Vec<_>>().join("\n"));
         }
-        KeyVerb::Revoke { key } => {
-            let id = key_id(&parse::<Vec<ApiKey>>(api.get("/api_keys").await?)?, key)?;
-            let revoked: Received<ApiKey> = parse(api.ask(Method::DELETE, &format!("/api_keys/{id}"), None).await?)?;
-            print(json, &revoked.raw, |_| format!("revoked key {id} ({})", revoked.name));
+        KeyVerb::Passwords { key } => key_passwords::list(&api, &find_id(&api, key).await?, json).await?,
+        KeyVerb::Revoke { key, replace_passwords } => {
+            return key_passwords::revoke(&api, &find_id(&api, key).await?, *replace_passwords, json).await;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -30,6 +30,7 @@ pub mod import;
 mod import_csv;
 pub mod install;
 pub mod key;
+mod key_passwords;
 pub mod login;
 pub mod logs;
 pub mod mask;

@@ -171,6 +171,10 @@ async fn as_superuser(project: &Project, branch: Option<&str>, arguments: &[Stri
     };
     let path = format!("/ogel/v1/projects/{}/branches/{branch_id}/superuser-sessions/{role}", project.id);
     let closed = project.api.ask(reqwest::Method::DELETE, &path, None).await;
+    // The control plane drops the role of a revoked or expired key.
+    if closed.as_ref().is_err_and(|error| crate::platform::Refused::is(error, reqwest::StatusCode::UNAUTHORIZED)) {
+        return status;
+    }
     closed
         .with_context(|| format!("psql has exited, but could not drop the role {role}, which expires within 12 hours"))
         .and(status)

@@ -77,16 +77,18 @@ impl PointInTime {
         let (asked, then) = (branch.clone(), at.clone());
         let found = self.store.with(move |tx| {
             access::check_source(tx, &asked)?;
-            Ok((find::project(tx, &asked.project)?, state_at(tx, &asked, then.as_deref())?))
+            let lists_postgres = find::role(tx, &asked.id, POSTGRES).is_ok();
+            Ok((find::project(tx, &asked.project)?, state_at(tx, &asked, then.as_deref())?, lists_postgres))
         });
-        let (project, state) = found.await?;
+        let (project, state, lists_postgres) = found.await?;
         // Passwords are set there, which one that follows cannot do.
         let replica_kind = Some(ReplicaKind::Moment);
         let mut endpoint = new_endpoint(
             &branch.id,
             &NewEndpointOptions { replica_kind, ..NewEndpointOptions::of(EndpointType::ReadOnly) },
         );
-        if !access::has(Right::Write) {
+        let is_redacted = !access::has(Right::Write);
+        if is_redacted {
             endpoint.settings.pg_settings.insert(REDACT_CREDENTIALS.into(), "on".into());
         }
         if !access::is_unlimited() {
@@ -106,7 +108,12 @@ impl PointInTime {
         let endpoint = self.launcher.run(&project, endpoint, served, ComputeReason::Created.text()).await?;
         let address = endpoint.address.ok_or_else(|| Problem::internal("the temporary compute has no address"))?;
         let look = reservation.hold(address, made.start_lsn, pending)?;
-        if project.is_builtin {
+        if is_redacted {
+            // The setting leaves password hashes, which the static replicas of a branch with its own passwords need.
+            // No client has a password for this compute yet.
+            self.hosts.change_as(Authority::Superuser, &look.compute, vec![Change::RemoveCredentials]).await?;
+        }
+        if project.is_builtin || is_redacted && lists_postgres {
             // This compute asks for passwords, and tells of the first role and its database only when that has one.
             let change =
                 Change::SetPassword { name: POSTGRES.into(), verifier: secrets::verifier(&secrets::password()) };

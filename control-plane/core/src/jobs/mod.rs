@@ -33,6 +33,7 @@ use crate::{
     pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
     projects::create_main::CreateMain,
     replication::slot_poll::SlotPoll,
+    roles::superuser_sessions::EndSuperuserSessions,
     storage::{
         cleanup::TimelineCleanup, safekeeper_readiness::SafekeeperReadiness, safekeeper_repair::SafekeeperRepair,
     },
@@ -76,6 +77,7 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Expiry::new(core)));
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
+        runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.
     if core.config.proxy.is_some() {

@@ -63,10 +63,17 @@ impl Roles {
         self.apply_and_report(project, name, branches, None).await
     }
 
-    /// The result has the new password of `branch`.
-    pub async fn replace_password_everywhere(&self, branch: Branch, name: &str) -> Result<RevokedRole, Problem> {
+    /// The result has the new password of `branch`. With a verifier, branches that have another password keep it.
+    pub async fn replace_password_everywhere(
+        &self,
+        branch: Branch,
+        name: &str,
+        only_verifier: Option<&str>,
+    ) -> Result<RevokedRole, Problem> {
         let _guard = self.locks.take(&branch.project).await;
-        let (copies, vault, id) = (self.copies_of(&branch.project, name).await?, self.vault.clone(), branch.id.clone());
+        let mut copies = self.copies_of(&branch.project, name).await?;
+        copies.retain(|(role, _)| only_verifier.is_none() || role.verifier.as_deref() == only_verifier);
+        let (vault, id) = (self.vault.clone(), branch.id.clone());
         // Deriving a verifier is slow by design.
         let copies = ogel_service::task::spawn_blocking(move || with_new_passwords(&vault, copies, &id))
             .await

@@ -3,6 +3,7 @@
 mod all_branches;
 pub mod known_roles;
 pub mod own_passwords;
+pub(crate) mod superuser_sessions;
 
 use std::sync::Arc;
 

@@ -37,6 +37,7 @@ pub struct Target {
     pub project: String,
     /// The branch's name.
     pub branch: String,
+    pub branch_id: String,
     pub endpoint: String,
     pub database: String,
     pub role: String,
@@ -160,6 +161,7 @@ impl SqlTargets {
         Ok(Target {
             project: project.to_owned(),
             branch: branch.name,
+            branch_id: branch.id,
             endpoint: endpoint.id,
             database: database.name,
             role: role.name,
@@ -188,7 +190,7 @@ impl SqlTargets {
         let database = database.name.clone();
         let (project, branch, endpoint) = (of.project.clone(), of.name.clone(), look.compute.clone());
         let (past, needs_write) = (Some(Past { at, look, verifier }), access::has(Right::Write));
-        Ok(Target { project, branch, endpoint, database, role, password, past, needs_write })
+        Ok(Target { project, branch, branch_id: of.id.clone(), endpoint, database, role, password, past, needs_write })
     }
 
     /// Wakes the target's compute, and logs in there.
