@@ -61,7 +61,8 @@ def test_concurrent_changes_of_different_settings_all_apply(make_project: MakePr
         for request in [*requests, pool.submit(change, "project", {"lock_timeout": None})]:
             request.result()
     for kind, whole in {"endpoint": "settings", "project": "default_endpoint_settings"}.items():
-        for changes, fields in [({"fsync": "off"}, {}), ({"jit": "off"}, {whole: {}})]:
+        invalid: list[tuple[object, dict[str, object]]] = [({"fsync": "off"}, {}), ({"jit": "off"}, {whole: {}})]
+        for changes, fields in invalid:
             with pytest.raises(Refused) as refused:
                 change(kind, changes, **fields)
             assert refused.value.status == 400
