@@ -45,6 +45,13 @@ def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
     wait_until(lambda: len(project.sql(ended)) == 2, "both jobs have ended")
     assert project.sql(ended) == [("guarded", "succeeded"), ("postgres", "failed")]
     assert project.sql("SELECT DISTINCT who FROM runs") == [("guarded",)] and not project.is_marked()
+
+    # A job of a missing role would stop all other jobs.
+    project.sql("CREATE ROLE analyst; UPDATE cron.job SET username = 'analyst' WHERE jobname = 'other'")
+    assert project.run("role", "delete", "analyst").returncode == 1
+    assert project.ogel("role", "delete", "analyst", "--all-branches")["branches"][0]["state"] == "disabled"
+    project.sql("DELETE FROM cron.job WHERE username = 'analyst'")
+    project.ogel("role", "delete", "analyst")
     project.remove()
 
 

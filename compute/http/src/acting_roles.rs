@@ -7,12 +7,8 @@ use ogel_service::http::ApiError;
 
 use crate::{
     authority::IS_PRIVILEGED,
-    sql::{identifier, literal, refused},
+    sql::{column, identifier, literal},
 };
-
-async fn column(client: &mut Client, query: &str) -> Result<Vec<String>, ApiError> {
-    Ok(client.simple_query(query).await.map_err(refused)?.rows.into_iter().flatten().flatten().collect())
-}
 
 /// Makes a new role act as the owner of the first database.
 pub async fn join_owner(client: &mut Client, role: &str) -> Result<Vec<String>, ApiError> {
@@ -43,7 +39,8 @@ pub async fn open_session(client: &mut Client, role: &str) -> Result<Vec<String>
     column(client, &query).await
 }
 
-/// Disables such a role. It remains if the session has given it objects or privileges.
+/// Disables a role. That of a superuser session is also dropped, unless the session has given it objects or privileges.
+/// Other roles need the checks of [`crate::role_removal`] first.
 pub async fn close_session(client: &mut Client, role: &str) -> Result<Vec<String>, ApiError> {
     let name = literal(role);
     column(client, &format!("ALTER ROLE {} NOLOGIN PASSWORD NULL VALID UNTIL 'epoch'", identifier(role))).await?;
@@ -51,7 +48,7 @@ pub async fn close_session(client: &mut Client, role: &str) -> Result<Vec<String
         .await?;
     let query = format!(
         "SELECT format('DROP ROLE %I', rolname) FROM pg_roles
-         WHERE rolname = {name} AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = oid)"
+         WHERE rolname = {name} AND rolname ^@ '{SESSION_ROLE}' AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = oid)"
     );
     column(client, &query).await
 }

@@ -18,6 +18,10 @@ pub const IS_PRIVILEGED: &str = "EXISTS (
         WHERE granted.rolsuper OR granted.rolname ~ '^pg_(execute|read|write)_server_')) AS privileged
     WHERE pg_has_role(oid, privileged, 'MEMBER'))";
 
+/// A condition on a row of `pg_roles`: the API has created the role as an owner, and it is not a superuser.
+pub const IS_OWNER: &str = "(NOT rolsuper AND rolcanlogin AND rolcreaterole AND oid IN (
+    SELECT member FROM pg_auth_members WHERE roleid = 'pg_checkpoint'::regrole AND admin_option AND grantor = 10))";
+
 pub type Options = Result<Query<ChangeOptions>, QueryRejection>;
 
 pub fn requested(options: Options) -> Result<Option<Authority>, ApiError> {

@@ -3,14 +3,16 @@
 
 use std::path::Path;
 
-use compute::postgres::session::{self, NOT_SYSTEM_TEMPLATE};
+use compute::postgres::session::NOT_SYSTEM_TEMPLATE;
 use ogel_api::catalog::{Authority, Catalog, Change, Database};
 use ogel_pgwire::{Client, WireError};
 use ogel_service::http::ApiError;
 
 use super::{
     acting_roles,
-    sql::{all_rows, connect, identifier, literal, refused},
+    authority::IS_OWNER,
+    role_removal,
+    sql::{all_rows, column, connect, identifier, literal, refused},
 };
 
 /// What the owner of a database expects to do beyond it: to see and change all data, to see what the server does, to
@@ -52,7 +54,7 @@ pub async fn change(
     for change in changes {
         super::authority::check(&mut client, change, authority).await?;
         if let (Change::DropRole { name }, Some(socket)) = (change, socket) {
-            hand_over(&mut client, socket, name).await.map_err(refused)?;
+            role_removal::prepare(&mut client, socket, name).await?;
         }
         if let (Change::RemoveCredentials, Some(socket)) = (change, socket) {
             compute::life::redaction::remove_credentials(socket).await.map_err(|error| {
@@ -63,7 +65,7 @@ pub async fn change(
         let mut statements = statements(change);
         statements.extend(match change {
             Change::CreateRole { name, .. } | Change::CreateRestrictedRole { name, .. } => {
-                let_owners_grant(&mut client, name).await.map_err(refused)?
+                let_owners_grant(&mut client, name).await?
             }
             Change::CreateCoOwner { name, .. } => acting_roles::join_owner(&mut client, name).await?,
             Change::OpenSuperuserSession { name, .. } => acting_roles::open_session(&mut client, name).await?,
@@ -87,47 +89,16 @@ pub async fn change(
     read_with(&mut client, first, None).await.map_err(refused)
 }
 
-/// PostgreSQL lets the role that makes another one grant it, to itself too: without that, nobody could give the new one
-/// a table. The supervisor makes it for those who own the databases.
-async fn let_owners_grant(client: &mut Client, role: &str) -> Result<Vec<String>, WireError> {
+/// Lets the project's first owner, and the owners that have a database, grant a new role, as its creator could. Without
+/// that, no role could give it a table. An ordinary role that has a database is left out: it could take the privileges.
+async fn let_owners_grant(client: &mut Client, role: &str) -> Result<Vec<String>, ApiError> {
     let query = format!(
-        "SELECT format('GRANT %I TO %I WITH ADMIN TRUE, INHERIT FALSE, SET FALSE', {}, rolname) FROM pg_roles
-         WHERE NOT rolsuper AND oid IN (SELECT datdba FROM pg_database)",
+        "WITH owners AS (SELECT oid, rolname FROM pg_roles WHERE {IS_OWNER})
+         SELECT format('GRANT %I TO %I WITH ADMIN TRUE, INHERIT FALSE, SET FALSE', {}, rolname) FROM owners
+         WHERE oid IN (SELECT datdba FROM pg_database) OR oid = (SELECT min(oid) FROM owners)",
         literal(role),
     );
-    Ok(client.simple_query(&query).await?.rows.into_iter().filter_map(|mut row| row.pop()?).collect())
-}
-
-/// What a role has goes to the owners of the databases, for nobody else in them may give it away. Only if all of it can
-/// go; otherwise the role stays, and PostgreSQL says why.
-async fn hand_over(client: &mut Client, socket: &Path, role: &str) -> Result<(), WireError> {
-    // Views and functions act with the rights of their owners. Those of a role that may do less must not get more by
-    // this, nor anything a superuser's. A role that has only been granted privileges has nothing to hand over.
-    let query = format!(
-        "WITH leaver AS (SELECT oid FROM pg_roles WHERE rolname = {role})
-         SELECT datname, owner.rolname, datallowconn AND NOT owner.rolsuper AND datdba <> leaver.oid
-             AND pg_has_role(leaver.oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(leaver.oid, 'pg_write_all_data', 'USAGE')
-             OR datallowconn AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = leaver.oid AND deptype <> 'a')
-         FROM leaver, pg_database AS database JOIN pg_roles AS owner ON owner.oid = datdba
-         WHERE datdba = leaver.oid OR database.oid IN
-             (SELECT CASE dbid WHEN 0 THEN objid ELSE dbid END FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = leaver.oid)",
-        role = literal(role),
-    );
-    let mut databases = Vec::new();
-    for row in client.simple_query(&query).await?.rows {
-        let [Some(database), Some(owner), Some(can_go)] = row.as_slice() else { return Ok(()) };
-        if can_go != "t" {
-            return Ok(());
-        }
-        databases.push((database.clone(), owner.clone()));
-    }
-    let role = identifier(role);
-    for (database, owner) in databases {
-        let Some(mut client) = session::connect_to(socket, &database).await? else { return Ok(()) };
-        let owner = identifier(&owner);
-        client.simple_query(&format!("REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}")).await?;
-    }
-    Ok(())
+    column(client, &query).await
 }
 
 async fn read_with(client: &mut Client, first: First, only_role: Option<&str>) -> Result<Catalog, WireError> {

@@ -16,6 +16,7 @@ mod collations;
 pub mod pg_metrics;
 mod privileges;
 pub mod publishing;
+mod role_removal;
 mod routes;
 pub mod sql;
 

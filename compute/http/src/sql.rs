@@ -31,6 +31,20 @@ pub async fn connect(socket: Option<&Path>) -> Result<Client, ApiError> {
     })
 }
 
+/// Returns the values of a query's only column, without nulls.
+pub(crate) async fn column(client: &mut Client, query: &str) -> Result<Vec<String>, ApiError> {
+    Ok(client.simple_query(query).await.map_err(refused)?.rows.into_iter().flatten().flatten().collect())
+}
+
+/// Runs the statements that a query returns.
+pub(crate) async fn execute_generated(client: &mut Client, query: &str) -> Result<(), ApiError> {
+    let script = format!("SELECT string_agg(statement, '; ') FROM ({query}) AS generated (statement)");
+    for statements in column(client, &script).await? {
+        column(client, &statements).await?;
+    }
+    Ok(())
+}
+
 /// Returns all rows of a `SELECT`, from one snapshot. The client limits the rows of a result, so they are fetched in
 /// pages. After an error, the session is in a failed transaction.
 pub async fn all_rows(client: &mut Client, select: &str) -> Result<Vec<Vec<Option<String>>>, WireError> {

@@ -1,0 +1,175 @@
+//! Prepares `DROP ROLE`, so that the other roles keep their privileges and their pg_cron jobs.
+//!
+//! `DROP OWNED` revokes everything that a role has granted, so those grants get another grantor first.
+
+use std::path::Path;
+
+use compute::postgres::session;
+use ogel_pgwire::Client;
+use ogel_service::http::ApiError;
+
+use crate::{
+    authority::{IS_OWNER, IS_PRIVILEGED},
+    sql::{column, execute_generated, identifier, literal, refused},
+};
+
+/// The access control lists that a role can have added to, each with the column and the object as `GRANT` names them.
+const ACLS: &str = "
+    SELECT relacl, relowner, '', 'TABLE ' || oid::regclass FROM pg_class WHERE relkind <> 'S'
+    UNION ALL SELECT relacl, relowner, '', 'SEQUENCE ' || oid::regclass FROM pg_class WHERE relkind = 'S'
+    UNION ALL SELECT attacl, relowner, format('(%I)', attname), 'TABLE ' || attrelid::regclass
+        FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid WHERE attacl IS NOT NULL AND NOT attisdropped
+    UNION ALL SELECT proacl, proowner, '', 'ROUTINE ' || oid::regprocedure FROM pg_proc
+    UNION ALL SELECT typacl, typowner, '', 'TYPE ' || oid::regtype FROM pg_type
+    UNION ALL SELECT nspacl, nspowner, '', format('SCHEMA %I', nspname) FROM pg_namespace
+    UNION ALL SELECT lanacl, lanowner, '', format('LANGUAGE %I', lanname) FROM pg_language
+    UNION ALL SELECT lomacl, lomowner, '', 'LARGE OBJECT ' || oid FROM pg_largeobject_metadata
+    UNION ALL SELECT fdwacl, fdwowner, '', format('FOREIGN DATA WRAPPER %I', fdwname) FROM pg_foreign_data_wrapper
+    UNION ALL SELECT srvacl, srvowner, '', format('FOREIGN SERVER %I', srvname) FROM pg_foreign_server
+    UNION ALL SELECT datacl, datdba, '', format('DATABASE %I', datname) FROM pg_database
+    UNION ALL SELECT spcacl, spcowner, '', format('TABLESPACE %I', spcname) FROM pg_tablespace
+    UNION ALL SELECT paracl, 10, '', format('PARAMETER %I', parname) FROM pg_parameter_acl";
+/// Returns a row if `cron.job` is pg_cron's table. A user's relation of that name could run code as the superuser.
+const HAS_JOB_TABLE: &str = "SELECT 1 FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner
+    WHERE pg_class.oid = to_regclass('cron.job') AND rolsuper";
+
+/// Changes nothing if the role's objects cannot be transferred. `DROP ROLE` then fails, and names them.
+pub async fn prepare(client: &mut Client, socket: &Path, role: &str) -> Result<(), ApiError> {
+    let Some(databases) = used_databases(client, role).await? else { return Ok(()) };
+    check_members(client, role).await?;
+    check_jobs(client, socket, role).await?;
+    transfer_memberships(client, role).await?;
+    for (database, owner) in databases {
+        let Some(mut client) = session::connect_to(socket, &database).await.map_err(refused)? else { return Ok(()) };
+        column(&mut client, "BEGIN").await?;
+        transfer_grants(&mut client, role).await?;
+        let (role, owner) = (identifier(role), identifier(&owner));
+        column(&mut client, &format!("REASSIGN OWNED BY {role} TO {owner}; DROP OWNED BY {role}; COMMIT")).await?;
+    }
+    Ok(())
+}
+
+/// The databases in which the role has objects or privileges, with their owners, who get the objects. Returns none if
+/// the role has an object that must not be transferred.
+async fn used_databases(client: &mut Client, role: &str) -> Result<Option<Vec<(String, String)>>, ApiError> {
+    // Views and functions run with the privileges of their owner, which a transfer must not increase.
+    let query = format!(
+        "WITH leaver AS (SELECT oid FROM pg_roles WHERE rolname = {role})
+         SELECT datname, owner.rolname, datallowconn AND NOT owner.rolsuper AND datdba <> leaver.oid
+             AND pg_has_role(leaver.oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(leaver.oid, 'pg_write_all_data', 'USAGE')
+             OR datallowconn AND NOT EXISTS (SELECT FROM pg_shdepend WHERE refobjid = leaver.oid AND deptype <> 'a')
+         FROM leaver, pg_database AS database JOIN pg_roles AS owner ON owner.oid = datdba
+         WHERE datdba = leaver.oid OR database.oid IN
+             (SELECT CASE dbid WHEN 0 THEN objid ELSE dbid END FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = leaver.oid)",
+        role = literal(role),
+    );
+    let transferable = |row: Vec<Option<String>>| match row.as_slice() {
+        [Some(database), Some(owner), Some(is_safe)] if is_safe == "t" => Some((database.clone(), owner.clone())),
+        _ => None,
+    };
+    Ok(client.simple_query(&query).await.map_err(refused)?.rows.into_iter().map(transferable).collect())
+}
+
+/// Members would lose the role's privileges. Its administrators do not count: creating a role makes them members.
+async fn check_members(client: &mut Client, role: &str) -> Result<(), ApiError> {
+    let query = format!(
+        "SELECT member::regrole FROM pg_auth_members WHERE pg_get_userbyid(roleid) = {}
+         GROUP BY member HAVING NOT bool_or(admin_option) AND bool_or(inherit_option OR set_option)
+             AND member NOT IN (SELECT oid FROM pg_roles WHERE {IS_OWNER})
+         ORDER BY member LIMIT 20",
+        literal(role)
+    );
+    let members = column(client, &query).await?.join(", ");
+    if members.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::conflict(
+        format!("cannot drop role {role:?}, because its members would lose its privileges: {members}"),
+        format!("run REVOKE {} FROM {members} first", identifier(role)),
+    ))
+}
+
+/// pg_cron runs no job at all if one names a missing role. A job that was transferred would run with more privileges.
+async fn check_jobs(client: &mut Client, socket: &Path, role: &str) -> Result<(), ApiError> {
+    let Some(database) = column(client, "SELECT current_setting('cron.database_name', true)").await?.pop() else {
+        return Ok(());
+    };
+    let Some(mut client) = session::connect_to(socket, &database).await.map_err(refused)? else { return Ok(()) };
+    // The lock keeps the table from being replaced after the second check.
+    for prelude in ["", "BEGIN; SET LOCAL lock_timeout = '2s'; LOCK cron.job IN ACCESS SHARE MODE;"] {
+        if column(&mut client, &format!("{prelude}{HAS_JOB_TABLE}")).await?.is_empty() {
+            return Ok(());
+        }
+    }
+    let condition = format!("username = {}", literal(role));
+    let query =
+        format!("SELECT coalesce(jobname::text, jobid::text) FROM cron.job WHERE {condition} ORDER BY jobid LIMIT 20");
+    let jobs = column(&mut client, &query).await?;
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::conflict(
+        format!("cannot drop role {role:?}, because it has pg_cron jobs: {}", jobs.join(", ")),
+        format!("in database {database:?}, change their username, or run DELETE FROM cron.job WHERE {condition}"),
+    ))
+}
+
+/// The oldest other owner becomes an administrator of the roles that the leaver administers, and the grantor of the
+/// leaver's memberships, so that it can revoke them later. Where it cannot, the bootstrap superuser is the grantor.
+async fn transfer_memberships(client: &mut Client, role: &str) -> Result<(), ApiError> {
+    let parties = format!(
+        "WITH leaver AS (SELECT oid FROM pg_roles WHERE rolname = {0}),
+             heir AS (SELECT oid FROM pg_roles WHERE {IS_OWNER} AND rolname <> {0} ORDER BY oid LIMIT 1)",
+        literal(role)
+    );
+    let administered = format!(
+        "SELECT DISTINCT roleid, heir.oid, 10::oid, true, false, false FROM pg_auth_members, leaver, heir
+         WHERE member = leaver.oid AND admin_option AND NOT pg_has_role(roleid, heir.oid, 'MEMBER')
+             AND roleid IN (SELECT oid FROM pg_roles WHERE oid >= 16384 AND NOT {IS_PRIVILEGED})"
+    );
+    let granted = "
+        SELECT roleid, member, coalesce((
+                SELECT heir.oid FROM heir JOIN pg_auth_members AS own ON own.member = heir.oid
+                WHERE own.roleid = old.roleid AND own.admin_option AND own.grantor = 10 AND heir.oid <> old.member), 10),
+            admin_option, inherit_option, set_option
+        FROM pg_auth_members AS old, leaver WHERE grantor = leaver.oid";
+    column(client, "BEGIN").await?;
+    for wanted in [&administered, granted] {
+        // A second grant by the same grantor replaces the options of the first.
+        let grants = format!(
+            "{parties} SELECT format('GRANT %s TO %s WITH ADMIN %s, INHERIT %s, SET %s GRANTED BY %s',
+                 roleid::regrole, member::regrole, (admins OR admin_option IS TRUE)::text,
+                 (inherits OR inherit_option IS TRUE)::text, (sets OR set_option IS TRUE)::text, grantor::regrole)
+             FROM ({wanted}) AS wanted (roleid, member, grantor, admins, inherits, sets)
+             LEFT JOIN pg_auth_members USING (roleid, member, grantor)"
+        );
+        execute_generated(client, &grants).await?;
+    }
+    let revocations = format!(
+        "{parties} SELECT format('REVOKE %s FROM %s GRANTED BY %s', roleid::regrole, member::regrole, grantor::regrole)
+         FROM pg_auth_members, leaver WHERE grantor = leaver.oid"
+    );
+    execute_generated(client, &revocations).await?;
+    column(client, "COMMIT").await.map(drop)
+}
+
+/// Repeats the grants that the role has made with a grant option. A superuser's grant counts as the owner's.
+async fn transfer_grants(client: &mut Client, role: &str) -> Result<(), ApiError> {
+    let granted = format!(
+        "FROM ({ACLS}) AS acls (acl, owner, attribute, object), aclexplode(nullif(acl, '{{}}')),
+             LATERAL (SELECT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) AS named (receiver)
+         WHERE grantor = (SELECT oid FROM pg_roles WHERE rolname = {}) AND grantor NOT IN (owner, grantee)",
+        literal(role)
+    );
+    let grants = format!(
+        "SELECT format('GRANT %s %s ON %s TO %s %s', privilege_type, attribute, object, receiver,
+             CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END) {granted}"
+    );
+    execute_generated(client, &grants).await?;
+    // Revoking a table's privilege does not cascade to the columns on which the role has passed it on.
+    let revocations = format!(
+        "SELECT format('SET LOCAL ROLE %s; REVOKE %s %s ON %s FROM %s; SET LOCAL ROLE NONE', grantor::regrole,
+             privilege_type, attribute, object, receiver) {granted} AND attribute <> ''"
+    );
+    execute_generated(client, &revocations).await
+}
