@@ -38,6 +38,7 @@
 #include "miscadmin.h"
 #include "ogel_smgr.h"
 #include "overdue_autovacuum.h"
+#include "owner_co_owners.h"
 #include "owner_cron.h"
 #include "owner_event_triggers.h"
 #include "owner_grants.h"
@@ -276,6 +277,7 @@ _PG_init(void)
 	host_limits_install();
 	spill_files_install();
 	overdue_autovacuum_install();
+	owner_co_owners_install();
 	owner_cron_install();
 	owner_grants_install();
 	owner_settings_install();
