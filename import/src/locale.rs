@@ -2,7 +2,7 @@
 
 use crate::sql::{literal, statement::Statement};
 
-const OPTIONS: [&str; 8] =
+pub const OPTIONS: [&str; 8] =
     ["encoding", "locale_provider", "locale", "lc_collate", "lc_ctype", "icu_locale", "icu_rules", "builtin_locale"];
 /// The beginnings of the English locale names of Windows. The first match applies.
 const WINDOWS_NAMES: &str = "afrikaans=af,albanian=sq,arabic=ar,armenian=hy,azer=az,basque=eu,belarusian=be,bosnian=bs,\

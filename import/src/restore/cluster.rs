@@ -9,6 +9,7 @@ use super::{Restore, execute::run_optional};
 use crate::{
     locale::Locale,
     sql::{
+        databases::DatabaseOptions,
         identifier, literal,
         roles::{Membership, RoleDefinition},
         split::{Item, Splitter},
@@ -219,20 +220,52 @@ impl Restore<'_> {
                     note_kept(statement);
                 }
             } else {
-                target.create_database(database, &Locale::parse(statement))?;
-                target.open_database(database)?;
+                self.create_database(statement, database)?;
             }
         } else if let Some(owner) = statement.new_owner() {
-            let owner = statement.value(owner);
-            self.create_missing_role(&owner)?;
-            if !target.set_database_owner(database, &owner)? {
-                target.report.leave_out("the new owner is a privileged role", &statement.summary());
-            }
+            self.set_database_owner(statement, database, &statement.value(owner))?;
         } else {
             statement.replace_name(index, database);
             return Ok(false);
         }
         Ok(true)
+    }
+
+    fn create_database(&self, statement: &Statement, database: &str) -> anyhow::Result<()> {
+        let (target, options) = (self.target, DatabaseOptions::parse(statement)?);
+        // Only a template that has no imported objects equals the empty database that is created here.
+        let template = options.template.as_deref().unwrap_or("template1");
+        ensure!(
+            template == "template0" || template == "template1",
+            "cannot create database {database:?} from the template {template:?}; hint: import a dump of that database"
+        );
+        if template == "template1" && target.has_opened(&importable_name(template)) {
+            target.report.leave_out("the objects of template1 are not copied to a new database", database);
+        }
+        target.create_database(database, &Locale::parse(statement))?;
+        target.open_database(database)?;
+        match options.owner {
+            Some(owner) if self.is_superuser(&owner) => target.report.note(REPLACED, &owner),
+            Some(owner) => self.set_database_owner(statement, database, &owner)?,
+            None => {}
+        }
+        if options.refuses_connections {
+            target.report.leave_out("ALLOW_CONNECTIONS false would lock out the import; set it afterward", database);
+        }
+        if options.connection_limit.is_some() || options.is_template {
+            let (name, limit) = (identifier(database), options.connection_limit.unwrap_or(-1));
+            let alter = format!("ALTER DATABASE {name} CONNECTION LIMIT {limit} IS_TEMPLATE {}", options.is_template);
+            target.supervisor().execute(alter)?;
+        }
+        Ok(())
+    }
+
+    fn set_database_owner(&self, statement: &Statement, database: &str, owner: &str) -> anyhow::Result<()> {
+        self.create_missing_role(owner)?;
+        if !self.target.set_database_owner(database, owner)? {
+            self.target.report.leave_out("the new owner is a privileged role", &statement.summary());
+        }
+        Ok(())
     }
 
     /// Returns false if the role exists.

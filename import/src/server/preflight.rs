@@ -4,7 +4,7 @@ use anyhow::{Context, bail, ensure};
 
 use super::{source::Source, state::State, tables};
 use crate::{
-    sql::{array, literal},
+    sql::{array, identifier, literal},
     target::{Target, importable_name},
     wire::{self, Connection},
 };
@@ -107,6 +107,7 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     let missing = check_extensions(control, target)?;
     check_dependents(source, control, &missing)?;
     check_passwords(control, target)?;
+    check_settings(control, target)?;
     let state = State { database, replicates: obstacle.is_none(), ..State::default() };
     report.change(|status| {
         (status.progress.replicates, status.progress.databases) = (state.replicates, vec![state.database.clone()]);
@@ -197,6 +198,38 @@ fn check_dependents(source: &Source<'_>, control: &mut Connection, extensions: &
          objects, or use --exclude-schema",
         dependents.join(", ")
     );
+    Ok(())
+}
+
+/// Reports the settings of the database and the roles that the project's owner may not set. Each is tried in a
+/// transaction that is rolled back, because the target's version, libraries and grants all affect the result.
+fn check_settings(control: &mut Connection, target: &Target<'_>) -> anyhow::Result<()> {
+    let settings = control.query(
+        "SELECT split_part(setting, '=', 1), min(substr(setting, strpos(setting, '=') + 1))
+         FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) AS setting
+         WHERE setdatabase = 0 AND setrole <> 0 OR datname = current_database() GROUP BY 1 ORDER BY 1",
+    )?;
+    // An import never has the privileges of an owner that is a superuser, only those that all owners have.
+    let is_privileged = target.acting_owner != target.job.order.owner;
+    let role = identifier(if is_privileged { &target.name } else { &target.acting_owner });
+    let create = format!(
+        "CREATE ROLE {role} IN ROLE pg_read_all_data, pg_write_all_data, pg_create_subscription, pg_checkpoint;"
+    );
+    let create = if is_privileged && !target.has_import_role()? { &create } else { "" };
+    for [name, value] in settings {
+        let mut supervisor = target.supervisor();
+        let set = format!("ALTER ROLE {role} SET {} = {}", identifier(&name), literal(&value));
+        let outcome = supervisor.execute(format!("BEGIN; {create} SET LOCAL ROLE {role}; {set}"));
+        supervisor.execute("ROLLBACK")?;
+        match outcome {
+            Err(error) if wire::has_code(&error, &["42501", "42704"]) => {
+                target.report.leave_out("the setting requires a superuser, or the target does not have it", &name);
+            }
+            // A value can be invalid merely because the objects that it names are not imported yet.
+            Err(error) if wire::refusal(&error).is_none() => return Err(error),
+            _ => {}
+        }
+    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 //! Classification only improves compatibility. Safety does not depend on it, because a misclassified statement still
 //! runs as the import role.
 
+pub mod databases;
 pub mod roles;
 pub mod split;
 pub mod statement;
