@@ -35,8 +35,8 @@ use crate::{
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Why the database's name is not enough where several branches have it.
 pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
-const ALL_THE_SAME: &str = "To route such connections to the default branch, change the project's setting bare_names: `ogel project set \
-     PROJECT --bare-names default`.";
+const ALL_THE_SAME: &str = "If the client is meant for the default branch and cannot specify an endpoint, run `ogel project set \
+     PROJECT --bare-names default`. Every connection without an endpoint then reaches the default branch.";
 
 pub struct Proxy {
     /// What the control plane knows of databases and roles.

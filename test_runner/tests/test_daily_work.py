@@ -108,8 +108,8 @@ def test_branch_policies(shared: Cluster, project: str) -> None:
 def test_the_hint_for_an_unknown_password_names_its_branch(shared: Cluster) -> None:
     url = shared.ogel("branch", "create", "hinted", "-p", "shop")["connection_string"]
     sql(url, "CREATE ROLE hinted LOGIN PASSWORD 'set by SQL'")
-    refused = shared.run("url", "hinted", "-p", "shop", "--role", "hinted")
-    shared.ogel(*refused.stderr.split("`")[1].partition(" --dir")[0].split()[1:])
+    warned = shared.run("url", "hinted", "-p", "shop", "--role", "hinted")
+    shared.ogel(*warned.stderr.split("`")[1].partition(" --dir")[0].split()[1:])
     assert sql(url_of(shared, "shop", "hinted", "--role", "hinted"), "SELECT user") == [("hinted",)]
 
 

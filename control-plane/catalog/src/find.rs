@@ -95,13 +95,3 @@ pub fn database(tx: &Transaction<'_>, branch: &str, name: &str) -> Result<Databa
 pub fn first_database(tx: &Transaction<'_>, branch: &str) -> Result<Option<Database>, Problem> {
     Database::one(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id LIMIT 1", [branch])
 }
-
-/// The role for connection strings that name none: the owner of the database. If the owner's password is not stored, as
-/// after an import, a member of the owner with a stored password is used instead.
-pub fn default_role(tx: &Transaction<'_>, database: &Database) -> Result<Role, Problem> {
-    let owner = role(tx, &database.branch, &database.owner)?;
-    let query = "SELECT * FROM role WHERE branch = ?1 AND password IS NOT NULL
-                 AND ?2 IN (SELECT value FROM json_each(privileges, '$.member_of')) ORDER BY created_at LIMIT 1";
-    let member = if owner.password.is_none() { Role::one(tx, query, [&database.branch, &owner.name])? } else { None };
-    Ok(member.unwrap_or(owner))
-}

@@ -15,6 +15,7 @@ pub mod audit;
 pub mod bundles;
 pub mod caller;
 pub mod copy;
+pub mod default_roles;
 pub mod deleted;
 pub mod find;
 pub mod followed;
@@ -72,7 +73,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 26] = [
+const MIGRATIONS: [&str; 27] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -98,6 +99,7 @@ const MIGRATIONS: [&str; 26] = [
     include_str!("migrations/0024.sql"),
     include_str!("migrations/0025.sql"),
     include_str!("migrations/0026.sql"),
+    include_str!("migrations/0027.sql"),
     include_str!("migrations/0028.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.

@@ -44,6 +44,19 @@ pub fn exists(tx: &Transaction<'_>, project: &str, role: Option<&str>) -> Result
         .exists((project, role))?)
 }
 
+/// Refuses a new password for a role that a removal has disabled, because the password could not be used.
+pub fn check_not_disabled(tx: &Transaction<'_>, project: &str, branch: &str, role: &str) -> Result<(), Problem> {
+    let found = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, role])?;
+    let mut removal = tx.prepare_cached("SELECT 1 FROM revocation WHERE project = ? AND role = ? AND is_removal")?;
+    if found.and_then(|found| found.privileges).is_none_or(|has| has.login) || !removal.exists([project, role])? {
+        return Ok(());
+    }
+    Err(Problem::rule(format!(
+        "cannot set a password for role {role}, which was disabled when it was removed from all branches; hint: to admit \
+         it again, first run ALTER ROLE … LOGIN VALID UNTIL 'infinity'"
+    )))
+}
+
 /// The ID of the last revocation that a timeline has.
 pub fn last_applied(tx: &Transaction<'_>, timeline: TimelineId) -> Result<Option<i64>, Problem> {
     let mut query = tx.prepare_cached("SELECT last_id FROM applied_revocation WHERE to_timeline = ?")?;

@@ -149,6 +149,6 @@ async fn recover_branch(State(parts): Server, Path((project, id)): Ids) -> Resul
         asked.store.with(move |tx| Ok((find::branch(tx, &of.0, &of.1)?, Endpoint::all(tx, endpoints, [&of.1])?))).await
     });
     let (branch, endpoints) = found.await?;
-    let endpoints = endpoints.iter().map(|one| view::endpoint(&parts, &project, one)).collect();
+    let endpoints = view::endpoints(&parts, &project, &endpoints).await?;
     Ok(Json(RecoveredBranch { branch: view::branch(&branch), endpoints }))
 }

@@ -62,13 +62,17 @@ pub fn routes() -> Routes {
         )
 }
 
-fn shown(parts: &Parts, project: &str, all: &[Endpoint]) -> Json<Endpoints> {
-    Json(Endpoints { endpoints: all.iter().map(|one| view::endpoint(parts, project, one)).collect() })
+async fn shown(parts: &Parts, project: &str, all: &[Endpoint]) -> Result<Json<Endpoints>, Problem> {
+    Ok(Json(Endpoints { endpoints: view::endpoints(parts, project, all).await? }))
 }
 
-fn done(parts: &Parts, project: &str, Started { endpoint, operation }: &Started) -> ChangedEndpoint {
+async fn done(
+    parts: &Parts,
+    project: &str,
+    Started { endpoint, operation }: &Started,
+) -> Result<ChangedEndpoint, Problem> {
     let operations = vec![view::operation(operation)];
-    ChangedEndpoint { endpoint: view::endpoint(parts, project, endpoint), operations, warning: None }
+    Ok(ChangedEndpoint { endpoint: view::endpoint(parts, project, endpoint).await?, operations, warning: None })
 }
 
 async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<Endpoints>, Problem> {
@@ -77,7 +81,7 @@ async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<
         find::project(tx, &id)?;
         access::visible_endpoints(tx, &id)
     });
-    Ok(shown(&parts, &project, &found.await?))
+    shown(&parts, &project, &found.await?).await
 }
 
 async fn list_of_branch(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Endpoints>, Problem> {
@@ -86,13 +90,13 @@ async fn list_of_branch(State(parts): Server, Path((project, id)): Ids) -> Resul
         let branch = find::branch(tx, &asked, &id)?;
         Endpoint::all(tx, "SELECT * FROM endpoint WHERE branch = ? ORDER BY rowid", [&branch.id])
     });
-    Ok(shown(&parts, &project, &found.await?))
+    shown(&parts, &project, &found.await?).await
 }
 
 async fn show(State(parts): Server, Path((project, id)): Ids) -> Result<Json<OneEndpoint>, Problem> {
     let asked = project.clone();
     let (endpoint, _) = parts.store.with(move |tx| find::endpoint(tx, &asked, &id)).await?;
-    Ok(Json(OneEndpoint { endpoint: view::endpoint(&parts, &project, &endpoint) }))
+    Ok(Json(OneEndpoint { endpoint: view::endpoint(&parts, &project, &endpoint).await? }))
 }
 
 async fn create(
@@ -107,7 +111,7 @@ async fn create(
     let (asked, of) = (parts.clone(), project.clone());
     let started =
         run_to_completion(async move { asked.endpoints.add(&of, &wanted.branch_id, &wanted.options).await }).await?;
-    Ok(New(done(&parts, &project, &started)))
+    Ok(New(done(&parts, &project, &started).await?))
 }
 
 #[derive(serde::Deserialize, utoipa::ToSchema)]
@@ -157,14 +161,14 @@ async fn update(
         endpoint.save(tx)?;
         Ok(endpoint)
     });
-    let endpoint = view::endpoint(&parts, &project, &updated.await?);
+    let endpoint = view::endpoint(&parts, &project, &updated.await?).await?;
     Ok(Json(ChangedEndpoint { endpoint, operations: Vec::new(), warning: None }))
 }
 
 async fn delete(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
     let (asked, of) = (parts.clone(), project.clone());
     let deleted = run_to_completion(async move { asked.endpoints.delete(&of, &id).await }).await?;
-    Ok(Json(done(&parts, &project, &deleted)))
+    Ok(Json(done(&parts, &project, &deleted).await?))
 }
 
 async fn start(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
@@ -173,7 +177,7 @@ async fn start(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Ch
         let mut guard = asked.locks.take(&of).await;
         asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await
     });
-    Ok(Json(done(&parts, &project, &started.await?)))
+    Ok(Json(done(&parts, &project, &started.await?).await?))
 }
 
 async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
@@ -193,7 +197,7 @@ async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
         Ok((suspended, warning.or_else(|| asked.hosts.warn_of_loss(&id, began))))
     });
     let (suspended, warning) = suspended.await?;
-    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &suspended) }))
+    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &suspended).await? }))
 }
 
 async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
@@ -219,5 +223,5 @@ async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
         Ok((asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await?, warning))
     });
     let (started, warning) = started.await?;
-    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &started) }))
+    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &started).await? }))
 }

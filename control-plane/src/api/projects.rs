@@ -152,14 +152,19 @@ pub async fn created(parts: &Parts, project: Option<&Project>, made: Made) -> Re
         for database in &databases {
             let owner = roles.iter().find(|role| role.name == database.owner);
             connection_uris.extend(owner.and_then(|role| {
-                view::connection_as(parts, (&made.branch.project, endpoint), (role, &database.name), false).ok()
+                let mut uri =
+                    view::connection_as(parts, (&made.branch.project, endpoint), (role, &database.name), false).ok()?;
+                let parameters = &mut uri.connection_parameters;
+                (parameters.host, parameters.pooler_host) =
+                    view::selecting_hosts(parts, endpoint, made.branch.is_default);
+                Some(uri)
             }));
         }
     }
     Ok(Created {
         project: project.map(|project| view::project(parts, project)),
         branch: view::branch(&made.branch),
-        endpoints: made.endpoints.iter().map(|one| view::endpoint(parts, &made.branch.project, one)).collect(),
+        endpoints: view::endpoints(parts, &made.branch.project, &made.endpoints).await?,
         roles: roles.iter().map(|role| view::role(role, project.and_then(|_| password(role)))).collect(),
         databases: databases.iter().map(view::database).collect(),
         operations: view::operations(&made.operations),
@@ -307,6 +312,9 @@ struct Wanted {
     role_name: String,
     #[serde(default)]
     pooled: bool,
+    /// An OgelBase extension: if the role's password is not stored, return the string without it.
+    #[serde(default)]
+    optional_password: bool,
 }
 
 async fn connection_uri(
@@ -334,7 +342,12 @@ async fn connection_uri(
     audit::note_object("branch", &role.branch);
     audit::note_object("role", &role.name);
     own_passwords::check_access(&parts.roles.superusers, &role.branch).await?;
-    let connection = view::connection_as(&parts, (&project, &endpoint), (&role, &wanted.database_name), wanted.pooled)?;
+    let connection = view::connection_string(
+        &parts,
+        (&project, &endpoint),
+        (&role, &wanted.database_name),
+        (wanted.pooled, wanted.optional_password),
+    )?;
     let parameters = &connection.connection_parameters;
     let uri = match wanted.pooled {
         true => connection.connection_uri.replace(&parameters.host, &parameters.pooler_host),

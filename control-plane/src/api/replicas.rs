@@ -12,8 +12,10 @@ use ogel_api::{
     v2::Right,
 };
 use ogel_service::http::described::{get, post};
+use serde::Deserialize;
+use utoipa::ToSchema;
 
-use super::{Ids, Routes, Server, run_to_completion, view};
+use super::{Ids, QueryParams, Routes, Server, run_to_completion, view};
 
 pub fn routes() -> Routes {
     let reach = "Returns the owner's connection details for a replica. In the local project, a password is generated \
@@ -43,16 +45,27 @@ async fn list(State(parts): Server, Path(project): Path<String>) -> Result<Json<
     Ok(shown(&parts, parts.replicas.list(Some(project)).await?))
 }
 
-async fn reach_replica(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ReachedReplica>, Problem> {
+#[derive(Deserialize, ToSchema)]
+struct ReachReplicaOptions {
+    /// Connect as the project's administrative role, instead of the owner of the database.
+    #[serde(default)]
+    admin: bool,
+}
+
+async fn reach_replica(
+    State(parts): Server,
+    Path((project, id)): Ids,
+    QueryParams(ReachReplicaOptions { admin }): QueryParams<ReachReplicaOptions>,
+) -> Result<Json<ReachedReplica>, Problem> {
     parts.roles.superusers.check_marked(&project, "read passwords").await?;
     let asked = parts.clone();
     let (endpoint, branch, database, role) =
-        run_to_completion(async move { asked.replicas.reach(&project, &id).await }).await?;
+        run_to_completion(async move { asked.replicas.reach(&project, &id, admin).await }).await?;
     let connection_string =
         match view::connection_as(&parts, (&branch.project, &endpoint), (&role, &database.name), true) {
             Ok(connection) => connection.connection_uri,
             // Whoever has set the password by SQL knows it.
-            Err(_) => view::address(&parts, &endpoint, &database),
+            Err(_) => view::connection(&parts, &endpoint, (&role.name, ""), &database.name).connection_uri,
         };
     Ok(Json(ReachedReplica { replica: endpoint.id, branch: branch.name, connection_string }))
 }

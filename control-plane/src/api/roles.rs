@@ -1,25 +1,27 @@
 //! Roles and databases of branches.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{Database, Operation, Record, Role, find, problem::Problem};
+use control_plane_catalog::{Database, Operation, Record, Role, default_roles, find, problem::Problem, revocations};
 use control_plane_core::roles::own_passwords;
 use control_plane_operations::Parts;
 use ogel_api::{
     catalog::Change,
     v2::{
-        CreateDatabase, CreateRole, Right, UpdateDatabase,
-        answers::{ChangedDatabase, ChangedRole, Databases, OneDatabase, OneRole, Password, Roles},
+        self, CreateDatabase, CreateRole, Right, UpdateDatabase,
+        answers::{ChangedDatabase, ChangedRole, OneDatabase, OneRole, Password, Roles},
     },
 };
 use ogel_service::http::{
     New,
     described::{get, post},
 };
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{Ids, Routes, Server, run_to_completion, view};
 use crate::{audit, request::JsonBody};
@@ -126,6 +128,8 @@ async fn create_role(
 }
 
 async fn reset_password(State(parts): Server, Path((project, id, name)): Names) -> Result<Json<ChangedRole>, Problem> {
+    let (branch, role) = (parts.known_roles.refresh(&project, &id).await?, name.clone());
+    parts.store.with(move |tx| revocations::check_not_disabled(tx, &branch.project, &branch.id, &role)).await?;
     let reset = run_to_completion(async move {
         let change = |verifier| Change::ReplacePassword { name: name.clone(), verifier: Some(verifier) };
         parts.roles.change_with_password(&project, &id, &name, change).await
@@ -136,17 +140,35 @@ async fn reset_password(State(parts): Server, Path((project, id, name)): Names) 
 
 async fn delete_role(State(parts): Server, Path((project, id, name)): Names) -> Result<Json<ChangedRole>, Problem> {
     let role = find_role(&parts, (project.clone(), id.clone(), name.clone())).await?;
+    let dropped = role.clone();
+    parts.store.with(move |tx| default_roles::check_removable(tx, &dropped.branch, &dropped.name)).await?;
     let changes = vec![Change::DropRole { name }];
     let (_, operation) = run_to_completion(async move { parts.roles.change(&project, &id, changes).await }).await?;
     Ok(Json(changed(&role, None, &operation)))
 }
 
-async fn list_databases(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Databases>, Problem> {
+/// The databases of a branch.
+#[derive(Serialize, ToSchema)]
+struct BranchDatabases {
+    databases: Vec<v2::Database>,
+    /// An OgelBase extension: the project's administrative role, if it can log in on this branch.
+    admin_role: Option<String>,
+    /// An OgelBase extension: the role of an SQL session that names none, by database name.
+    default_roles: BTreeMap<String, String>,
+}
+
+async fn list_databases(State(parts): Server, Path((project, id)): Ids) -> Result<Json<BranchDatabases>, Problem> {
     let branch = parts.known_roles.refresh(&project, &id).await?;
-    let found = parts
-        .store
-        .with(move |tx| Database::all(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id", [&branch.id]));
-    Ok(Json(Databases { databases: found.await?.iter().map(view::database).collect() }))
+    let found = parts.store.with(move |tx| {
+        let all = Database::all(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id", [&branch.id])?;
+        let role = |one: &Database| default_roles::for_session(tx, one).map_or(one.owner.clone(), |role| role.name);
+        Ok(BranchDatabases {
+            databases: all.iter().map(view::database).collect(),
+            admin_role: default_roles::admin(tx, &branch.id)?.map(|role| role.name),
+            default_roles: all.iter().map(|one| (one.name.clone(), role(one))).collect(),
+        })
+    });
+    found.await.map(Json)
 }
 
 async fn find_database(parts: &Parts, (project, id, name): (String, String, String)) -> Result<Database, Problem> {

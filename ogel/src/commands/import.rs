@@ -2,6 +2,7 @@
 
 pub(super) mod follow;
 pub(super) mod report;
+mod roles;
 mod upload;
 
 use std::{path::Path, process::ExitCode};

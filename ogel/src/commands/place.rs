@@ -1,12 +1,12 @@
 //! Where a command about a project works: its branch, and how a program of PostgreSQL connects there.
 
 use anyhow::{Context, bail};
-use ogel_api::v2::{
-    Branch, Database,
-    answers::{Databases, Uri},
-};
+use ogel_api::{branches::Reached, v2::Branch};
 use percent_encoding::percent_decode_str;
+use reqwest::Method;
+use serde_json::json;
 
+use super::say;
 use crate::{
     errors::Code,
     names::instead,
@@ -28,20 +28,28 @@ pub async fn branch(api: &Api, project: &str, named: Option<&str>) -> anyhow::Re
     )))
 }
 
-/// The connection string of a branch's first database, for its owner.
+/// The connection string of a branch's first database, for its owner. If the owner's password is not stored, as after
+/// an import, it is for the administrative role.
 pub async fn connection_string(api: &Api, project: &str, named: Option<&str>) -> anyhow::Result<String> {
     let id = api.project(project).await?.typed.id;
-    let branch = branch(api, &id, named).await?.id;
-    let Databases { databases } = parse(api.get(&format!("/projects/{id}/branches/{branch}/databases")).await?)?;
-    let Some(Database { name, owner_name, .. }) = databases.first() else {
-        bail!(
-            "the branch has no database; hint: create one with `ogel database create NAME --owner ROLE --project \
-             {project}`"
-        );
-    };
-    let mut path = reqwest::Url::parse(&format!("http://x/projects/{id}/connection_uri"))?;
-    path.query_pairs_mut().extend_pairs([("branch_id", &branch), ("database_name", name), ("role_name", owner_name)]);
-    Ok(parse::<Uri>(api.get(&format!("{}?{}", path.path(), path.query().unwrap_or_default())).await?)?.uri)
+    let branch = branch(api, &id, named).await?;
+    let path = format!("/ogel/v1/projects/{id}/branches/{}/reach?optional_password=true", branch.id);
+    let url = parse::<Reached>(api.ask(Method::POST, &path, Some(&json!({}))).await?)?.connection_string;
+    warn_of_missing_password(&url, &branch.name, Some(&id));
+    Ok(url)
+}
+
+/// Warns if a connection string for the proxy has no password.
+pub fn warn_of_missing_password(connection_string: &str, branch: &str, project: Option<&str>) {
+    let Some(url) = reqwest::Url::parse(connection_string).ok().filter(|url| url.password().is_none()) else { return };
+    let user = percent_decode_str(url.username()).decode_utf8_lossy();
+    if let Some((role, _)) = user.rsplit_once(".ep-") {
+        let project = project.map(|name| format!(" -p {name}")).unwrap_or_default();
+        say(&format!(
+            "the password of role {role} is not stored, so the connection string omits it; hint: add the existing \
+             password, or set a new one with `ogel role password {role} --new{project} --branch {branch}`"
+        ));
+    }
 }
 
 /// A name as a part of a path.

@@ -110,7 +110,8 @@ pub struct UrlArgs {
     /// the local project always use the proxy
     #[arg(long)]
     pooled: bool,
-    /// The role to connect as [default: the owner of the database]
+    /// The role to connect as [default: the owner of the database, or the administrative role if the owner's password is
+    /// not stored]
     #[arg(long)]
     role: Option<String>,
     /// The database to connect to [default: the first database of the branch]
@@ -197,12 +198,12 @@ async fn on_project(
     psql(program, (&seen.connection_string, sql), arguments, Some(held)).await
 }
 
-/// How to connect to a branch of a project. One that is off is started: whoever names it wants it.
+/// How the administrative role connects to a branch of a project. One that is off is started: whoever names it wants it.
 pub async fn reach(project: &Project, branch: Option<&str>) -> anyhow::Result<String> {
-    let mut reached = project.reach(branch, false).await?;
+    let mut reached = project.reach_as_admin(branch, false).await?;
     if reached.is_off {
         say(&format!("starting the compute of {}", reached.branch));
-        reached = project.reach(branch, true).await?;
+        reached = project.reach_as_admin(branch, true).await?;
     }
     Ok(reached.connection_string)
 }
@@ -384,6 +385,7 @@ pub async fn url(layout: &Layout, args: &UrlArgs, json: bool) -> anyhow::Result<
             (reached.branch, reached.connection_string)
         }
     };
+    place::warn_of_missing_password(&url, &branch, args.named.project.as_deref());
     print(json, &json!({ "branch": branch, "connection_string": url }), |_| url.clone());
     Ok(ExitCode::SUCCESS)
 }

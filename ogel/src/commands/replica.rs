@@ -100,7 +100,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         Verb::Create(wanted) => to_the_end(create(&project, wanted), true).await?,
         Verb::List { branch } => Some(list(&project, all, branch.as_deref()).await?),
         Verb::Url { replica } => {
-            let reached = reach(&project, &to_read(&project, all, replica.as_deref()).await?.id).await?;
+            let reached = reach(&project, &to_read(&project, all, replica.as_deref()).await?.id, "").await?;
             Some((json!(reached), reached.typed.connection_string))
         }
         Verb::Restart { replica } => to_the_end(restart(&project, only(&project, all, replica).await?), true).await?,
@@ -133,7 +133,7 @@ async fn project(layout: &Layout, typed: Option<&str>) -> anyhow::Result<Project
 pub async fn connect(layout: &Layout, typed: Option<&str>, named: Option<&str>) -> anyhow::Result<(Project, String)> {
     let project = project(layout, typed).await?;
     let replica = to_read(&project, all(&project).await?, named).await?;
-    let reached = reach(&project, &replica.id).await?;
+    let reached = reach(&project, &replica.id, "?admin=true").await?;
     Ok((project, reached.typed.connection_string))
 }
 
@@ -192,8 +192,8 @@ async fn only(project: &Project, all: Vec<Received<Replica>>, named: &str) -> an
     Ok(all.swap_remove(0).typed)
 }
 
-async fn reach(project: &Project, id: &str) -> anyhow::Result<Received<ReachedReplica>> {
-    let path = format!("/ogel/v1/projects/{}/replicas/{id}/reach", project.id);
+async fn reach(project: &Project, id: &str, query: &str) -> anyhow::Result<Received<ReachedReplica>> {
+    let path = format!("/ogel/v1/projects/{}/replicas/{id}/reach{query}", project.id);
     let answer = project.api.ask(Method::POST, &path, None).await?;
     parse(answer)
 }
@@ -216,7 +216,7 @@ async fn create(project: &Project, wanted: &Wanted) -> anyhow::Result<Done> {
             "created replica {id}, but could not get its connection string; hint: run `ogel replica url {id}{option}`"
         )
     };
-    let url = reach(project, &id).await.with_context(unreached)?.typed.connection_string;
+    let url = reach(project, &id, "").await.with_context(unreached)?.typed.connection_string;
     let shows = match kind {
         ReplicaKind::Follow => format!("follows {}", branch.name),
         ReplicaKind::Moment => format!("shows {} as of the replica's start", branch.name),

@@ -132,12 +132,25 @@ impl Project {
 
     /// How the owner connects to a branch. Its compute is started if somebody `starts` it.
     pub async fn reach(&self, named: Option<&str>, starts: bool) -> anyhow::Result<Reached> {
-        self.reach_by(named, ReachBranch { start: starts, pooled: self.needs_proxy(), ..ReachBranch::default() }).await
+        self.reach_at("reach", named, self.default_way(starts)).await
     }
 
-    /// The same, in a way that the caller chooses.
+    /// The same for the project's administrative role.
+    pub async fn reach_as_admin(&self, named: Option<&str>, starts: bool) -> anyhow::Result<Reached> {
+        self.reach_at("reach?admin=true", named, self.default_way(starts)).await
+    }
+
+    /// The same, in a way that the caller chooses. The connection string omits a password that is not stored.
     pub async fn reach_by(&self, named: Option<&str>, way: ReachBranch) -> anyhow::Result<Reached> {
-        let reached = self.tell(&self.branch(named).await?, "reach", &serde_json::to_value(way)?).await;
+        self.reach_at("reach?optional_password=true", named, way).await
+    }
+
+    fn default_way(&self, start: bool) -> ReachBranch {
+        ReachBranch { start, pooled: self.needs_proxy(), ..ReachBranch::default() }
+    }
+
+    async fn reach_at(&self, route: &str, named: Option<&str>, way: ReachBranch) -> anyhow::Result<Reached> {
+        let reached = self.tell(&self.branch(named).await?, route, &serde_json::to_value(way)?).await;
         // The control plane names the lowest level that its route accepts, which is not enough for most branches.
         let branch = named.map(|name| format!(" {name}")).unwrap_or_default();
         let query = format!(", or run read-only queries with `ogel psql{branch} --at now{}`", self.option());

@@ -2,23 +2,28 @@
 
 use axum::{
     Json,
-    extract::{Path, State},
+    extract::{Path, Query, State, rejection::QueryRejection},
 };
 use compute::postgres::session;
 use compute_http::sql::{identifier, literal, refused};
-use ogel_api::extensions::{CreateExtension, Needs};
+use ogel_api::{
+    catalog::CatalogQuery,
+    extensions::{CreateExtension, Needs},
+};
 use ogel_import_api::job::EXTENSION_GRANTS;
 use ogel_pgwire::{Client, WireError};
-use ogel_service::http::{ApiError, Sent};
+use ogel_service::http::{ApiError, Sent, asked};
 
 use super::Server;
 
 pub async fn create(
     State(host): Server,
     Path(id): Path<String>,
+    query: Result<Query<CatalogQuery>, QueryRejection>,
     body: Sent<CreateExtension>,
 ) -> Result<Json<Needs>, ApiError> {
     let CreateExtension { needs, database } = body.read(r#"send {"needs": …, "database": NAME}"#)?;
+    let role = asked(query, "specify ?role=NAME")?.role;
     let socket = host.socket(&id)?;
     let closed =
         || ApiError::conflict(format!("database {database:?} accepts no connections"), "choose another database");
@@ -34,7 +39,7 @@ pub async fn create(
         ));
     }
     if needs.has_objects {
-        run_script(&mut client, (&socket.path(), &database), &needs).await.map_err(refused)?;
+        run_script(&mut client, (&socket.path(), &database), role, &needs).await.map_err(refused)?;
     }
     Ok(Json(needs))
 }
@@ -46,6 +51,7 @@ async fn column(client: &mut Client, query: &str) -> Result<Vec<String>, WireErr
 async fn run_script(
     client: &mut Client,
     (socket, database): (&std::path::Path, &str),
+    role: Option<String>,
     needs: &Needs,
 ) -> Result<(), WireError> {
     let create = format!("CREATE EXTENSION IF NOT EXISTS {} CASCADE", identifier(&needs.name));
@@ -54,7 +60,8 @@ async fn run_script(
         let owner =
             column(client, "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()")
                 .await?;
-        return session::connect_as(socket, database, &owner.concat()).await?.simple_query(&create).await.map(drop);
+        let role = role.unwrap_or_else(|| owner.concat());
+        return session::connect_as(socket, database, &role).await?.simple_query(&create).await.map(drop);
     }
     client
         .simple_query(&format!("BEGIN; SET LOCAL search_path = public; {create}; SET LOCAL search_path = pg_catalog"))

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use control_plane_catalog::{
-    Branch, Endpoint, Record, Store, find, new::new_endpoint, problem::Problem, roles::POSTGRES, secrets,
+    Branch, Endpoint, Record, Store, default_roles, find, new::new_endpoint, problem::Problem, roles::POSTGRES, secrets,
 };
 use ogel_api::{
-    catalog::{Authority, Change, Database},
+    catalog::{Authority, Catalog, Change, Database},
     copies::REDACT_CREDENTIALS,
     postgres::PgMajor,
     proxy::Target,
@@ -153,9 +153,10 @@ impl PointInTime {
         let (branch, limits) = found.await?;
         let look = self.look_for_sql(&branch, at).await?;
         let there = self.hosts.catalog(&look.compute).await?;
-        let first = there.databases.into_iter().next();
-        let Database { name: database, owner: role } = first
+        let first = there.databases.first().cloned();
+        let Database { name: database, owner } = first
             .ok_or_else(|| Problem::rule("the branch had no database at that time; hint: specify a later time"))?;
+        let role = self.maintainer(&branch.project, &there, &owner).await?;
         let (password, verifier) = self.allow_login(&branch.project, &look, &role).await?;
         let target = Target {
             last_loss: None,
@@ -193,7 +194,7 @@ impl PointInTime {
         let (branch, awake) = found.await?;
         let missing = || Problem::not_found("database", database);
         if let Some(endpoint) = awake.filter(|_| at.is_none()) {
-            match self.dump(&endpoint.id, database).await {
+            match self.dump(project_id, &endpoint.id, database).await {
                 // The primary may have been suspended, or lost with its host, before or during the dump.
                 Err(problem) if matches!(problem.status, StatusCode::NOT_FOUND | StatusCode::SERVICE_UNAVAILABLE) => {}
                 dump => {
@@ -208,13 +209,21 @@ impl PointInTime {
             }
         }
         let look = self.look_at(&branch, at).await?;
-        self.dump(&look.compute, database).await?.ok_or_else(missing)
+        self.dump(project_id, &look.compute, database).await?.ok_or_else(missing)
     }
 
     /// Returns `None` if the database does not exist.
-    async fn dump(&self, compute: &str, database: &str) -> Result<Option<String>, Problem> {
+    async fn dump(&self, project: &str, compute: &str, database: &str) -> Result<Option<String>, Problem> {
         let catalog = self.hosts.catalog(compute).await?;
         let Some(found) = catalog.databases.iter().find(|there| there.name == database) else { return Ok(None) };
-        self.hosts.schema(compute, database, &found.owner).await.map(Some)
+        let role = self.maintainer(project, &catalog, &found.owner).await?;
+        self.hosts.schema(compute, database, &role).await.map(Some)
+    }
+
+    /// The default role for a database with this owner, on a compute with this catalog.
+    pub async fn maintainer(&self, project: &str, catalog: &Catalog, owner: &str) -> Result<String, Problem> {
+        let project = project.to_owned();
+        let admin = self.store.with(move |tx| default_roles::admin_name(tx, &project)).await?;
+        Ok(default_roles::maintainer_in(catalog, &admin, owner))
     }
 }

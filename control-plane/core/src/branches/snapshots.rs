@@ -64,7 +64,7 @@ impl Snapshots {
         let operation = self.store.with(move |tx| {
             entered.save(tx)?;
             Unfinished::forget(tx, entered.timeline)?;
-            operation_log::note(tx, "create_branch", &branch, None, began_at)
+            operation_log::note(tx, "create_snapshot", &branch, None, began_at)
         });
         Ok((snapshot, operation.await?))
     }

@@ -9,7 +9,8 @@ mod tests;
 use std::sync::Arc;
 
 use control_plane_catalog::{
-    Branch, Database, Endpoint, Record, Role, Store, caller::seen_projects, find, problem::Problem, start_failures,
+    Branch, Database, Endpoint, Record, Role, Store, caller::seen_projects, default_roles, find, problem::Problem,
+    start_failures,
 };
 use ogel_api::{
     catalog::Change,
@@ -110,9 +111,14 @@ impl Replicas {
         found.await
     }
 
-    /// A replica with its branch, the first database and the owner of that. The branches of `ogel up` ask for no
+    /// A replica with its branch, the first database and the role that connects to it. The branches of `ogel up` ask for no
     /// password, but the way to a replica does: an owner who has none there gets one.
-    pub async fn reach(&self, project: &str, id: &str) -> Result<(Endpoint, Branch, Database, Role), Problem> {
+    pub async fn reach(
+        &self,
+        project: &str,
+        id: &str,
+        as_admin: bool,
+    ) -> Result<(Endpoint, Branch, Database, Role), Problem> {
         let (replica, branch) = self.replica(project, id).await?;
         let owner = || {
             let branch = branch.clone();
@@ -120,7 +126,11 @@ impl Replicas {
                 let missing =
                     || Problem::rule(format!("branch {} has no database; hint: create one first", branch.name));
                 let database = find::first_database(tx, &branch.id)?.ok_or_else(missing)?;
-                Ok((find::role(tx, &branch.id, &database.owner)?, database))
+                let role = match as_admin {
+                    true => default_roles::for_operator(tx, &database)?,
+                    false => find::role(tx, &branch.id, &database.owner)?,
+                };
+                Ok((role, database))
             })
         };
         let (mut role, database) = owner().await?;

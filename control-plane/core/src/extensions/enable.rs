@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use control_plane_catalog::{Endpoint, Project, Record, Store, find, problem::Problem, roles};
-use ogel_api::extensions::{CreateExtension, EnableExtension, Needs, Setup};
+use control_plane_catalog::{Endpoint, Project, Record, Store, default_roles, find, problem::Problem, roles};
+use ogel_api::{
+    catalog::CatalogQuery,
+    extensions::{CreateExtension, EnableExtension, Needs, Setup},
+};
 
 use super::Extensions;
 use crate::{
@@ -67,9 +70,10 @@ impl ProjectExtensions {
             if marks || is_of_superuser {
                 roles::mark_project(tx, &of.id)?;
             }
-            Ok((database.name, is_of_superuser))
+            let role = default_roles::maintainer(tx, &database).ok().map(|role| role.name);
+            Ok((database.name, is_of_superuser, CatalogQuery { role }))
         });
-        let (database, is_of_superuser) = found.await?;
+        let (database, is_of_superuser, as_role) = found.await?;
         if needs.setup.libraries.iter().any(|library| library == CRON) {
             let id = endpoint.id.clone();
             self.store.with(move |tx| expect_jobs(tx, &id)).await?;
@@ -83,7 +87,7 @@ impl ProjectExtensions {
         let created = async {
             self.restart_if(restarts, project).await?;
             let ((host, path), request) = (
-                self.hosts.place(&endpoint.id, "/create-extension")?,
+                self.hosts.place(&endpoint.id, &format!("/create-extension{as_role}"))?,
                 CreateExtension { needs: needs.clone(), database },
             );
             Ok(self.hosts.http().within(bundles::TIMEOUT).post(&host, &path, &request).await?)

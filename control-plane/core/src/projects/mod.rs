@@ -10,7 +10,7 @@ pub mod restrictions;
 use std::{net::IpAddr, sync::Arc};
 
 use control_plane_catalog::{
-    Branch, Project, Record, Store, Unfinished,
+    Branch, Project, Record, Store, Unfinished, default_roles,
     deleted::Deletion,
     find,
     new::{HISTORY_S, new_endpoint, new_id, new_project, with_defaults},
@@ -150,6 +150,7 @@ impl Projects {
         let (entered, sealed) = (project.clone(), self.vault.close(&password));
         let made = self.store.with(move |tx| {
             entered.save(tx)?;
+            default_roles::set_admin(tx, &entered.id, &role)?;
             branch.save(tx)?;
             endpoint.save(tx)?;
             roles::enter(tx, &branch.id, &there, began_at)?;

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use control_plane_catalog::{
-    Branch, Record, Role, find,
+    Branch, Record, Role, default_roles, find,
     problem::Problem,
     revocations,
     roles::{self, POSTGRES},
@@ -47,7 +47,9 @@ impl Roles {
             self.copies_of(project, name).await?.into_iter().map(|(role, _)| role.branch).collect();
         let (id, role, is_unknown) = (project.to_owned(), name.to_owned(), branches.is_empty());
         let removed = self.store.with(move |tx| {
-            let database = find::first_database(tx, &find::default_branch(tx, &id)?.id)?;
+            let branch = find::default_branch(tx, &id)?.id;
+            default_roles::check_removable(tx, &branch, &role)?;
+            let database = find::first_database(tx, &branch)?;
             if role == POSTGRES || database.is_some_and(|database| database.owner == role) {
                 return Err(Problem::rule(format!(
                     "cannot remove role {role}, which is built in or owns the project's first database; hint: replace \
@@ -74,6 +76,8 @@ impl Roles {
         let mut copies = self.copies_of(&branch.project, name).await?;
         copies.retain(|(role, _)| only_verifier.is_none() || role.verifier.as_deref() == only_verifier);
         let (vault, id) = (self.vault.clone(), branch.id.clone());
+        let (of, role) = (branch.clone(), name.to_owned());
+        self.store.with(move |tx| revocations::check_not_disabled(tx, &of.project, &of.id, &role)).await?;
         // Deriving a verifier is slow by design.
         let copies = ogel_service::task::spawn_blocking(move || with_new_passwords(&vault, copies, &id))
             .await

@@ -79,24 +79,11 @@ impl RowHistory {
             let database = named.or(find::first_database(tx, &branch.id)?.map(|database| database.name));
             let missing = || Problem::rule(format!("branch {} has no database; hint: create one first", branch.name));
             let database = database.ok_or_else(missing)?;
-            let member = find::database(tx, &branch.id, &database).ok().and_then(|database| {
-                Some(find::default_role(tx, &database).ok()?.name).filter(|name| *name != database.owner)
-            });
-            Ok((tenant, database, branch, member))
+            Ok((tenant, database, branch))
         });
-        let (tenant, database, branch, member) = found.await?;
+        let (tenant, database, branch) = found.await?;
         let HistoryScope { role, tables, exclude_tables, full, .. } = scope;
-        Ok(Request {
-            parts: self.clone(),
-            tenant,
-            branch,
-            database,
-            role,
-            member,
-            tables,
-            exclude_tables,
-            is_full: full,
-        })
+        Ok(Request { parts: self.clone(), tenant, branch, database, role, tables, exclude_tables, is_full: full })
     }
 
     /// Needs no compute.

@@ -33,8 +33,6 @@ pub struct Request {
     pub(super) branch: Branch,
     pub(super) database: String,
     pub(super) role: Option<String>,
-    /// The member of the database's owner that connection strings use, as after an import.
-    pub(super) member: Option<String>,
     pub(super) tables: Vec<String>,
     pub(super) exclude_tables: Vec<String>,
     pub(super) is_full: bool,
@@ -78,10 +76,9 @@ impl Request {
             Some(role) => role.clone(),
             None => {
                 let catalog = self.parts.hosts.catalog(&look.compute).await?;
-                let database = catalog.databases.into_iter().find(|database| database.name == self.database);
-                let owner = database.ok_or_else(|| Problem::not_found("database at that time", &self.database))?.owner;
-                // The member may have been created later.
-                self.member.clone().filter(|name| catalog.roles.iter().any(|role| role.name == *name)).unwrap_or(owner)
+                let database = catalog.databases.iter().find(|database| database.name == self.database);
+                let owner = &database.ok_or_else(|| Problem::not_found("database at that time", &self.database))?.owner;
+                self.parts.point_in_time.maintainer(&branch.project, &catalog, owner).await?
             }
         };
         let (password, verifier) = self.parts.point_in_time.allow_login(&branch.project, &look, &role).await?;
@@ -113,7 +110,7 @@ impl Request {
             Target::Preview(session) => return Ok(&mut session.connection),
             Target::Branch { branch, password, connection } => (branch, password.clone(), connection),
         };
-        let (database, role) = (Some(self.database.clone()), self.role.clone().or_else(|| self.member.clone()));
+        let (database, role) = (Some(self.database.clone()), self.role.clone());
         let wanted = TargetRequest { branch: Some(branch.id.clone()), database, role, password, at: None };
         let found = self.parts.targets.find(&branch.project, wanted).await?;
         let client = self.parts.targets.connect(&found, configure).await?;

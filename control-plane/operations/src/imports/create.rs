@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Instant};
 
-use control_plane_catalog::{Project, caller::seen_projects, find, problem::Problem, secrets};
+use control_plane_catalog::{Project, caller::seen_projects, default_roles, find, problem::Problem, secrets};
 use control_plane_core::{
     access,
     branches::{Made, check_name},
@@ -85,7 +85,7 @@ impl Imports {
         let found = self.store.with(move |tx| {
             let missing = || Problem::rule("the parent branch has no database; hint: create one first");
             let database = find::first_database(tx, &branch.id)?.ok_or_else(missing)?;
-            Ok((find::default_role(tx, &database)?.name, database.name))
+            Ok((default_roles::maintainer(tx, &database)?.name, database.name))
         });
         let (owner, default_database) = found.await?;
         let (host, compute) = self.hosts.host_and_name(&endpoint.id)?;

@@ -10,7 +10,7 @@ use std::{
 
 use axum::http::StatusCode;
 use control_plane_catalog::{
-    Branch, Project, Store, find,
+    Branch, Project, Store, default_roles, find,
     problem::Problem,
     secrets::{self, Vault},
 };
@@ -93,7 +93,7 @@ impl Sources {
             let project = find::project(tx, &project)?;
             let branch = find::meant(tx, &project.id, branch.as_deref().unwrap_or("-"))?;
             let database = find::first_database(tx, &branch.id)?;
-            let owner = database.as_ref().and_then(|database| find::default_role(tx, database).ok());
+            let owner = database.as_ref().and_then(|database| default_roles::maintainer(tx, database).ok());
             Ok(Origin { project, branch, database: database.map(|one| one.name), owner: owner.map(|role| role.name) })
         });
         found.await

@@ -87,6 +87,26 @@ impl Sessions {
     }
 }
 
+/// A query that makes the administrative role of an imported project act as the database's owner, whose default
+/// privileges then apply to the new table. Returns a row if it has done so. The search path keeps its meaning.
+fn set_database_owner_role(table: &str) -> String {
+    format!(
+        "SELECT pg_catalog.set_config('search_path', path, true), pg_catalog.set_config('role', rolname, true)
+         FROM pg_catalog.pg_database JOIN pg_catalog.pg_roles AS owner ON owner.oid = datdba,
+             pg_catalog.parse_ident({}) AS parts, pg_catalog.pg_namespace AS schema,
+             (SELECT coalesce(pg_catalog.string_agg(pg_catalog.quote_ident(name), ','), '')
+              FROM pg_catalog.unnest(pg_catalog.current_schemas(false)) AS name) AS schemas (path)
+         WHERE datname = pg_catalog.current_database() AND current_user = session_user
+             AND pg_catalog.current_setting('is_superuser') = 'off' AND pg_catalog.pg_has_role('pg_checkpoint', 'USAGE')
+             AND pg_catalog.pg_has_role(datdba, 'USAGE') AND pg_catalog.pg_has_role(datdba, 'SET')
+             AND NOT pg_catalog.pg_has_role(datdba, 'pg_checkpoint', 'USAGE')
+             AND nspname = coalesce(parts[pg_catalog.cardinality(parts) - 1], pg_catalog.current_schema())
+             AND pg_catalog.has_schema_privilege(datdba, schema.oid, 'CREATE')
+             AND pg_catalog.has_schema_privilege(datdba, schema.oid, 'USAGE')",
+        ogel_util::quote::literal(table)
+    )
+}
+
 fn line(event: &CsvEvent) -> Bytes {
     format!("{}\n", serde_json::json!(event)).into()
 }
@@ -203,7 +223,11 @@ impl Job {
     ) -> anyhow::Result<CsvLoaded> {
         self.query(sql::BEGIN.into(), None).await?;
         if report.creates_table {
+            let has_set_role = !self.query(set_database_owner_role(table), None).await?.rows.is_empty();
             self.query(sql::create_table(table, &report.columns), None).await?;
+            if has_set_role {
+                self.query("SET LOCAL ROLE NONE".into(), None).await?;
+            }
         }
         let ((sender, mut batches), progress) = (mpsc::channel(1), self.progress());
         let converter = spawn_blocking(move || {

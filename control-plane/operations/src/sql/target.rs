@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use control_plane_catalog::{Branch, Database, Endpoint, Record, Role, Store, find, problem::Problem, secrets::Vault};
+use control_plane_catalog::{
+    Branch, Database, Endpoint, Record, Role, Store, default_roles, find, problem::Problem, secrets::Vault,
+};
 use control_plane_core::{
     access,
     branches::point_in_time::PointInTime,
@@ -100,11 +102,12 @@ fn compute(tx: &Transaction<'_>, project: &str, branch: Option<&str>) -> Result<
     Ok((branch, endpoint?))
 }
 
-/// The database, and the role that uses it unless somebody says otherwise: its owner.
+/// The named database and role. The defaults are the first database, and the result of `default_role` for it.
 pub fn database_and_role(
     tx: &Transaction<'_>,
     branch: &Branch,
     (database, role): (Option<&str>, Option<&str>),
+    default_role: fn(&Transaction<'_>, &Database) -> Result<Role, Problem>,
 ) -> Result<(Database, Role), Problem> {
     let database = match database {
         Some(name) => find::database(tx, &branch.id, name)?,
@@ -117,7 +120,7 @@ pub fn database_and_role(
     };
     let role = match role {
         Some(name) => find::role(tx, &branch.id, name)?,
-        None => find::default_role(tx, &database)?,
+        None => default_role(tx, &database)?,
     };
     Ok((database, role))
 }
@@ -149,7 +152,9 @@ impl SqlTargets {
         self.known_roles.refresh(project, &branch.id).await?;
         let TargetRequest { database, role, password, .. } = wanted;
         let of = branch.clone();
-        let found = self.store.with(move |tx| database_and_role(tx, &of, (database.as_deref(), role.as_deref())));
+        let found = self.store.with(move |tx| {
+            database_and_role(tx, &of, (database.as_deref(), role.as_deref()), default_roles::for_session)
+        });
         let (database, role) = found.await?;
         let known = || role.password.as_ref().and_then(|sealed| self.vault.reveal(sealed));
         let password = password.or_else(known).or(is_door.then(String::new)).ok_or_else(|| {
@@ -182,7 +187,10 @@ impl SqlTargets {
         };
         let name = wanted.database.as_deref().unwrap_or("of any name");
         let database = database.ok_or_else(|| Problem::not_found("database at that time", name))?;
-        let role = wanted.role.unwrap_or_else(|| database.owner.clone());
+        let role = match wanted.role {
+            Some(role) => role,
+            None => self.point_in_time.maintainer(&of.project, &there, &database.owner).await?,
+        };
         if !there.roles.iter().any(|known| known.name == role) {
             return Err(Problem::not_found("role at that time", &role));
         }

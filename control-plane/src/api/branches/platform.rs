@@ -9,7 +9,7 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use control_plane_catalog::{Endpoint, Record, find, problem::Problem};
+use control_plane_catalog::{Endpoint, Record, default_roles, find, problem::Problem};
 use control_plane_core::{branches::Removed, computes::temporary::TemporaryCompute, roles::own_passwords};
 use control_plane_operations::sql::database_and_role;
 use futures::stream;
@@ -24,7 +24,9 @@ use ogel_api::{
 };
 use ogel_service::http::described::{Answers, Operation, delete, get, post};
 use percent_encoding::utf8_percent_encode;
+use serde::Deserialize;
 use tokio::time::timeout;
+use utoipa::ToSchema;
 
 use crate::{
     api::{Ids, QueryParams, Routes, Server, deleted::manner, run_to_completion, view},
@@ -107,9 +109,21 @@ async fn start_workers(State(parts): Server, Path((project, id)): Ids) -> Result
     run_to_completion(async move { parts.restorer.start_workers(&project, &id).await }).await.map(Json)
 }
 
+/// These are not part of the body, because earlier releases reject unknown fields there.
+#[derive(Deserialize, ToSchema)]
+struct ReachOptions {
+    /// The default role is the project's administrative role, instead of the owner of the database.
+    #[serde(default)]
+    admin: bool,
+    /// If the role's password is not stored, return the connection string without it.
+    #[serde(default)]
+    optional_password: bool,
+}
+
 async fn reach_branch(
     State(parts): Server,
     Path((project, id)): Ids,
+    QueryParams(ReachOptions { admin, optional_password }): QueryParams<ReachOptions>,
     JsonBody(ReachBranch { start, pooled, role, database }): JsonBody<ReachBranch>,
 ) -> Result<Json<Reached>, Problem> {
     let project_id = project.clone();
@@ -125,13 +139,19 @@ async fn reach_branch(
         run_to_completion(async move { asked.endpoints.reach(&project, &id, start).await }).await?;
     let (of, compute) = (branch.clone(), endpoint.id.clone());
     let found = parts.store.with(move |tx| {
-        let (database, role) = database_and_role(tx, &of, (database.as_deref(), role.as_deref()))?;
+        let default_role = if admin { default_roles::for_operator } else { default_roles::for_application };
+        let (database, role) = database_and_role(tx, &of, (database.as_deref(), role.as_deref()), default_role)?;
         let query = "SELECT * FROM endpoint WHERE id = ? AND is_off";
         Ok((database, role, Endpoint::one(tx, query, [&compute])?.is_some()))
     });
     let (database, role, is_off) = found.await?;
     audit::note_object("role", &role.name);
-    let connection = view::connection_as(&parts, (&branch.project, &endpoint), (&role, &database.name), pooled)?;
+    let connection = view::connection_string(
+        &parts,
+        (&branch.project, &endpoint),
+        (&role, &database.name),
+        (pooled, optional_password),
+    )?;
     Ok(Json(Reached {
         branch: branch.name,
         endpoint: endpoint.id,

@@ -13,7 +13,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{PATH, connection_string, post, report, upload::Input};
+use super::{PATH, connection_string, post, report, roles, upload::Input};
 use crate::{
     commands::{print, say},
     platform::Api,
@@ -198,7 +198,16 @@ impl<'a> Follower<'a> {
         let (mut value, mut text) = (json!(import), report::text(import));
         if progress.state == ImportState::Completed {
             match connection_string(self.api, import, false).await {
-                Ok(url) => (text, value["connection_string"]) = (format!("{text}\n{url}"), url.into()),
+                Ok(url) => {
+                    match roles::connection_strings(self.api, import, &url).await {
+                        Ok(strings) => {
+                            text = roles::text(&strings) + &text;
+                            value["role_connection_strings"] = json!(strings);
+                        }
+                        Err(error) => say(&format!("could not list the imported roles: {error:#}")),
+                    }
+                    (text, value["connection_string"]) = (format!("{text}\n{url}"), url.into());
+                }
                 Err(error) => say(&format!("could not get the connection string: {error:#}")),
             }
         }

@@ -1,0 +1,67 @@
+"""Removing or changing one role leaves the privileges and passwords of the others as they are."""
+
+from __future__ import annotations
+
+import psycopg
+import pytest
+
+from harness.marks import first_in_ci
+from harness.project import Project
+
+ACCESS = """SELECT has_table_privilege('app', 'orders', 'INSERT'), has_table_privilege('reports', 'orders', 'SELECT'),
+    has_table_privilege('clerk', 'orders', 'DELETE'), has_column_privilege('clerk', 'orders', 'id', 'UPDATE'),
+    has_sequence_privilege('clerk', 'numbers', 'USAGE'),
+    has_database_privilege('clerk', current_database(), 'CREATE')"""
+
+
+def connect_as(project: Project, role: str, *options: str) -> psycopg.Connection:
+    password = project.ogel("role", "create", role, *options)["password"]
+    return project.connect(user=f"{role}.{project.endpoint()}", password=password)
+
+
+@pytest.mark.parametrize("options", first_in_ci(["--all-branches"], []), ids=["all-branches", "one-branch"])
+def test_the_grants_of_a_removed_role_remain(project: Project, options: list[str]) -> None:
+    with connect_as(project, "leaver") as leaver:
+        project.sql(f"""CREATE ROLE app; CREATE ROLE reports; CREATE ROLE clerk;
+            CREATE TABLE orders (id int); CREATE SEQUENCE numbers;
+            GRANT ALL ON orders, numbers TO leaver WITH GRANT OPTION;
+            GRANT CREATE ON DATABASE {project.name} TO leaver WITH GRANT OPTION""")
+        leaver.execute(f"""CREATE ROLE writers; GRANT writers TO app; GRANT pg_read_all_data TO reports;
+            GRANT INSERT ON orders TO writers; GRANT DELETE, UPDATE (id) ON orders TO clerk;
+            GRANT USAGE ON numbers TO clerk; GRANT CREATE ON DATABASE {project.name} TO clerk""")
+    project.ogel("role", "delete", "leaver", *options)
+    assert project.sql("SELECT to_regrole('leaver')") == [(None,)]
+    assert project.sql(ACCESS) == [(True,) * 6]
+    assert project.run("role", "delete", "writers").returncode == 1
+    assert project.sql(ACCESS) == [(True,) * 6]
+    project.sql(f"""REVOKE writers FROM app; REVOKE pg_read_all_data FROM reports;
+        REVOKE ALL ON orders, numbers FROM clerk; REVOKE ALL ON DATABASE {project.name} FROM clerk""")
+    assert project.sql(ACCESS) == [(False,) * 6]
+    project.ogel("role", "delete", "writers")
+
+
+def test_a_disabled_role_gets_no_password_that_cannot_work(project: Project) -> None:
+    with connect_as(project, "colleague", "--unprivileged") as colleague:
+        project.sql("GRANT CREATE ON SCHEMA public TO colleague")
+        colleague.execute("CREATE TABLE notes ()")
+    project.ogel("role", "delete", "colleague", "--all-branches")
+    renew = ("role", "password", "colleague", "--new")
+    assert [project.run(*renew, *more).returncode for more in ([], ["--all-branches"])] == [1, 1]
+    project.sql("ALTER ROLE colleague LOGIN VALID UNTIL 'infinity'")
+    project.connect(user=f"colleague.{project.endpoint()}", password=project.ogel(*renew)["password"]).close()
+
+
+def test_a_co_owner_does_not_change_the_owner_by_mistake(project: Project) -> None:
+    with connect_as(project, "colleague", "--co-owner") as colleague:
+        # psql's \password sends the name of the current user.
+        for change in (
+            f"{project.name} PASSWORD 'new'",
+            "CURRENT_USER PASSWORD 'new'",
+            "CURRENT_USER SET work_mem = 99",
+        ):
+            with pytest.raises(psycopg.errors.InsufficientPrivilege):
+                colleague.execute(f"ALTER ROLE {change}")
+        colleague.execute(f"SET ROLE {project.name}; ALTER ROLE CURRENT_USER SET work_mem = '9MB'")
+        colleague.execute("SET ROLE NONE; ALTER ROLE CURRENT_USER PASSWORD 'her-own'")
+    settings = "SELECT rolname FROM pg_roles WHERE 'work_mem=9MB' = ANY (rolconfig)"
+    assert project.sql(settings) == [(project.name,)]
