@@ -72,6 +72,7 @@ test("a test of the connection tells whether the database was woken for it", asy
 test("a role whose password nobody knows gets a new one", async () => {
   const { id } = await first();
   const page = await console.open(`/projects/${id}/connect?role=made_by_sql`);
+  await page.getByText(/^postgresql:\/\/made_by_sql\.ep-[\w-]+@/).waitFor();
   await page.getByRole("button", { name: "Set new password" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Set new password" }).click();
   await page.getByRole("button", { name: "Copy URL" }).click();

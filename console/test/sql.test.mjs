@@ -65,6 +65,21 @@ test("explaining a statement measures it, and changes nothing", async () => {
   assert.equal(await page.getByRole("region", { name: "Open transaction" }).count(), 0);
 });
 
+test("a statement with parameters gets its generic plan", async () => {
+  const page = await console.open(path());
+  await write(page, "SELECT * FROM orders WHERE id = $1");
+  await page.getByRole("button", { name: "Explain" }).click();
+  await shown(page).getByText("Index Scan").waitFor();
+});
+
+test("the role that is shown is the default role of the database, and not its owner", async () => {
+  const page = await console.open(path());
+  const role = page.getByRole("combobox", { name: "Role" });
+  await page.getByRole("combobox", { name: "Database" }).selectOption("analytics");
+  await role.getByRole("option", { name: "reader" }).waitFor({ state: "attached" });
+  assert.notEqual(await role.inputValue(), "reader");
+});
+
 test("a word is finished as it is meant, and Enter after a whole one begins a line", async () => {
   const page = await console.open(path());
   const offered = page.locator(".cm-tooltip-autocomplete li[aria-selected]");

@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
-import { url } from "../api";
 import { useGet } from "../data";
 import type { SessionWanted } from "../sql";
-import type { Database, Role } from "../types";
+import type { Role } from "../types";
+import { useBranchDatabases } from "./branch-databases";
 import { useBranches } from "./branches";
 import { mainCompute } from "./compute";
 import { Select } from "./field";
@@ -20,7 +20,7 @@ export function useAwake(project: string, branch: string | undefined): boolean |
 
 interface ChooseProps {
   project: string;
-  /** What is left out is the usual: the default branch, its first database, the owner of that. */
+  /** What is left out is the usual: the default branch, its first database, the default role of that. */
   place: Place;
   onChange: (change: Place) => void;
   /** A role can be chosen, too. */
@@ -30,13 +30,11 @@ interface ChooseProps {
 
 /** Where SQL goes. Asks only the control plane. */
 export function ChooseDatabase({ project, place, onChange, hasRole, disabled }: ChooseProps) {
-  const { branches } = useBranches(project);
-  const branch = place.branch ?? branches[0]?.id;
-  const of = branch && url`/api/v2/projects/${project}/branches/${branch}`;
-  const databases = useGet<{ databases: Database[] }>(of && `${of}/databases`).value?.databases ?? [];
+  const { path: of, value } = useBranchDatabases(project, place.branch);
+  const databases = value?.databases ?? [];
   const roles = useGet<{ roles: Role[] }>(hasRole && of ? `${of}/roles` : undefined).value?.roles ?? [];
   const database = place.database ?? databases[0]?.name;
-  const role = place.role ?? databases.find((one) => one.name === database)?.owner_name;
+  const role = place.role ?? (database && value?.default_roles?.[database]);
   const names = (all: { name: string }[]) => all.map(({ name }) => ({ value: name, name }));
   return (
     <fieldset class="choose-database" disabled={disabled}>

@@ -14,6 +14,7 @@ import { may, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { Database, Role, StoredBranch } from "../types";
 import { Snippets } from "./connect/snippets";
+import { parse } from "./connect/templates";
 import { Test } from "./connect/test";
 
 export default function Connect({ project }: Params) {
@@ -92,7 +93,7 @@ function Way({ isPooled }: { isPooled: boolean }) {
 function AsRole({ project, branch, database, role }: AsRoleProps) {
   const isLocal = useIsLocal(project);
   const isPooled = isLocal === true && place.value.query.has("pooled");
-  const wanted = url`/api/v2/projects/${project}/connection_uri?branch_id=${branch.id}&database_name=${database}&role_name=${role}`;
+  const wanted = url`/api/v2/projects/${project}/connection_uri?branch_id=${branch.id}&database_name=${database}&role_name=${role}&optional_password=true`;
   const path = isLocal === undefined ? undefined : wanted + (isPooled ? "&pooled=true" : "");
   const uri = useGet<{ uri: string }>(path);
   const [isResetting, setIsResetting] = useState(false);
@@ -112,14 +113,17 @@ function AsRole({ project, branch, database, role }: AsRoleProps) {
     <>
       {isLocal && <Way isPooled={isPooled} />}
       {uri.problem?.code === "PASSWORD_UNKNOWN" ? (
-        <Empty title={isLocal ? `No password of ${role} is known` : `Only ${role} knows its password`} action={renew}>
-          {isLocal ? "The proxy requires a password. Direct connections are not affected." : "It was set by SQL. Use the one that you have, or set a new one."}
+        <Empty title={isLocal ? `No password of ${role} is known` : `${role} has no password`} action={renew}>
+          {isLocal ? "The proxy requires a password. Direct connections are not affected." : "The proxy requires one."}
         </Empty>
       ) : (
         <Loaded got={uri} what="The connection string">
           {({ uri }) => (
             <>
               <Snippets uri={uri} />
+              {(!isLocal || isPooled) && !parse(uri).password && (
+                <p class="muted">The password of this role is not stored, because it was imported or set with SQL. Add the existing password, or set a new one.</p>
+              )}
               <div class="connect-foot">
                 <Test key={path} project={project} endpoint={endpoint} wanted={{ branch: branch.id, database, role }} />
                 {(!isLocal || isPooled) && renew}

@@ -2,6 +2,7 @@ import { useState } from "preact/hooks";
 import type { Params } from "../params";
 import { addressWith } from "../parts/address";
 import { Asleep } from "../parts/asleep";
+import { diagnosingRole, useBranchDatabases } from "../parts/branch-databases";
 import { ChooseDatabase, useAwake } from "../parts/choose-database";
 import { useDatabase } from "../parts/database";
 import { Loaded } from "../parts/failure";
@@ -9,6 +10,7 @@ import { PasswordPrompt } from "../parts/password";
 import { useQuery } from "../parts/use-query";
 import { go, place } from "../router";
 import { Counts } from "./queries/counts";
+import { HiddenRows } from "./queries/hidden-rows";
 import { MissingExtension } from "./queries/missing-extension";
 import { NotLoaded } from "./queries/not-loaded";
 import { RunningNow } from "./queries/running-now";
@@ -21,8 +23,12 @@ export default function Queries({ project }: Params) {
   const isReady = useAwake(project, branch);
   const [asked, setAsked] = useState<string>();
   if (isReady && asked !== at) setAsked(at);
-  const database = useDatabase(project, { branch, database: name });
-  const extension = useQuery(database, asked === at ? EXTENSION : undefined, readExtension);
+  const roles = useBranchDatabases(project, branch);
+  const hasRole = roles.value !== undefined || roles.problem !== undefined;
+  const database = useDatabase(project, { branch, database: name, role: diagnosingRole(roles.value, name) });
+  // The administrative role may lack the privilege to create objects in this database.
+  const maintained = useDatabase(project, { branch, database: name });
+  const extension = useQuery(database, asked === at && hasRole ? EXTENSION : undefined, readExtension);
   return (
     <div class="stack queries">
       <header class="head">
@@ -36,15 +42,16 @@ export default function Queries({ project }: Params) {
           onChange={({ database }) => go(addressWith({ database, statement: undefined }), { replace: true })}
         />
       </header>
-      {asked !== at ? (
-        isReady === false && <Asleep what="its queries" wake={() => setAsked(at)} />
+      {asked !== at || !hasRole ? (
+        asked !== at && isReady === false && <Asleep what="its queries" wake={() => setAsked(at)} />
       ) : (
         <>
+          <HiddenRows database={database} />
           <RunningNow database={database} />
           <Loaded got={extension} what="The statistics" isWaking={isReady === false}>
             {({ schema, isLoaded, libraries }) => {
               if (!isLoaded) return <NotLoaded project={project} branch={branch} libraries={libraries} />;
-              return schema ? <Counts project={project} database={database} schema={schema} /> : <MissingExtension database={database} made={extension.reload} />;
+              return schema ? <Counts project={project} database={database} schema={schema} /> : <MissingExtension database={maintained} made={extension.reload} />;
             }}
           </Loaded>
         </>

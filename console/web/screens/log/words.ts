@@ -33,6 +33,8 @@ export function told(entry: LogEntry, found?: Branch): Told {
       return { deed: "Dropped a replication slot of", branch: named };
     case "create_branch":
       return { deed: found ? MEANT[meaning(entry, found)] : "Created or restored", branch: named };
+    case "create_snapshot":
+      return { deed: "Created a snapshot of", branch: named };
     case "delete_branch":
       return { deed: "Deleted", branch: named };
     case "delete_timeline":

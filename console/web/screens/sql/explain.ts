@@ -2,12 +2,19 @@ import { aside } from "./aside";
 import { readPlan } from "./plan";
 import { type Ended, type Item, type Running, asItem, change, workOf } from "./work";
 
+const UNDEFINED_PARAMETER = "42P02";
+const GENERIC = { severity: "NOTICE", message: "The statement has parameters, so it was not run. This is its generic plan" };
+
 /** Shows how PostgreSQL carries a statement out. When that is measured it runs, and what it changes is taken back. */
 export async function explain(tab: string, running: Running, isMeasured: boolean): Promise<Ended> {
-  const prefix = isMeasured ? "EXPLAIN (ANALYZE, BUFFERS)\n" : "EXPLAIN\n";
+  const ended = await explainWith(tab, running, isMeasured ? "EXPLAIN (ANALYZE, BUFFERS)\n" : "EXPLAIN\n", []);
+  if (ended.error?.code !== UNDEFINED_PARAMETER) return ended;
+  return explainWith(tab, running, "EXPLAIN (GENERIC_PLAN)\n", [{ kind: "notice", notice: GENERIC }]);
+}
+
+async function explainWith(tab: string, running: Running, prefix: string, items: Item[]): Promise<Ended> {
   const began = performance.now();
   const lines: string[] = [];
-  const items: Item[] = [];
   const ended: Ended = { ms: 0 };
   const work = workOf(tab);
   change(work, { items, more: 0 });
