@@ -91,12 +91,13 @@ mod tests {
 
     /// Inserts a row, with a placeholder in each other column that requires a value.
     fn insert(connection: &Connection, table: &str, columns: &str, values: &str) {
-        let others = "SELECT group_concat(name), group_concat(iif(type = 'TEXT', 'hex(randomblob(8))', '0'))
+        let others = "SELECT coalesce(group_concat(', ' || name, ''), ''),
+                          coalesce(group_concat(iif(type = 'TEXT', ', hex(randomblob(8))', ', 0'), ''), '')
                       FROM pragma_table_info(?1) WHERE \"notnull\" AND dflt_value IS NULL
                       AND instr(', ' || ?2 || ',', ', ' || name || ',') = 0";
         let (names, fillers): (String, String) =
             connection.query_row(others, [table, columns], |row| Ok((row.get(0)?, row.get(1)?))).expect("columns");
-        let insert = format!("INSERT INTO {table} ({columns}, {names}) VALUES ({values}, {fillers})");
+        let insert = format!("INSERT INTO {table} ({columns}{names}) VALUES ({values}{fillers})");
         connection.execute(&insert, []).expect(&insert);
     }
 
