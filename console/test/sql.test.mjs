@@ -77,7 +77,7 @@ test("the role that is shown is the default role of the database, and not its ow
   const role = page.getByRole("combobox", { name: "Role" });
   await page.getByRole("combobox", { name: "Database" }).selectOption("analytics");
   await role.getByRole("option", { name: "reader" }).waitFor({ state: "attached" });
-  assert.notEqual(await role.inputValue(), "reader");
+  assert.equal(await role.inputValue(), "reader");
 });
 
 test("a word is finished as it is meant, and Enter after a whole one begins a line", async () => {

@@ -12,7 +12,8 @@ export function HiddenRows({ database }: { database: Database }) {
   if (role === undefined) return null;
   return (
     <p role="status">
-      The statements of other roles are hidden, because <bdi>{role}</bdi> is not a member of <code>pg_read_all_stats</code>.
+      The statements of other roles are hidden, because <bdi>{role}</bdi> is not a member of{" "}
+      <code>pg_read_all_stats</code>.
     </p>
   );
 }
