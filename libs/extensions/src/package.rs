@@ -29,6 +29,14 @@ pub struct Repositories<'a> {
     pub sources: Option<&'a Path>,
 }
 
+enum Found {
+    Bundle(Vec<u8>),
+    /// The file name of a package that lacks security fixes.
+    Outdated(String),
+    /// The reason.
+    Missing(String),
+}
+
 /// The package names that an extension can have.
 fn candidates(name: &str, major: PgMajor) -> Vec<String> {
     let name = recipes::named(name).map_or(name, |recipe| recipe.package).to_lowercase().replace('_', "-");
@@ -44,6 +52,24 @@ fn candidates(name: &str, major: PgMajor) -> Vec<String> {
 impl Repositories<'_> {
     /// Bundles the package `file`, or else the one for `name`. The inner error says why there is no such package.
     pub fn bundle(&self, server: &Server, name: &str, file: Option<&[u8]>) -> anyhow::Result<Result<Vec<u8>, String>> {
+        let mut found = self.fetch(server, name, file, false)?;
+        // The distribution's version is often too old.
+        if let Found::Outdated(_) = found
+            && let newer @ (Found::Bundle(_) | Found::Outdated(_)) = self.fetch(server, name, file, true)?
+        {
+            found = newer;
+        }
+        Ok(match found {
+            Found::Bundle(content) => Ok(content),
+            Found::Missing(reason) => Err(reason),
+            Found::Outdated(package) => {
+                Err(format!("{package} lacks security fixes; to use it nevertheless, download and add that file"))
+            }
+        })
+    }
+
+    /// With `is_retry`, PostgreSQL's repository is searched even if the distribution has the package.
+    fn fetch(&self, server: &Server, name: &str, file: Option<&[u8]>, is_retry: bool) -> anyhow::Result<Found> {
         files::create_directory(&server.scratch())?;
         let directory = tempfile::tempdir_in(server.scratch())?;
         let (work, major) = (directory.path(), server.major);
@@ -55,6 +81,7 @@ impl Repositories<'_> {
             .stdin(Stdio::null());
         script.env_clear().envs(INHERITED.iter().filter_map(|name| Some((name, env::var_os(name)?))));
         script.envs(self.sources.map(|path| ("OGEL_EXTENSION_APT_SOURCES", path)));
+        script.envs(is_retry.then_some(("NEEDS_POSTGRESQL_REPOSITORY", "yes")));
         match file {
             Some(content) => {
                 fs::write(work.join("upload.deb"), content).map(|()| script.arg(work.join("upload.deb")))?
@@ -64,7 +91,7 @@ impl Repositories<'_> {
         let output = script.output().context("could not run bash")?;
         let reason = String::from_utf8_lossy(&output.stderr).lines().map(str::trim).collect::<Vec<_>>().join("; ");
         if output.status.code() == Some(NOT_FOUND) {
-            return Ok(Err(reason));
+            return Ok(Found::Missing(reason));
         }
         ensure!(output.status.success(), "{reason}");
         let (source, root, stage) = (String::from_utf8_lossy(&output.stdout), work.join("root"), work.join("stage"));
@@ -73,14 +100,13 @@ impl Repositories<'_> {
             recipe.is_outdated(&files::provided(&stage, &files::list(&stage).unwrap_or_default()))
         });
         if is_outdated && file.is_none() {
-            return Ok(Err(format!(
-                "{} lacks security fixes; to use it nevertheless, download and add that file",
-                source.trim()
-            )));
+            return Ok(Found::Outdated(source.trim().to_owned()));
         }
         trust::review(&stage, &files::list(&stage)?)?;
         let postgres = (major, &*server.link());
-        Contents { name, source: source.trim(), postgres, stage: &stage, dependencies: Some(&root) }.pack().map(Ok)
+        Contents { name, source: source.trim(), postgres, stage: &stage, dependencies: Some(&root) }
+            .pack()
+            .map(Found::Bundle)
     }
 }
 
