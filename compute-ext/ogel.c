@@ -18,6 +18,8 @@
 #include "base_backup.h"
 #include "counters.h"
 #include "crc_lanes.h"
+#include "cron_roles.h"
+#include "cron_transactions.h"
 #include "disposable.h"
 #include "explain.h"
 #include "extension_workers.h"
@@ -76,6 +78,7 @@
 #include "utility.h"
 #include "utils/guc.h"
 #include "wal_arrival.h"
+#include "worker_exits.h"
 
 PG_MODULE_MAGIC;
 
@@ -277,6 +280,9 @@ _PG_init(void)
 	host_limits_install();
 	spill_files_install();
 	overdue_autovacuum_install();
+	worker_exits_install();
+	cron_roles_install();
+	cron_transactions_install();
 	owner_co_owners_install();
 	owner_cron_install();
 	owner_grants_install();
