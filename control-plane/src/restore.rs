@@ -79,6 +79,12 @@ fn local_branches(tx: &Transaction<'_>, tenant: TenantId) -> Result<Option<Endpo
     Ok(Some(EndpointCache { unfinished, ..ports::derive(tx, &project.id, &HashSet::new())?.0 }))
 }
 
+/// The tenant, the name and the CPU architecture of each project that has recorded one.
+fn architectures(tx: &Transaction<'_>) -> rusqlite::Result<Vec<(String, String, String)>> {
+    let mut query = tx.prepare("SELECT tenant, name, architecture FROM project WHERE architecture IS NOT NULL")?;
+    query.query_map([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?.collect()
+}
+
 /// Does what the command line says.
 pub fn main() -> ExitCode {
     let command = RestoreCommand::parse_from(std::env::args_os().skip(1));
@@ -116,6 +122,7 @@ impl RestoreCommand {
             }
         }
         let mut told = self.describe(&tx)?;
+        told["architectures"] = json!(architectures(&tx)?);
         told["timelines"] = found::known_timelines(&tx)?.into();
         told["names"] = json!(timelines::names(&tx).map_err(|problem| anyhow!(problem.message))?.timelines);
         if let Ok(tenant) = self.rename.as_ref().unwrap_or(&self.catalog).parse() {

@@ -50,9 +50,20 @@ struct Host {
     is_leaving: bool,
     /// The major versions of PostgreSQL that the host has; none before it has said so.
     pg_versions: Vec<u32>,
+    /// Its distribution and CPU architecture, such as `debian-12-x86_64`; none before it has reported them.
+    platform: Option<String>,
 }
 
 impl Host {
+    fn architecture(&self) -> Option<&str> {
+        self.platform.as_ref()?.rsplit('-').next()
+    }
+
+    /// Whether it can run data of this CPU architecture, as far as is known.
+    fn may_be(&self, architecture: Option<&str>) -> bool {
+        self.architecture().zip(architecture).is_none_or(|(own, wanted)| own == wanted)
+    }
+
     fn accepts(&self) -> bool {
         self.state == State::Answers && !self.is_leaving
     }
@@ -90,6 +101,7 @@ impl Placement {
             has_told: false,
             is_leaving: false,
             pg_versions: Vec::new(),
+            platform: None,
         };
         self.hosts.entry(host.to_owned()).or_insert(unknown);
     }
@@ -130,6 +142,7 @@ impl Placement {
             }
         }
         let pg_versions = self.pg_versions(host).to_vec();
+        let platform = self.hosts.get(host).and_then(|host| host.platform.clone());
         self.hosts.insert(
             host.to_owned(),
             Host {
@@ -139,6 +152,7 @@ impl Placement {
                 has_told: true,
                 is_leaving: false,
                 pg_versions,
+                platform,
             },
         );
         strays
@@ -152,7 +166,8 @@ impl Placement {
     /// Whether another host can run all that this one can. `None` unless this one answers.
     pub fn has_successor(&self, host: &str) -> Option<bool> {
         let own = self.hosts.get(host).filter(|own| own.state == State::Answers)?;
-        let fits = |other: &Host| other.accepts() && own.pg_versions.iter().all(|version| other.may_have(*version));
+        let has_versions = |other: &Host| own.pg_versions.iter().all(|version| other.may_have(*version));
+        let fits = |other: &Host| other.accepts() && other.may_be(own.architecture()) && has_versions(other);
         Some(self.hosts.iter().any(|(address, other)| address != host && fits(other)))
     }
 
@@ -172,6 +187,24 @@ impl Placement {
         if let Some(host) = self.hosts.get_mut(host) {
             host.pg_versions = pg_versions;
         }
+    }
+
+    /// A host reports its distribution and CPU architecture.
+    pub fn note_platform(&mut self, host: &str, platform: Option<String>) {
+        if let Some(host) = self.hosts.get_mut(host) {
+            host.platform = platform;
+        }
+    }
+
+    /// The CPU architecture of a host, if it has reported it.
+    pub fn architecture(&self, host: &str) -> Option<&str> {
+        self.hosts.get(host)?.architecture()
+    }
+
+    /// The CPU architecture that all hosts have reported, if it is the same.
+    pub fn common_architecture(&self) -> Option<&str> {
+        let first = self.hosts.values().next()?.architecture()?;
+        self.hosts.values().all(|host| host.architecture() == Some(first)).then_some(first)
     }
 
     /// What a host has said last; none before it has.
@@ -259,10 +292,31 @@ impl Placement {
         self.choose_among(compute, now, |host| host.may_have(pg_version))
     }
 
+    /// As [`Placement::choose_with`], among the hosts of this CPU architecture. A compute that is not running goes to
+    /// one of the platforms for which `missing` is least.
+    pub fn choose_for_project<M: Ord>(
+        &self,
+        compute: &str,
+        (pg_version, architecture): (u32, Option<&str>),
+        missing: impl Fn(&str) -> M,
+        now: Duration,
+    ) -> Option<String> {
+        let fits = |host: &Host| host.may_have(pg_version) && host.may_be(architecture);
+        let own = self.place(compute).filter(|place| !self.is_lost(place, now)).and_then(|place| self.hosts.get(place));
+        let candidates = self.hosts.values().filter(|host| host.accepts() && fits(host));
+        let least = candidates.filter_map(|host| host.platform.as_deref().map(&missing)).min();
+        let least = least.filter(|_| !own.is_some_and(fits));
+        // A host of an earlier release may have any architecture.
+        let is_best = |host: &Host, least: &M| {
+            host.platform.as_deref().map_or(architecture.is_none(), |platform| missing(platform) <= *least)
+        };
+        self.choose_among(compute, now, |host| fits(host) && least.as_ref().is_none_or(|least| is_best(host, least)))
+    }
+
     /// The host for a major upgrade: that of the branch, unless it is leaving and another one has both versions.
     pub fn choose_for_upgrade<'a>(&'a self, own: &'a str, pg_versions: [u32; 2]) -> &'a str {
         let fits = |host: &Host| host.accepts() && pg_versions.iter().all(|version| host.may_have(*version));
-        let suitable = self.hosts.iter().filter(|(_, host)| fits(host));
+        let suitable = self.hosts.iter().filter(|(_, host)| fits(host) && host.may_be(self.architecture(own)));
         let best = suitable.max_by_key(|(address, host)| (*address == own, host.available_bytes));
         best.map_or(own, |(address, _)| address)
     }
@@ -408,6 +462,36 @@ mod tests {
         assert!(all.choose_with("ep", 18, now).is_none() && !all.is_lacked_by_all(18));
         all.remove("a");
         assert!(all.choose_with("ep", 18, now).is_none() && all.is_lacked_by_all(18));
+    }
+
+    #[test]
+    fn a_project_stays_on_its_architecture() {
+        let now = Duration::from_secs(100);
+        let mut all = two_hosts(now);
+        let choose = |all: &Placement, architecture| all.choose_for_project("ep", (18, architecture), |_| 0, now);
+        all.note_platform("a", Some("debian-12-x86_64".into()));
+        assert_eq!([choose(&all, None), choose(&all, Some("x86_64"))], [Some("b".into()), Some("a".into())]);
+        all.note_platform("b", Some("debian-12-aarch64".into()));
+        all.note_answer("a", 2 * GB, &["ep"], now);
+        assert_eq!((all.has_successor("a"), all.common_architecture()), (Some(false), None));
+        all.note_leaving("a");
+        assert_eq!(all.choose_for_upgrade("a", [17, 18]), "a");
+        all.remove("a");
+        assert_eq!([choose(&all, Some("x86_64")), choose(&all, Some("aarch64"))], [None, Some("b".into())]);
+        assert_eq!(all.common_architecture(), Some("aarch64"));
+    }
+
+    #[test]
+    fn a_new_compute_goes_where_its_extensions_are() {
+        let now = Duration::from_secs(100);
+        let mut all = two_hosts(now);
+        all.note_platform("a", Some("debian-12-x86_64".into()));
+        all.note_platform("b", Some("debian-12-aarch64".into()));
+        let choose = |all: &Placement, id| all.choose_for_project(id, (18, None), |one| one.ends_with("aarch64"), now);
+        all.note_started("running", "b", now);
+        assert_eq!([choose(&all, "new"), choose(&all, "running")], [Some("a".into()), Some("b".into())]);
+        all.note_silent("a", now);
+        assert_eq!(choose(&all, "new").as_deref(), Some("b"));
     }
 
     #[test]

@@ -55,6 +55,45 @@ def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
     project.remove()
 
 
+def test_jobs_have_transactions_and_outlast_other_roles(with_cron: Cluster) -> None:
+    project = Project(with_cron, "shared")
+    enable(project)
+    project.sql("CREATE DATABASE elsewhere")
+    project.sql("""CREATE ROLE dropped; CREATE ROLE renamed; CREATE ROLE distant; CREATE TABLE steps (n int);
+        INSERT INTO cron.job (schedule, command, nodeport, username, jobname)
+        SELECT '0 0 29 2 *', '', 0, name, 'yearly' FROM unnest('{dropped,renamed,distant}'::text[]) name""")
+    project.sql("DROP ROLE dropped; ALTER ROLE renamed RENAME TO changed")
+    with project.connect(dbname="elsewhere") as elsewhere:
+        elsewhere.execute("DROP ROLE distant")
+    job = """BEGIN; INSERT INTO steps VALUES (1); UPDATE steps SET n = 2; COMMIT;
+        BEGIN; INSERT INTO steps VALUES (3); ROLLBACK; CREATE TEMP TABLE t AS SELECT 4; INSERT INTO steps TABLE t"""
+    project.sql("SELECT cron.schedule('block', '1 seconds', %s)", job)
+    ended = "SELECT DISTINCT username, status FROM cron.job_run_details WHERE end_time IS NOT NULL ORDER BY 1"
+    wait_until(lambda: "shared" in dict(project.sql(ended)), "the owner's job has ended", 30)
+    assert project.sql(ended) == [("distant", "failed"), ("dropped", "failed"), ("shared", "succeeded")]
+    assert project.sql("SELECT DISTINCT n FROM steps ORDER BY 1") == [(2,), (4,)]
+    assert project.sql("SELECT username FROM cron.job WHERE active ORDER BY 1") == [("changed",), ("shared",)]
+    # The launchers and the state keeper take three slots.
+    spare = """current_setting('max_worker_processes')::int - current_setting('max_parallel_workers')::int
+        - current_setting('max_logical_replication_workers')::int - 3"""
+    assert project.sql(f"SELECT {spare} >= current_setting('cron.max_running_jobs')::int") == [(True,)]
+    project.remove()
+
+
+def test_a_scheduler_that_keeps_exiting_is_reported(with_cron: Cluster) -> None:
+    project = Project(with_cron, "looping", {"shared_preload_libraries": "pg_cron", "cron.database_name": "missing"})
+
+    def reported() -> list[str]:
+        findings = project.api.ask("GET", "/ogel/v1/health")["findings"]
+        return [one["subject"] for one in findings if one["check"] == "worker"]
+
+    with project.connect() as session:
+        assert wait_until(reported, "the scheduler is reported", 30) == ["looping/main"]
+        session.execute("CREATE DATABASE missing")
+        wait_until(lambda: not reported(), "the warning ends", 60)
+    project.remove()
+
+
 @pytest.mark.heavy
 def test_an_owner_cannot_change_the_user_of_a_job(with_cron: Cluster) -> None:
     project = Project(with_cron, "altered")

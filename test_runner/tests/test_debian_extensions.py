@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.heavy, pytest.mark.timeout(5400)]
 
 PREFIX = "postgresql-17-"
 # `ogel extension add NAME` refuses these versions, which lack security fixes.
-OUTDATED = ("pgvector", "partman")
+OUTDATED = ("pgvector", "partman", "postgis-3")
 STATE = r"""
     SELECT string_agg(extname, ' ' ORDER BY extname), current_setting('shared_preload_libraries') FROM pg_extension;
     SELECT DISTINCT format('LOAD %L', probin) FROM pg_proc WHERE probin IS NOT NULL AND oid >= 16384 \gexec"""

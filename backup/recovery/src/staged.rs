@@ -44,8 +44,30 @@ pub struct Catalog {
     /// The local branches, unless the catalog has no direct ports.
     #[serde(default, skip_serializing)]
     pub local: Option<EndpointCache>,
+    /// The tenant, the name and the CPU architecture of each project that has recorded one.
+    #[serde(default, skip_serializing)]
+    pub architectures: Vec<(TenantId, String, String)>,
     pub passwords: usize,
     pub passwords_known: usize,
+}
+
+impl Catalog {
+    /// Describes the projects that cannot run on a machine of the CPU architecture `own`. If the local project is one of
+    /// them, this fails, because its computes start without the control plane's check.
+    pub fn check_architecture(&self, local: TenantId, own: &str) -> anyhow::Result<Vec<String>> {
+        let mut problems = Vec::new();
+        for (tenant, name, architecture) in self.architectures.iter().filter(|(.., one)| one != own) {
+            let problem = format!(
+                "the data of project {name} is for the CPU architecture {architecture}, but this machine is {own}; \
+                 hint: restore it on {architecture}, and copy its databases with `ogel import`"
+            );
+            if *tenant == local {
+                bail!(problem);
+            }
+            problems.push(problem);
+        }
+        Ok(problems)
+    }
 }
 
 /// A branch by its names.

@@ -48,7 +48,7 @@ use super::{
     cpu_share::CpuShare,
     direct_port::{DirectPort, Ports},
     entry::Entry,
-    extensions::store::BundleStore,
+    extensions::{store::BundleStore, workers},
     folders::EndedFolders,
     imports::Imports,
     installations::{Installation, Installations},
@@ -289,6 +289,7 @@ impl Host {
                 last.strip_prefix(exit_code::LAST_WORDS).unwrap_or(&last).to_owned()
             }),
             lag: if is_ready && entry.spec.follows { self.lag(entry).await } else { None },
+            failing_workers: if is_ready { workers::failing(&entry.node.spec.data) } else { Vec::new() },
             pageserver: used.pageserver,
             settings_digest: entry.direct.is_none().then(|| ogel_api::host::settings_digest(&entry.spec.settings)),
             last_loss: self.suspensions.last_loss(&entry.id),

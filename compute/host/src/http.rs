@@ -129,6 +129,8 @@ async fn list(State(host): Server, query: Result<Query<Listed>, QueryRejection>)
     Ok(Json(Computes {
         is_leaving: host.handover.is_leaving(),
         losses: host.suspensions.recent_losses(),
+        platform: Some(super::architecture::PLATFORM.clone()),
+        outdated_extensions: host.bundles.outdated(),
         computes: host.list(direct_ports).await,
         available_bytes: memory::available_bytes(),
         postgres: host.installations.iter().next().map(|oldest| oldest.release.clone()),
@@ -168,6 +170,7 @@ async fn want(
     if host.handover.is_leaving() && host.find(&id).is_none() {
         return Err(ApiError::unavailable("the host is shutting down", "try again").with_code(ErrorCode::HostLeaving));
     }
+    super::architecture::check_start(&headers)?;
     pageserver_http::check(&spec.pageserver)?;
     // It goes on when the one who asked goes away: the next one finds it whole.
     match uninterrupted(async move { host.want(&id, spec, &life).await }).await? {

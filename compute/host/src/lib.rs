@@ -12,6 +12,7 @@
 //!   tls-copy*                    the last valid files for TLS between services
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
+//!   architecture                 in a local cluster: the CPU architecture of its data
 //!   bundles/, apt/               added extensions, and package lists
 //!   extension/, ogel-postgresql* PostgreSQL with those extensions
 //!   imports/ID/                  the uploaded file of an import
@@ -24,6 +25,7 @@
 //! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's
 //! files, and their ports ask for a password.
 
+mod architecture;
 mod bounds;
 mod cache_budget;
 mod clients;
@@ -123,6 +125,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     let targets = Targets { volume: None, peers: [safekeepers.clone(), vec![config.pageserver.clone()]].concat() };
     let host = Arc::new(Host::new(config)?);
     if host.config.own.is_some() {
+        architecture::check_directory(folder.path())?;
         host.open_ports().await?;
     }
     // This can take long, so direct ports do not wait for it.

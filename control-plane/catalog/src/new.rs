@@ -39,6 +39,7 @@ pub fn new_project(tenant: TenantId, name: &str, pg_version: PgMajor) -> Project
         has_fixed_parents: false,
         has_superuser: false,
         locale: None,
+        architecture: None,
         extensions: Default::default(),
         pg_version,
         created_at: now,

@@ -46,6 +46,8 @@ table! {
         /// The default for the databases that the API creates.
         locale: Option<String> = Once,
         extensions: Enabled,
+        /// The CPU architecture on which its computes run, such as `x86_64`. See `core/src/hosts/architectures.rs`.
+        architecture: Option<String> = Once,
         /// That of the default branch. Triggers change it with that branch.
         pg_version: PgMajor = Once,
         created_at: Timestamp = Once,

@@ -133,6 +133,7 @@ impl Core {
             config.signing_key()?.and(config.signing_key.clone()),
             &config.token.checked_source()?,
         )?);
+        hosts.catalog.get_or_init(|| store.clone());
         let pageservers = Arc::new(Pageservers::new(pageserver_settings(&config), config.http()?, &store, &hosts));
         let storage = Arc::new(Storage::new(config.http()?, &pageservers, &config.safekeepers));
         let (zone, prices) = (config.zone()?, Arc::new(config.prices()?));

@@ -110,6 +110,7 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
         lag: None,
         pageserver: spec.pageserver.clone(),
         ignored_settings: Vec::new(),
+        failing_workers: Vec::new(),
     }
 }
 
@@ -119,8 +120,16 @@ fn metrics(machines: &Machines, id: &str, uri: &Uri) -> String {
 }
 
 fn listed(computes: Vec<Compute>) -> Computes {
-    let (losses, available_bytes) = (BTreeMap::new(), 1 << 40);
-    Computes { computes, losses, available_bytes, is_leaving: false, postgres: None, pg_versions: BTreeMap::new() }
+    Computes {
+        computes,
+        available_bytes: 1 << 40,
+        is_leaving: false,
+        losses: BTreeMap::new(),
+        postgres: None,
+        pg_versions: BTreeMap::new(),
+        platform: None,
+        outdated_extensions: Vec::new(),
+    }
 }
 
 async fn host(
@@ -307,6 +316,7 @@ impl World {
             direct_ports: None,
             is_builtin: false,
             has_fixed_parents: false,
+            architecture: None,
             has_superuser: false,
             locale: None,
             extensions: Default::default(),

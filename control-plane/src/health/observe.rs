@@ -149,6 +149,7 @@ pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
                 .map(|one| ("setting", one.endpoint, one.warning)),
         );
         all.extend(parts.masked.failures().await?.into_iter().map(|(name, warning)| ("masking", name, warning)));
+        all.extend(parts.extensions.notices().await?);
         let roles = parts.known_roles.failures().await?.into_iter().filter(|one| access::sees(&one.project));
         all.extend(roles.map(|one| ("roles", one.name, format!("{}; hint: {}", one.trouble.reason, one.trouble.next))));
         Ok::<_, Problem>(all)

@@ -13,6 +13,10 @@ pub const MAX_BYTES: usize = 1 << 30;
 /// The magic number of a skippable zstd frame. Another format version gets the next one.
 const MAGIC: [u8; 4] = [0x51, 0x2a, 0x4d, 0x18];
 
+/// The default of `max_worker_processes` with pg_cron, which loses a run if it finds no free slot. It allows for 5 jobs,
+/// 8 parallel workers, 4 replication workers, the launchers and our own workers.
+const WORKERS_WITH_CRON: &str = "24";
+
 /// Whether the name can be part of a path.
 pub fn is_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
@@ -34,11 +38,19 @@ pub struct Bundle {
     pub provides: BTreeMap<String, String>,
     /// The names of its loadable modules.
     pub modules: Vec<String>,
+    /// The modules that it keeps from the versions that it has replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub superseded_modules: Vec<String>,
     /// When it was created.
     pub created_at: Timestamp,
 }
 
 impl Bundle {
+    /// Whether the other bundle is the same extension, for the same PostgreSQL and platform.
+    pub fn replaces(&self, other: &Self) -> bool {
+        (&other.name, other.pg_version, &other.platform) == (&self.name, self.pg_version, &self.platform)
+    }
+
     /// The first bytes of its file.
     pub fn header(&self) -> Vec<u8> {
         let text = serde_json::to_vec(self).expect("all keys are strings");
@@ -91,6 +103,19 @@ pub struct HostBundles {
     pub installed: Vec<String>,
 }
 
+/// An installed extension that lacks security fixes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct OutdatedExtension {
+    /// The name for `ogel extension add`.
+    pub name: String,
+    /// The major version of PostgreSQL.
+    pub pg_version: PgMajor,
+    /// The installed version.
+    pub version: String,
+    /// The first version with the fixes.
+    pub min_version: String,
+}
+
 /// What the computes of a project need for an extension.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -127,6 +152,9 @@ impl Enabled {
                         *list = if list.trim().is_empty() { item.clone() } else { format!("{list},{item}") };
                     }
                 }
+            }
+            if libraries.iter().any(|library| library == "pg_cron") {
+                settings.entry("max_worker_processes".into()).or_insert_with(|| WORKERS_WITH_CRON.into());
             }
             settings.extend(others.clone());
         }

@@ -23,6 +23,8 @@ use crate::{
 /// Header of `PUT /v1/computes/ID`: the [`TicketSecret`](crate::proxy::TicketSecret) for the life that begins. A
 /// header, since hosts refuse fields that they do not know.
 pub const TICKET_SECRET: &str = "ogel-ticket-secret";
+/// Header of `PUT /v1/computes/ID`: the CPU architecture of the project's data. A host of another one refuses the start.
+pub const ARCHITECTURE: &str = "ogel-architecture";
 
 /// Why a replica does not start. Control planes up to 0.4 look for these words in the host's response.
 pub const OLDER_PAGESERVER: &str =
@@ -126,6 +128,9 @@ pub struct Compute {
     /// The stored settings that the running compute ignores, because it cannot start with them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignored_settings: Vec<crate::ignored_settings::IgnoredSetting>,
+    /// The background workers of extensions that keep exiting with an error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_workers: Vec<String>,
     /// Identifies the settings with which it was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_digest: Option<String>,
@@ -305,6 +310,12 @@ pub struct Computes {
     /// The last failed idle suspension of each compute, by name. It includes computes that are not running.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub losses: BTreeMap<String, Loss>,
+    /// The host's distribution and architecture, such as `debian-12-x86_64`. An older host reports none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<String>,
+    /// The installed extensions that lack security fixes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outdated_extensions: Vec<crate::extensions::OutdatedExtension>,
 }
 
 /// `PUT /v1/computes/ID/file_cache`: pages that a compute keeps on its host's disk.

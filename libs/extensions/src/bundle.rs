@@ -57,11 +57,9 @@ impl Contents<'_> {
         self.add_projections()?;
         let (name, source) = (self.name.to_owned(), self.source.to_owned());
         let modules = modules.iter().filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned())).collect();
-        let bundle =
-            Bundle { name, modules, pg_version, platform: platform(), source, provides, created_at: Timestamp::now() };
-        let mut compressor = zstd::Encoder::new(bundle.header(), LEVEL)?;
-        compressor.include_checksum(true)?;
-        let mut archive = tar::Builder::new(compressor);
+        let (platform, superseded_modules, created_at) = (platform(), Vec::new(), Timestamp::now());
+        let mut archive =
+            writer(&Bundle { name, modules, superseded_modules, pg_version, platform, source, provides, created_at })?;
         archive.follow_symlinks(false);
         files::list(stage)?.iter().try_for_each(|file| archive.append_path_with_name(stage.join(file), file))?;
         Ok(archive.into_inner()?.finish()?)
@@ -90,6 +88,13 @@ impl Contents<'_> {
             .iter()
             .try_for_each(|file| files::copy(&data, &data.join(file), &into.join("proj").join(file)))
     }
+}
+
+/// Begins the file of a bundle.
+pub(crate) fn writer(bundle: &Bundle) -> io::Result<tar::Builder<zstd::Encoder<'static, Vec<u8>>>> {
+    let mut compressor = zstd::Encoder::new(bundle.header(), LEVEL)?;
+    compressor.include_checksum(true)?;
+    Ok(tar::Builder::new(compressor))
 }
 
 /// The shared libraries in [`MODULES`].

@@ -63,6 +63,11 @@ pub fn parameter<'a>(control: &'a str, name: &str) -> Option<&'a str> {
     control.lines().rev().find_map(value)
 }
 
+/// Whether a control file may let owners create its extension. PostgreSQL accepts many spellings of true.
+pub(crate) fn is_trusted(control: &str) -> bool {
+    parameter(control, "trusted").is_some_and(|value| value != "false")
+}
+
 /// Reads a text file of any encoding.
 pub fn read_text(path: &Path) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())

@@ -13,7 +13,7 @@ use anyhow::{Context, bail};
 use ogel_api::extensions::Bundle;
 use serde::{Deserialize, Serialize};
 
-use crate::{bundle, compatibility, files, libraries, server::Server};
+use crate::{advisories, bundle, compatibility, files, libraries, server::Server, superseded::Successor};
 
 const RECORDS: &str = "bundles.json";
 
@@ -60,37 +60,45 @@ pub fn install(
     // The system's libraries receive its security updates.
     libraries::of_system().keys().try_for_each(|name| files::remove(&stage.join(bundle::LIBRARIES).join(name)))?;
     compatibility::check(server, stage, user)?;
+    advisories::revoke_trust(&stage.join(advisories::control_directory(stage)))?;
     server.switch_to_copy()?;
-    let mut all = files::list(stage)?;
+    let (mut all, mut successor, mut records) = (files::list(stage)?, Successor::default(), records(server));
+    all.iter().try_for_each(|file| successor.add(file, || files::read_text(&stage.join(file))))?;
+    // The bundles of earlier releases lack the libraries of previous versions, which databases can still name.
+    let previous = records.remove(&bundle.name).into_iter().flat_map(|record| record.files);
+    let (retired, kept): (Vec<_>, Vec<_>) = previous.partition(|file| successor.retires(file));
     // No session can create the extension before it is complete.
     all.sort_by_key(|file| (files::extension_name(file).is_some(), !file.starts_with(bundle::LIBRARIES)));
     let targets = all.iter().map(|file| place(server, &server.copy(), file)).collect::<anyhow::Result<Vec<_>>>()?;
+    delete_files(server, &retired, &records)?;
     for (file, target) in all.iter().zip(targets) {
         target.parent().map_or(Ok(()), files::create_directory)?;
         fs::rename(stage.join(file), &target).with_context(|| format!("could not write {}", target.display()))?;
     }
-    let mut records = records(server);
-    // Databases can still name the previous version's library, as those of TimescaleDB do.
-    let previous = records.remove(&bundle.name).into_iter().flat_map(|record| record.files);
-    let files = all.into_iter().chain(previous).collect::<BTreeSet<_>>().into_iter().collect();
+    let files = all.into_iter().chain(kept).collect::<BTreeSet<_>>().into_iter().collect();
     records.insert(bundle.name.clone(), Record { id: id.to_owned(), files });
     save(server, &records)
 }
 
-/// Removes a bundle, and restores the files of the installation that it had replaced.
+/// Removes a bundle.
 pub fn remove(server: &Server, name: &str) -> anyhow::Result<()> {
     let mut records = records(server);
     let Some(removed) = records.remove(name) else { return Ok(()) };
-    let (shared, base): (BTreeSet<_>, _) =
-        (records.values().flat_map(|record| &record.files).collect(), server.base()?);
-    for file in removed.files.iter().filter(|file| !shared.contains(file)) {
+    delete_files(server, &removed.files, &records)?;
+    save(server, &records)
+}
+
+/// Deletes the files that none of the `others` has, and restores those of the installation that they had replaced.
+fn delete_files(server: &Server, unused: &[PathBuf], others: &BTreeMap<String, Record>) -> anyhow::Result<()> {
+    let (shared, base): (BTreeSet<_>, _) = (others.values().flat_map(|record| &record.files).collect(), server.base()?);
+    for file in unused.iter().filter(|file| !shared.contains(file)) {
         let (target, original) = (place(server, &server.copy(), file)?, place(server, &base, file)?);
         files::remove(&target).with_context(|| format!("could not delete {}", target.display()))?;
         if original.exists() {
             symlink(original, target)?;
         }
     }
-    save(server, &records)
+    Ok(())
 }
 
 fn save(server: &Server, records: &BTreeMap<String, Record>) -> anyhow::Result<()> {

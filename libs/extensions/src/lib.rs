@@ -5,6 +5,7 @@
 
 #![warn(missing_docs)]
 
+pub mod advisories;
 pub mod bundle;
 mod compatibility;
 pub mod files;
@@ -15,4 +16,5 @@ pub mod needs;
 pub mod package;
 pub mod recipes;
 pub mod server;
+pub mod superseded;
 pub mod trust;

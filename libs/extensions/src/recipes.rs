@@ -58,11 +58,16 @@ const fn plain(name: &'static str) -> Recipe {
     }
 }
 
+/// Extensions that earlier releases trusted, and of which no version is reviewed now. address_standardizer has
+/// CVE-2026-73514 up to and including 3.7.0.
+pub const WITHDRAWN: [&str; 1] = ["address_standardizer"];
+
 /// All of them.
 pub const RECIPES: [Recipe; 6] = [
     Recipe {
         extensions: &["vector"],
-        min_version: &[0, 8, 3],
+        // CVE-2026-103484
+        min_version: &[0, 8, 7],
         // The bundle can be used on another CPU.
         make: &["OPTFLAGS="],
         releases: &[
@@ -82,7 +87,9 @@ pub const RECIPES: [Recipe; 6] = [
         ..plain("pgvector")
     },
     Recipe {
-        extensions: &["postgis", "postgis_raster", "postgis_sfcgal", "postgis_topology", "address_standardizer"],
+        extensions: &["postgis", "postgis_raster", "postgis_sfcgal", "postgis_topology"],
+        // CVE-2026-73515
+        min_version: &[3, 7, 0],
         package: "postgis-3",
         packages: &["libgeos-dev", "libproj-dev", "libjson-c-dev", "libxml2-dev"],
         configure: &["--with-pgconfig=PG_CONFIG", "--without-raster", "--without-protobuf"],
@@ -154,8 +161,17 @@ pub const RECIPES: [Recipe; 6] = [
 impl Recipe {
     /// Whether the main extension among these is older than [`Recipe::min_version`].
     pub fn is_outdated(&self, versions: &BTreeMap<String, String>) -> bool {
-        let numbers = |version: &String| version.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u32>>();
-        versions.get(self.extensions[0]).is_some_and(|version| numbers(version)[..] < *self.min_version)
+        versions.get(self.extensions[0]).is_some_and(|version| self.lacks_fixes(version))
+    }
+
+    /// Whether a version is older than [`Recipe::min_version`]. A prerelease of that version is older.
+    pub fn lacks_fixes(&self, version: &str) -> bool {
+        version.split('.').map_while(|part| part.parse().ok()).collect::<Vec<u32>>()[..] < *self.min_version
+    }
+
+    /// [`Recipe::min_version`] as it is written.
+    pub fn min_version_text(&self) -> String {
+        self.min_version.iter().map(u32::to_string).collect::<Vec<_>>().join(".")
     }
 }
 

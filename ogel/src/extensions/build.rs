@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use ogel_extensions::{files, recipes::Recipe, trust::trust};
+use ogel_extensions::{advisories, files, recipes::Recipe, trust::trust};
 use tokio::process::Command;
 
 /// Between two words on how long it takes.
@@ -40,7 +40,8 @@ impl Build<'_> {
     /// could be built and written.
     pub async fn run(&self, say: impl Fn(&str)) -> anyhow::Result<Vec<PathBuf>> {
         fs::File::create(self.log).with_context(|| format!("could not write {}", self.log.display()))?;
-        self.have_packages(&say).await?;
+        self.have_packages(&[&COMPILER[..], self.recipe.map_or(&[][..], |recipe| recipe.packages)].concat(), &say)
+            .await?;
         let (tree, stage) = (self.work.join("tree"), self.work.join("stage"));
         fs::create_dir_all(&tree)?;
         let mut unpack = Command::new("tar");
@@ -48,22 +49,48 @@ impl Build<'_> {
         self.step("unpacking", unpack, &say).await?;
         let tree = source_folder(&tree).with_context(|| {
             format!(
-                "cannot build an extension from {}: it contains neither a Makefile nor a configure script",
+                "cannot build an extension from {}: it contains no Makefile, configure script or CMakeLists.txt",
                 self.archive.display()
             )
         })?;
+        if uses_make(&tree) {
+            self.with_make(&tree, &stage, &say).await?;
+        } else {
+            self.with_cmake(&tree, &stage, &say).await?;
+        }
+        let staged = stage.join(self.server.strip_prefix("/").unwrap_or(self.server));
+        // Packages and images ship it with the binaries.
+        if tree.join("LICENSE").is_file() && staged.is_dir() {
+            files::copy(&tree, &tree.join("LICENSE"), &staged.join("share/licences").join(self.name))?;
+        }
+        let files = files::list(&staged)
+            .with_context(|| format!("the build installed no files in {}", self.server.display()))?;
+        if self.recipe.is_some_and(|recipe| !recipe.is_outdated(&files::provided(&staged, &files))) {
+            trust(&staged, &files, |_| true)?;
+        }
+        advisories::revoke_trust(&staged.join(advisories::control_directory(self.server)))?;
+        for file in &files {
+            let to = self.server.join(file);
+            fs::create_dir_all(to.parent().unwrap_or(self.server))?;
+            fs::rename(staged.join(file), &to).with_context(|| format!("could not write {}", to.display()))?;
+        }
+        Ok(files)
+    }
+
+    /// Builds a PGXS or Autoconf source, and installs it below `stage`.
+    async fn with_make(&self, tree: &Path, stage: &Path, say: &impl Fn(&str)) -> anyhow::Result<()> {
         let pg_config = self.server.join("bin/pg_config");
         if tree.join("configure").is_file() {
             let arguments = self.recipe.map_or(&[][..], |recipe| recipe.configure);
             let pg_config = pg_config.display().to_string();
             let arguments = arguments.iter().map(|argument| argument.replace("PG_CONFIG", &pg_config));
-            let mut configure = self.there("./configure", &tree);
+            let mut configure = self.there("./configure", tree);
             configure.args(arguments);
-            self.step("configuring", configure, &say).await?;
+            self.step("configuring", configure, say).await?;
         }
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let make = |target: &[&str]| {
-            let mut make = self.there("make", &tree);
+            let mut make = self.there("make", tree);
             // Without USE_PGXS, a makefile in the style of contrib expects PostgreSQL's source tree.
             make.env("USE_PGXS", "1")
                 .arg(format!("PG_CONFIG={}", pg_config.display()))
@@ -71,24 +98,38 @@ impl Build<'_> {
             make.args(target);
             make
         };
-        self.step("compiling", make(&[&format!("-j{cores}")]), &say).await?;
-        self.step("installing", make(&["install", &format!("DESTDIR={}", stage.display())]), &say).await?;
-        let staged = stage.join(self.server.strip_prefix("/").unwrap_or(self.server));
-        // Packages and images ship it with the binaries.
-        if tree.join("LICENSE").is_file() && staged.is_dir() {
-            files::copy(&tree, &tree.join("LICENSE"), &staged.join("share/licences").join(self.name))?;
+        self.step("compiling", make(&[&format!("-j{cores}")]), say).await?;
+        self.step("installing", make(&["install", &format!("DESTDIR={}", stage.display())]), say).await
+    }
+
+    /// Builds a CMake source, and installs it below `stage`.
+    async fn with_cmake(&self, tree: &Path, stage: &Path, say: &impl Fn(&str)) -> anyhow::Result<()> {
+        if Command::new("cmake").arg("--version").output().await.is_err() {
+            // CMake requires a C++ compiler unless the project lists its languages.
+            self.have_packages(&["cmake", "g++"], say).await?;
         }
-        let files = files::list(&staged)
-            .with_context(|| format!("`make install` installed no files in {}", self.server.display()))?;
-        if self.recipe.is_some_and(|recipe| !recipe.is_outdated(&files::provided(&staged, &files))) {
-            trust(&staged, &files, |_| true)?;
-        }
-        for file in &files {
-            let to = self.server.join(file);
-            fs::create_dir_all(to.parent().unwrap_or(self.server))?;
-            fs::rename(staged.join(file), &to).with_context(|| format!("could not write {}", to.display()))?;
-        }
-        Ok(files)
+        let (objects, server) = (self.work.join("objects"), self.server.display());
+        // Projects find PostgreSQL through a variable, a search prefix or the first pg_config in PATH.
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let path = std::env::join_paths([self.server.join("bin")].into_iter().chain(std::env::split_paths(&path)))?;
+        let cmake = |action: &str| {
+            let mut cmake = self.there("cmake", tree);
+            cmake.env("PATH", &path).arg(action).arg(&objects);
+            cmake
+        };
+        let mut configure = cmake("-B");
+        configure.args(["-S", ".", "--no-warn-unused-cli", "-DCMAKE_BUILD_TYPE=Release"]).args([
+            format!("-DPG_CONFIG={server}/bin/pg_config"),
+            format!("-DCMAKE_PREFIX_PATH={server}"),
+            format!("-DCMAKE_INSTALL_PREFIX={server}"),
+        ]);
+        self.step("configuring", configure, say).await?;
+        let mut compile = cmake("--build");
+        compile.arg("--parallel").arg(std::thread::available_parallelism().map_or(1, usize::from).to_string());
+        self.step("compiling", compile, say).await?;
+        let mut install = cmake("--install");
+        install.env("DESTDIR", stage);
+        self.step("installing", install, say).await
     }
 
     /// A program that works in the source's folder. What it makes can be read by PostgreSQL's user.
@@ -143,8 +184,7 @@ impl Build<'_> {
     }
 
     /// Installs what it is built with, as root; others are told what to install.
-    async fn have_packages(&self, say: &impl Fn(&str)) -> anyhow::Result<()> {
-        let wanted = COMPILER.iter().chain(self.recipe.map_or(&[][..], |recipe| recipe.packages));
+    async fn have_packages(&self, wanted: &[&str], say: &impl Fn(&str)) -> anyhow::Result<()> {
         let mut missing = Vec::new();
         for package in wanted {
             let status = Command::new("dpkg-query").args(["-W", "-f", "${Status}", package]).output().await;
@@ -171,10 +211,14 @@ impl Build<'_> {
     }
 }
 
+/// A source that supports both is built with make.
+fn uses_make(tree: &Path) -> bool {
+    ["Makefile", "GNUmakefile", "configure"].iter().any(|name| tree.join(name).is_file())
+}
+
 /// The folder with the makefile: the archive's own, or the only one in it.
 fn source_folder(tree: &Path) -> Option<PathBuf> {
-    let is_source =
-        |folder: &Path| ["Makefile", "GNUmakefile", "configure"].iter().any(|name| folder.join(name).is_file());
+    let is_source = |folder: &Path| uses_make(folder) || folder.join("CMakeLists.txt").is_file();
     if is_source(tree) {
         return Some(tree.to_owned());
     }

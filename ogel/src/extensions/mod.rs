@@ -241,8 +241,14 @@ pub fn remove(layout: &Layout, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds an extension right into an installation, which is to become part of an image.
-pub async fn build_into(prefix: &Path, source: &Source, name: &str, say: impl Fn(&str)) -> anyhow::Result<()> {
+/// Builds an extension right into an installation, which is to become part of an image. Returns the names for
+/// `CREATE EXTENSION`, with their versions.
+pub async fn build_into(
+    prefix: &Path,
+    source: &Source,
+    name: &str,
+    say: impl Fn(&str),
+) -> anyhow::Result<BTreeMap<String, String>> {
     let unusable =
         || format!("{} is not a PostgreSQL installation: could not get a version from bin/pg_config", prefix.display());
     let said = tokio::process::Command::new(prefix.join("bin/pg_config")).arg("--version").output().await;
@@ -259,5 +265,5 @@ pub async fn build_into(prefix: &Path, source: &Source, name: &str, say: impl Fn
     };
     let built = build.await;
     let _ = fs::remove_dir_all(&work);
-    built.map(drop)
+    Ok(provided(prefix, &built?))
 }

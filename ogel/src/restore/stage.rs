@@ -92,6 +92,7 @@ impl Wanted<'_> {
         );
         let mut problems = plan.problems.clone();
         problems.extend(reconcile::names_without_data(&reconcile::names(&cluster.local, &catalog), &plan));
+        problems.extend(catalog.check_architecture(cluster.tenant, std::env::consts::ARCH)?);
         let there = reconcile::restored(&plan);
         let is_main_lost = !there.contains(&cluster.branch(MAIN)?.timeline);
         if is_main_lost {

@@ -60,6 +60,9 @@ class Project:
         self.connection_string, self.project_id = created["connection_string"], created["project"]["id"]
         with psycopg.connect(self.url()) as connection:
             connection.execute("CREATE EXTENSION ogel")
+        if with_pgvector:
+            # A mirror may have only a release that owners cannot create.
+            self.cluster.ogel("extension", "enable", "vector", "-p", PROJECT)
         if settings := dict(setting.split("=", 1) for setting in self.options.pg_setting):
             change = {"project": {"default_endpoint_settings": {"pg_settings": settings}}}
             Api(self.cluster).ask("PATCH", f"/projects/{self.project_id}", change)

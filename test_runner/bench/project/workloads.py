@@ -106,7 +106,7 @@ TABLES = {
         FROM generate_series(1, 400 * {n}) i;
         CREATE INDEX ON places USING gist (location); CREATE INDEX ON places USING gin (tags);""",
     "embeddings": """
-        CREATE EXTENSION vector;
+        CREATE EXTENSION IF NOT EXISTS vector;
         CREATE FUNCTION embed(i int) RETURNS vector IMMUTABLE
         RETURN ARRAY(SELECT pick(64 * i + j, 1000) FROM generate_series(0, 63) j)::vector;
         CREATE TABLE embeddings AS SELECT embed(i)::vector(64) AS value FROM generate_series(1, 50 * {n}) i;

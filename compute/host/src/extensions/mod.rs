@@ -2,6 +2,7 @@
 
 mod create;
 pub mod store;
+pub mod workers;
 
 use std::sync::Arc;
 

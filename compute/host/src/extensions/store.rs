@@ -5,10 +5,10 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Context, ensure};
 use ogel_api::{
-    extensions::{Bundle, HostBundles},
+    extensions::{Bundle, HostBundles, OutdatedExtension},
     postgres::PgMajor,
 };
-use ogel_extensions::{bundle, files, installed, package::Repositories, server::Server};
+use ogel_extensions::{advisories, bundle, files, installed, package::Repositories, server::Server};
 use ogel_service::{
     durable_file,
     privacy::{self, Others},
@@ -23,6 +23,7 @@ pub struct BundleStore {
     apt_sources: Option<PathBuf>,
     /// Runs the compatibility check.
     user: Option<u32>,
+    outdated: Mutex<Vec<OutdatedExtension>>,
     installing: Mutex<()>,
     downloading: Mutex<()>,
 }
@@ -42,6 +43,7 @@ impl BundleStore {
             servers,
             apt_sources: config.extension_apt_sources.clone(),
             user: nix::unistd::geteuid().is_root().then_some(*config.run_uids.end()),
+            outdated: Mutex::default(),
             installing: Mutex::default(),
             downloading: Mutex::default(),
         };
@@ -49,7 +51,19 @@ impl BundleStore {
             privacy::create_folder(directory, Others::StayOut)?;
         }
         store.install_kept()?;
+        store.review()?;
         Ok(store)
+    }
+
+    /// An earlier release may have trusted what is installed.
+    fn review(&self) -> anyhow::Result<()> {
+        *self.outdated.lock() = self.servers.iter().flat_map(advisories::outdated).collect();
+        self.servers.iter().try_for_each(advisories::enforce)
+    }
+
+    /// The installed extensions that lack security fixes. This method does not block.
+    pub fn outdated(&self) -> Vec<OutdatedExtension> {
+        self.outdated.lock().clone()
     }
 
     /// After a failure, the control plane sends the bundle again and reports the cause.
@@ -103,6 +117,7 @@ impl BundleStore {
             return Ok(());
         }
         self.unpack(id, content)?;
+        self.review()?;
         durable_file::replace_secret(&self.directory.join(id), content)?;
         self.delete_unused_files()
     }
@@ -116,7 +131,7 @@ impl BundleStore {
                 .filter(|(_, installed)| *installed == id)
                 .try_for_each(|(name, _)| installed::remove(server, name))?;
         }
-        Ok(())
+        self.review()
     }
 
     /// See [`Repositories::bundle`].

@@ -4,6 +4,8 @@
 //! `extensions` makes the hosts match the catalog, which also undoes an addition that failed halfway.
 
 pub mod enable;
+mod notices;
+mod superseded;
 pub mod usage;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -139,6 +141,7 @@ impl Extensions {
             let bundle = Bundle::of(&content).filter(|bundle| bundle.name == name && bundle.pg_version == version);
             let bundle =
                 bundle.ok_or_else(|| Problem::bad_request("the bundle has another name or PostgreSQL version"))?;
+            let (bundle, content) = self.with_superseded_files(bundle, content).await?;
             self.enter(&hosts, bundle.clone(), content).await?;
             added.bundles.push(bundle);
         }
@@ -156,9 +159,7 @@ impl Extensions {
         }
         let id = StoredBundle::id_of(&content);
         let stored = StoredBundle { object: self.directory() + &id, id, bundle: bundle.clone() };
-        let is_replaced = move |other: &Bundle| {
-            (&other.name, other.pg_version, &other.platform) == (&bundle.name, bundle.pg_version, &bundle.platform)
-        };
+        let is_replaced = move |other: &Bundle| bundle.replaces(other);
         self.hosts.bundles.objects()?.upload_bytes(&stored.object, content.clone()).await.map_err(Problem::not_now)?;
         // Otherwise the start of a compute would install the previous version again.
         self.hosts.bundles.wanted.lock().retain(|other| !is_replaced(&other.bundle));

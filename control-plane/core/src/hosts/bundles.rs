@@ -11,6 +11,7 @@ use control_plane_catalog::{bundles::StoredBundle, problem::Problem};
 use ogel_api::{
     client::http::Http,
     extensions::{Bundle, HostBundles, MAX_BYTES},
+    postgres::PgMajor,
 };
 use ogel_object_store::ObjectStore;
 use parking_lot::Mutex;
@@ -59,6 +60,21 @@ impl Distributor {
         self.objects.get().ok_or_else(|| {
             Problem::rule("extensions require an object store; hint: set the control plane's OGEL_REMOTE")
         })
+    }
+
+    /// Counts the bundles that a platform lacks: those that a project has enabled, and all, since owners can create
+    /// reviewed extensions without enabling them.
+    pub(super) fn count_missing(
+        &self,
+        platform: &str,
+        pg_version: PgMajor,
+        is_enabled: &dyn Fn(&String) -> bool,
+    ) -> (usize, usize) {
+        let wanted = self.wanted.lock();
+        let all = || wanted.iter().map(|stored| &stored.bundle).filter(|bundle| bundle.pg_version == pg_version);
+        let is_missing = |bundle: &&Bundle| all().all(|other| other.name != bundle.name || other.platform != platform);
+        let is_needed = |bundle: &&Bundle| bundle.provides.keys().chain(&bundle.modules).any(is_enabled);
+        (all().filter(is_missing).filter(is_needed).count(), all().filter(is_missing).count())
     }
 
     /// The job `extensions` reports any failure.

@@ -24,6 +24,11 @@ impl FirstPoll {
     pub(super) fn has_ended(&self) -> bool {
         *self.0.borrow()
     }
+
+    pub(super) async fn wait(&self) {
+        let _no_poll_is_running =
+            timeout(ANSWER_TIMEOUT, self.0.subscribe().wait_for(|has_ended| *has_ended)).await.is_ok();
+    }
 }
 
 /// The computes of one host.
@@ -59,6 +64,7 @@ impl Hosts {
         *self.ignored_settings.lock() =
             running.iter().map(|one| (one.id.clone(), one.ignored_settings.clone())).collect();
         running.extend(direct.into_iter().filter_map(|compute| self.with_endpoint_id(compute)));
+        self.extension_reports.note_workers(&running);
         match refusal {
             Some(error) if !answered => Err(error.into()),
             _ => Ok(running),
@@ -72,7 +78,7 @@ impl Hosts {
         let left = self.placement.lock().time_until_lost(host, asked_at).unwrap_or(ANSWER_TIMEOUT);
         let response = timeout(left.clamp(PROBE_INTERVAL, ANSWER_TIMEOUT), self.http.get(host, &query)).await;
         let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
-        let Computes { computes, available_bytes, postgres, pg_versions, is_leaving, losses } =
+        let Computes { computes, available_bytes, postgres, pg_versions, is_leaving, losses, platform, outdated_extensions } =
             response.map_err(silent)??;
         if !self.is_registered(host) {
             return Err(ApiError::unavailable(format!("host {host} has unregistered"), "try again"));
@@ -82,9 +88,11 @@ impl Hosts {
         for (name, loss) in losses {
             self.merge_loss(&self.endpoint_of_door(&name).unwrap_or(name), Some(loss));
         }
+        self.extension_reports.note_outdated(host, outdated_extensions);
         let duplicates: Vec<String> = {
             let ids: Vec<&str> = placed.iter().map(|compute| compute.id.as_str()).collect();
             let mut placement = self.placement.lock();
+            placement.note_platform(host, platform);
             let duplicates = placement.note_answer(host, available_bytes, &ids, asked_at);
             if is_leaving {
                 placement.note_leaving(host);

@@ -1,9 +1,11 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+pub(crate) mod architectures;
 pub mod bundles;
 mod comparison;
 mod direct_ports;
 pub(crate) mod expiry;
+pub(crate) mod extension_reports;
 mod imports;
 pub(crate) mod kept_caches;
 mod listing;
@@ -21,12 +23,15 @@ mod upgrades;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     path::PathBuf,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use axum::http::StatusCode;
-use control_plane_catalog::problem::Problem;
+use control_plane_catalog::{Store, problem::Problem};
 use fleet::placement::{Health, Placement};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -35,8 +40,8 @@ use ogel_api::{
     catalog::{Authority, Catalog, Change, Changes},
     client::http::Http,
     host::{
-        Compute, ComputeSpec, ComputeState, Computes, CpuShare, DumpSize, FileCacheSize, HostState, KnownHost, Lag,
-        OLDER_PAGESERVER, Settings, StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
+        ARCHITECTURE, Compute, ComputeSpec, ComputeState, Computes, CpuShare, DumpSize, FileCacheSize, HostState,
+        KnownHost, Lag, OLDER_PAGESERVER, Settings, StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
     },
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
@@ -75,6 +80,9 @@ pub const OLDER_HOST: &str = "OLDER_HOST";
 pub struct Hosts {
     pub(crate) http: Http,
     pub bundles: bundles::Distributor,
+    pub(crate) extension_reports: extension_reports::Reports,
+    /// Has the CPU architecture of each project.
+    pub(crate) catalog: OnceLock<Store>,
     /// What signs the computes' tokens, if the storage asks for any.
     signing_key: Option<PathBuf>,
     placement: Mutex<Placement>,
@@ -138,6 +146,8 @@ impl Hosts {
             http: Http::new(own.as_ref().unwrap_or(token))?,
             signing_key,
             bundles: bundles::Distributor::default(),
+            extension_reports: extension_reports::Reports::default(),
+            catalog: OnceLock::new(),
             placement: Mutex::new(placement),
             first_poll: listing::FirstPoll::default(),
             began: Instant::now(),
@@ -284,25 +294,20 @@ impl Hosts {
         let token = self.sign(Claims { scope, tenant: Some(tenant), timeline: Some(timeline), exp: expires() })?;
         self.until_there_is_one(id).await;
         self.check_pg_version(pg_version)?;
-        let (host, stays) = {
+        let (host, architecture) = self.choose_for_start(id, tenant, pg_version, follows).await?;
+        let stays = {
             let placement = self.placement.lock();
-            let host = placement.choose_with(id, pg_version.0, self.now());
-            let host = host.ok_or_else(|| match placement.choose(id, self.now()) {
-                Some(_) => Problem::not_now(format!(
-                    "no host with PostgreSQL {pg_version} is responding; hint: see `ogel api /ogel/v1/hosts`"
-                )),
-                None => no_host(),
-            })?;
             // On another host somebody else may have the port.
-            let stays = placement.place(id) == Some(&host) || placement.hosts(self.now()).len() == 1;
-            (host, stays)
+            placement.place(id) == Some(&host) || placement.hosts(self.now()).len() == 1
         };
         self.bundles.before_start(&self.http, &host).await;
         let sql_port = sql_port.filter(|_| stays);
         let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver };
         let path = path(id, &format!("?life={life}"));
+        let mut headers = vec![(TICKET_SECRET, &*secret.0)];
+        headers.extend(architecture.as_deref().map(|architecture| (ARCHITECTURE, architecture)));
         let compute: Compute = tokio::select! {
-            started = self.http.put_with_secret(&host, &path, &spec, (TICKET_SECRET, &secret.0)) => started.map_err(|error| {
+            started = self.http.put_with_headers(&host, &path, &spec, &headers) => started.map_err(|error| {
                 if error.code == ErrorCode::HostLeaving {
                     self.placement.lock().note_leaving(&host);
                 }

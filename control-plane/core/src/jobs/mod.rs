@@ -29,7 +29,10 @@ use crate::{
     },
     deletion::purge::Purge,
     direct_ports::publish::PublishPorts,
-    hosts::{expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller, power::Machines, railway::Railway},
+    hosts::{
+        architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller,
+        power::Machines, railway::Railway,
+    },
     pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
     projects::create_main::CreateMain,
     replication::slot_poll::SlotPoll,
@@ -78,6 +81,7 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
+        runner.spawn(polls(), RecordArchitectures::new(core));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.
     if core.config.proxy.is_some() {

@@ -92,6 +92,7 @@ mod tests {
             direct_ports: None,
             is_builtin: false,
             has_fixed_parents: false,
+            architecture: None,
             has_superuser: false,
             locale: None,
             extensions: Default::default(),

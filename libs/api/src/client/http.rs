@@ -125,18 +125,22 @@ impl Http {
         json(self.request(Method::PUT, address, path).json(body), path).await
     }
 
-    /// PUT with a header that no log shall show.
-    pub async fn put_with_secret<T: DeserializeOwned>(
+    /// PUT with headers that no log shall show.
+    pub async fn put_with_headers<T: DeserializeOwned>(
         &self,
         address: &str,
         path: &str,
         body: &impl Serialize,
-        (header, secret): (&'static str, &str),
+        headers: &[(&'static str, &str)],
     ) -> Result<T, ApiError> {
-        let mut value = HeaderValue::from_str(secret)
-            .map_err(|error| ApiError::internal(error, "specify the secret as a single line of text"))?;
-        value.set_sensitive(true);
-        json(self.request(Method::PUT, address, path).header(header, value).json(body), path).await
+        let mut request = self.request(Method::PUT, address, path);
+        for (header, text) in headers {
+            let mut value = HeaderValue::from_str(text)
+                .map_err(|error| ApiError::internal(error, format!("specify {header} as a single line of text")))?;
+            value.set_sensitive(true);
+            request = request.header(*header, value);
+        }
+        json(request.json(body), path).await
     }
 
     /// PUT of bytes.

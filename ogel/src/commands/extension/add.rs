@@ -42,6 +42,9 @@ pub struct Args {
     /// Build into this PostgreSQL installation instead of the cluster, for example for a container image
     #[arg(long, value_name = "DIR")]
     into: Option<PathBuf>,
+    /// With --into: fail if the version that was built lacks known security fixes
+    #[arg(long, requires = "into")]
+    refuse_outdated: bool,
 }
 
 /// The names for `CREATE EXTENSION` with their versions, and the loadable modules.
@@ -112,12 +115,24 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<()>
     for wanted in args.extensions.iter().map(|text| Wanted::parse(text, args)).collect::<anyhow::Result<Vec<_>>>()? {
         match args.into.as_ref().zip(wanted.source.as_ref()) {
             Some((prefix, source)) => {
-                extensions::build_into(&std::path::absolute(prefix)?, source, &wanted.name, say).await?
+                let provides = extensions::build_into(&std::path::absolute(prefix)?, source, &wanted.name, say).await?;
+                if let Some(problem) = missing_fixes(&wanted.name, &provides) {
+                    ensure!(!args.refuse_outdated, problem);
+                    say(&format!("warning: {problem}"));
+                }
             }
             None => add(&Place::find(layout).await?, &wanted, json).await?,
         }
     }
     Ok(())
+}
+
+fn missing_fixes(name: &str, provides: &BTreeMap<String, String>) -> Option<String> {
+    let recipe = recipes::named(name).filter(|recipe| recipe.is_outdated(provides))?;
+    let (version, fixed) = (provides.get(recipe.extensions[0])?, recipe.min_version_text());
+    Some(format!(
+        "{name} {version} lacks security fixes, so owners cannot create it; hint: add version {fixed} or later"
+    ))
 }
 
 /// The versions to add it for, the cluster's own first.
@@ -157,6 +172,9 @@ async fn add(place: &Place<'_>, wanted: &Wanted, json: bool) -> anyhow::Result<(
     }
     let contents = provides.unwrap_or_default();
     let (provides, main, recipe) = (&contents.0, main_name(name, &contents), recipes::named(name));
+    if let Some(problem) = missing_fixes(name, provides) {
+        say(&format!("warning: {problem}"));
+    }
     let preload = recipe.and_then(|recipe| recipe.preload);
     let answer = json!({
         "extension": name, "provides": provides, "pg_versions": added, "failed_for": failed,
