@@ -9,9 +9,13 @@ use ogel_object_store::{
 };
 use ogel_storage_api::restore::PlannedTimeline;
 use quorum::ArchivedTail;
-use wal_decoder::{Version, stream::StreamDecoder, writer::AppendAt};
+use wal_decoder::{
+    Version,
+    checkpoint_state::CheckpointState,
+    stream::StreamDecoder,
+    writer::{AppendAt, filler},
+};
 
-use super::filler;
 use crate::{
     archive::{
         names::{self, Form},
@@ -48,7 +52,9 @@ impl<'a> Log<'a> {
         self.delete_from(at.end.segment_number(self.size)).await?;
         let archived = at.end;
         for landmark in &self.planned.landmarks {
-            while let Some(record) = filler::next_record(&at, landmark)? {
+            let shutdown = landmark.shutdown.as_deref().map(CheckpointState::decode).transpose()?;
+            let lost = filler::LostRecord { start: landmark.start, end: landmark.end, shutdown };
+            while let Some(record) = filler::next_record(&at, &lost)? {
                 let mut number = at.end.segment_number(self.size);
                 wal.extend(record.bytes);
                 while wal.len() as u64 >= self.size {

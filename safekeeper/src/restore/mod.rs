@@ -3,14 +3,12 @@
 //! ```text
 //! mod.rs       `safekeeper restore`: folders of new safekeepers, with all timelines at rest
 //! log_end.rs   where a timeline's archived WAL ends
-//! filler.rs    WAL in the place of what is lost (pure)
 //! tails.rs     the last commits go into the object store on request
 //! ```
 //!
 //! All WAL in an object store was committed, so no election is needed: the new members begin alike, as those of an idle timeline are, with a control
 //! file that names the tail in the store.
 
-mod filler;
 mod log_end;
 pub mod tails;
 

@@ -3,6 +3,8 @@
 //! A record is appended at the bare end of the one before. Page headers are written where the record crosses into a
 //! page, and before it when it begins one.
 
+pub mod filler;
+
 use crate::{
     Version,
     checkpoint_state::CheckpointState,
@@ -28,6 +30,14 @@ pub enum WriteError {
     /// Where the first page of a segment should be is none.
     #[error("no segment header at {0}: the WAL is corrupt or belongs to another PostgreSQL version")]
     NoLongHeader(Lsn),
+    /// The positions of lost records contradict each other.
+    #[error("no WAL record fits between {from} and {to}")]
+    NoRoom {
+        /// Where the record would start.
+        from: Lsn,
+        /// Where it would have to end.
+        to: Lsn,
+    },
 }
 
 /// Where to append.
