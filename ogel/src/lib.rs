@@ -165,6 +165,8 @@ enum Command {
     /// Fail over to this cluster from the backups of another; reports the possible data loss first
     #[command(visible_alias = "failover")]
     Takeover(restore::takeover::Args),
+    /// Continue the branches whose safekeepers were rolled back to a snapshot, or have lost two disks
+    Recover(commands::recover::Args),
     /// Add pgvector, PostGIS or other extensions to PostgreSQL
     Extension(commands::extension::Args),
     /// List pageservers, move projects between them, or drain one for maintenance
@@ -327,6 +329,7 @@ fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
             Command::Role(args) => commands::catalog::role(&layout, &args, json).await,
             Command::Database(args) => commands::catalog::database(&layout, &args, json).await,
             Command::Pageserver(args) => commands::pageserver::run(&layout, &args, json).await,
+            Command::Recover(args) => commands::recover::run(&layout, &args, json).await,
             Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
             Command::Key(args) => commands::key::run(&layout, &args, json).await,
             Command::Audit(args) => commands::audit::run(&layout, &args, json).await,

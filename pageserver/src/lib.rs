@@ -13,6 +13,7 @@ mod allocator;
 pub mod basebackup;
 pub mod branch;
 pub mod config;
+pub mod continuity;
 mod doorkeeper;
 pub mod failpoints;
 pub mod history;

@@ -9,6 +9,7 @@
 //!   limits.
 //! - `tenants`: whose each tenant is. `handover`: a tenant changes its pageserver; `warm`: its files come ahead of it.
 //!   `node`: what the control plane is told of this process.
+//! - `rollback`: refuses a primary whose safekeepers have lost committed WAL.
 //! - `rebuild`: a tenant is reopened after a layer was corrupted before its upload.
 
 mod absorption;
@@ -25,6 +26,7 @@ mod identity;
 mod news;
 mod node;
 mod rebuild;
+mod rollback;
 mod stored;
 mod tenants;
 mod warm;
@@ -267,6 +269,7 @@ impl Pageserver {
         self.shutdown.spawn_lasting(health::ACTIVITY, self.clone().run_activity());
         self.shutdown.spawn_lasting(Job::continuous("claims"), self.clone().run_claims());
         self.shutdown.spawn_lasting(health::MONITOR, self.clone().run_monitor());
+        self.shutdown.spawn_lasting(health::CONTINUITY, self.clone().run_surveys());
     }
 
     fn claimant(&self) -> Claimant {
@@ -376,6 +379,7 @@ impl Pageserver {
                 timelines.insert((timeline.tenant, timeline.id), TimelineSlot::Active(timeline.clone()));
             }
             let (safekeepers, shutdown, news) = (self.safekeepers.clone(), self.shutdown.clone(), self.news.clone());
+            timeline.continuity.lock().verified_epoch = news.epoch().filter(|_| is_new);
             while ingests.try_join_next().is_some() {}
             ingests.spawn(async move {
                 let closing = timeline.closing.clone();

@@ -64,6 +64,11 @@ impl Membership {
         self.generation
     }
 
+    /// Whether the timeline was created with these members, so that none of them has replaced a lost store.
+    pub fn is_first(&self) -> bool {
+        self.generation == Generation(1)
+    }
+
     /// The (old) set.
     pub fn members(&self) -> &[Member] {
         &self.members

@@ -69,6 +69,17 @@ fn a_generation_is_spoken_of_only_once_it_is_durable() {
 }
 
 #[test]
+fn only_a_member_of_the_first_generation_may_join_with_one_log() {
+    let mut holder = survivor(2, 3, 2000);
+    let join = Join::plan(member(1, 1), &membership(1, [1, 2, 3]), IDENTITY, &[report(&holder)]);
+    assert_eq!(join.map(|join| (join.source, join.flush_lsn)), Ok((NodeId(2), Lsn(2000))));
+    let next = membership(2, [9, 2, 3]);
+    adopt_durably(&mut holder, &next);
+    let join = Join::plan(member(1, 9), &next, IDENTITY, &[report(&holder)]);
+    assert_eq!(join, Err(JoinError::NotAdopted(NodeId(3))), "its predecessor and 3 may have acknowledged more");
+}
+
+#[test]
 fn a_new_member_joins_after_all_others_with_the_best_log() {
     let next = membership(2, [1, 2, 9]);
     let (mut first, mut second) = (survivor(1, 4, 1500), survivor(2, 3, 2000));

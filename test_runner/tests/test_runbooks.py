@@ -67,7 +67,7 @@ def test_two_lost_safekeepers(cluster: Cluster, tmp_path: Path):
     cluster.chaos("wipe", "safekeeper-1")
     cluster.ogel("chaos", "wipe", "--force", "safekeeper-2")
     refused = cluster.run("safekeeper", "replace", "2")
-    assert refused.returncode == 1 and "branch reset main --to" in refused.stderr, refused.stderr
+    assert refused.returncode == 1 and "ogel recover" in refused.stderr, refused.stderr
     follow("two-lost-safekeepers", cluster, tmp_path)
     assert cluster.sql("SELECT count(*) FROM t") == [(1000,)] and cluster.url() == url
     cluster.sql("INSERT INTO t VALUES (1)")

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use ogel_api::storage::continuity::{OUTDATED_WAL, PRIMARY_OPTION};
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
 use ogel_pgwire::{Client, ConnectOptions, CopyOut, Endpoint, WireError};
 use tokio::sync::mpsc;
@@ -32,7 +33,21 @@ pub struct BasebackupRequest {
 
 /// Opens a connection whose basebackups omit the SLRU segments that the extension can fetch on demand.
 pub(crate) async fn connect(pageserver: Endpoint) -> Result<Client, WireError> {
-    Client::connect(&ConnectOptions::new(pageserver).setting("slru", "on_demand")).await
+    Client::connect(&options(pageserver)).await
+}
+
+fn options(pageserver: Endpoint) -> ConnectOptions {
+    ConnectOptions::new(pageserver).setting("slru", "on_demand")
+}
+
+/// The pageserver's explanation, if it refused a base backup because the elected WAL lacks committed WAL (H140).
+pub(crate) fn outdated_wal(error: &anyhow::Error) -> Option<String> {
+    match error.downcast_ref() {
+        Some(WireError::Server(refusal)) if refusal.sqlstate == OUTDATED_WAL => {
+            Some(format!("{}; hint: {}", refusal.message, refusal.hint.as_deref().unwrap_or("try again")))
+        }
+        _ => None,
+    }
 }
 
 /// Fails if the server that has started in `pgdata` is unaware of omitted SLRU segments (H113).
@@ -55,7 +70,7 @@ pub async fn fetch(
 ) -> anyhow::Result<Manifest> {
     let BasebackupRequest { pageserver, tenant, timeline, lsn, term } = request;
     let begun = async {
-        let client = connect(pageserver.clone()).await?;
+        let client = Client::connect(&options(pageserver.clone()).setting(PRIMARY_OPTION, "on")).await?;
         client.copy_out(&format!("basebackup 1 {tenant} {timeline} {lsn} {term}")).await
     };
     let copy = attempt.unless_switched(begun).await?;

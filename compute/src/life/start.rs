@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures::FutureExt;
 use ogel_api::postgres::PgMajor;
 use ogel_ids::Lsn;
@@ -57,6 +57,9 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const COMMITTED_WITHIN: Duration = Duration::from_secs(45);
 /// Safekeepers with full disks vote but take no WAL. Clients are let in after this time all the same.
 const LIMITS_COMMITTED_WITHIN: Duration = Duration::from_secs(5);
+
+/// A compute that another one has overtaken is refused as after a rollback. It must exit as fenced instead (H18).
+const FENCED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A Postgres that has waited longer for its folder is loaded anew: its token may have been replaced meanwhile.
 const LOADED_FOR: Duration = Duration::from_secs(1);
@@ -367,7 +370,8 @@ impl Starter<'_> {
         }
     }
 
-    /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so.
+    /// Tries until it succeeds: a pageserver that is away or behind is waited for, and the status says so. Fails if the
+    /// elected WAL lacks committed WAL. Nothing has been appended by then, so the history has not forked (H140).
     async fn basebackup(&self, victory: &Victory) -> anyhow::Result<Manifest> {
         let mut retry_after = RETRY.min;
         loop {
@@ -385,6 +389,10 @@ impl Starter<'_> {
                     return Ok(manifest);
                 }
                 Err(error) => {
+                    if let Some(refusal) = basebackup::outdated_wal(&error) {
+                        tokio::time::sleep(FENCED_WITHIN).await;
+                        bail!("{refusal}");
+                    }
                     self.board.waiting(format!(
                         "waiting for a base backup at {} from pageserver {}: {error:#}",
                         victory.start_lsn, attempt.address

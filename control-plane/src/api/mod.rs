@@ -30,6 +30,7 @@ mod platform;
 mod project_roles;
 mod projects;
 mod prometheus;
+mod recover;
 mod replicas;
 mod roles;
 mod series;
@@ -94,6 +95,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(project_roles::routes())
+        .merge(recover::routes())
         .merge(replicas::routes())
         .merge(series::routes())
         .merge(server_log::routes())

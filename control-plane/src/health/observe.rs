@@ -9,7 +9,11 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use ogel_api::{
     host::HostState,
-    storage::{restore::Writes, safekeeper::Status},
+    storage::{
+        continuity::{ROLLBACKS_PATH, Rollbacks},
+        restore::Writes,
+        safekeeper::Status,
+    },
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
 use ogel_health::findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts};
@@ -96,10 +100,11 @@ async fn own(parts: &Parts) -> Vec<ServiceFacts> {
 pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
     let (before, listed) = (branches(parts).await?, services::list(parts, TIMEOUT)?);
     let of_kind = |kind| listed.iter().filter(move |service| service.kind == kind);
-    let (own, others, safekeepers, backups, pageservers) = tokio::join!(
+    let (own, others, safekeepers, rollbacks, backups, pageservers) = tokio::join!(
         own(parts),
         join_all(listed.iter().map(of_service)),
         join_all(of_kind(Kind::Safekeeper).map(of_safekeeper)),
+        join_all(of_kind(Kind::Pageserver).map(|service| ask::<Rollbacks>(service, ROLLBACKS_PATH))),
         join_all(of_kind(Kind::Backup).map(of_backups)),
         async { if parts.pageservers.is_several() { parts.pageservers.list().await.map(Some) } else { Ok(None) } },
     );
@@ -117,6 +122,7 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         branches: stable.map(|(timeline, branch)| (timeline, branch.name)).collect(),
         preserved_states: preserved.map(|(timeline, _)| *timeline).collect(),
         safekeepers,
+        rollbacks: rollbacks.into_iter().flatten().flat_map(|found| found.timelines).collect(),
         pageservers: pageservers?.map(|all| all.pageservers),
         lost_hosts: lost.collect(),
         has_no_host: parts.hosts.are_absent(),

@@ -56,6 +56,7 @@ pub mod postgres;
 pub mod process;
 pub mod proxy;
 pub mod reasons;
+pub mod recover;
 pub mod replicas;
 pub mod roles;
 pub mod series;

@@ -8,7 +8,10 @@ use ogel_api::{
     host::KnownHost,
     pageservers::Pageserver,
     platform::Troubled,
-    storage::restore::{Writes, is_overdue, stop_of},
+    storage::{
+        continuity::{RECOVERY_HINT, Rollback},
+        restore::{Writes, is_overdue, stop_of},
+    },
 };
 use ogel_diagnostics::{
     cluster::{
@@ -66,6 +69,8 @@ pub struct ClusterFacts {
     /// The branches that resets have left behind. After a lost quorum, they are the ones that still lack it.
     pub preserved_states: HashSet<TimelineId>,
     pub safekeepers: Vec<SafekeeperFacts>,
+    /// The timelines whose safekeepers lack committed WAL, including those that a recovery has replaced.
+    pub rollbacks: Vec<Rollback>,
     /// Set if there are several, whose failover the control plane manages.
     pub pageservers: Option<Vec<Pageserver>>,
     /// Hosts that ran computes when they stopped responding.
@@ -142,7 +147,8 @@ pub fn unresponsive(service: &str, error: &str) -> DiagnosticCheck {
 
 /// The findings about the services, the storage and the backups.
 pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
-    let mut all = of_quorum(facts);
+    let mut all = of_rollbacks(facts);
+    all.extend(of_quorum(facts));
     all.extend(facts.services.iter().filter_map(|service| of_response(facts, service)));
     let responds = |name: &str| facts.services.iter().any(|service| service.name == name && service.health.is_ok());
     all.extend(facts.unread.iter().filter(|(name, _)| responds(name)).map(|(name, error)| unresponsive(name, error)));
@@ -167,6 +173,17 @@ pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     }
     all.extend(of_backups(facts));
     all
+}
+
+fn of_rollbacks(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
+    let found = facts.rollbacks.iter().filter(|_| !facts.is_follower).filter_map(|one| {
+        let detail = format!(
+            "its safekeepers were rolled back: a majority lacks WAL that was committed up to {}, so it accepts no writes",
+            one.committed_lsn
+        );
+        Some(finding(Failed, "rollback", facts.branches.get(&one.timeline)?, detail, RECOVERY_HINT))
+    });
+    found.collect()
 }
 
 fn of_response(facts: &ClusterFacts, service: &ServiceFacts) -> Option<DiagnosticCheck> {
@@ -210,8 +227,7 @@ pub(crate) fn of_quorum(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
         missing.iter().for_each(|(timeline, _)| *absent.entry(*timeline).or_default() += 1);
         if let (None, Some((timeline, reason))) = (missing.first(), preserved.first()) {
             let detail = format!("it cannot vote for the preserved state {}: {reason}", facts.branches[timeline]);
-            let hint =
-                "rebuild the safekeeper; if that state has lost its quorum, delete it when you no longer need it";
+            let hint = "rebuild the safekeeper; if that state has lost its quorum, run `ogel recover`";
             all.push(finding(Warning, "membership", name, detail, hint));
         }
         if let Some((timeline, reason)) = missing.first() {
@@ -225,7 +241,8 @@ pub(crate) fn of_quorum(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     let (total, unavailable) = (facts.safekeepers.len(), down + absent.values().max().unwrap_or(&0));
     if unavailable > 0 && 2 * unavailable >= total {
         let detail = format!("{unavailable} of {total} safekeepers cannot accept WAL, so commits wait");
-        let hint = "start them; if their disks are lost, see docs/troubleshooting.md#two-lost-safekeepers";
+        let hint =
+            "start them; if their disks are lost, run `ogel recover`: docs/troubleshooting.md#two-lost-safekeepers";
         all.insert(0, finding(Failed, "quorum", "cluster", detail, hint));
     }
     let writes: Vec<_> = facts.safekeepers.iter().map(|safekeeper| safekeeper.writes.clone()).collect();

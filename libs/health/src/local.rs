@@ -152,8 +152,7 @@ impl LocalFacts {
             let (lost, lsn) = (lost.join(" and "), self.main_lsn.map_or("LSN".to_owned(), |lsn| lsn.to_string()));
             let text = format!(
                 "{lost}: the lost safekeepers cannot be rebuilt from a single survivor, but the pageserver has main up \
-                 to {lsn}; hint: recover with `ogel branch reset main --to {lsn}`, and repeat for each other branch \
-                 (`ogel branch list` shows its LSN)"
+                 to {lsn}; hint: run `ogel recover`"
             );
             all.insert(0, described(Failed, "quorum", "cluster", &text));
         }
@@ -292,7 +291,10 @@ mod tests {
         let text = summary(&[("safekeeper-2", lost.clone())]).text();
         assert!(text.contains("commits continue") && text.contains("ogel safekeeper replace 2"), "{text}");
         let text = summary(&[("safekeeper-2", lost.clone()), ("safekeeper-3", lost)]).text();
-        assert!(text.contains("nothing can be committed") && text.contains("reset main --to 0/203A028"), "{text}");
+        assert!(
+            text.contains("nothing can be committed") && text.contains("0/203A028") && text.contains("ogel recover"),
+            "{text}"
+        );
         assert!(!text.contains("safekeeper replace"), "{text}");
     }
 

@@ -34,7 +34,7 @@ pub async fn run(layout: &Layout, &Args { deep }: &Args, json: bool) -> anyhow::
     let remote = remote(layout, &cluster);
     let (mut worst, mut answer) = (0, json!({ "remote": remote }));
     let checks = [
-        ("pages", "pageserver", ["check", "--deep"].split_at(if deep { 2 } else { 1 }).0),
+        ("pages", "pageserver", ["check", "--wal", "--deep"].split_at(if deep { 3 } else { 2 }).0),
         ("wal", "safekeeper", ["archive", "check"].as_slice()),
     ];
     for (what, program, words) in checks {

@@ -42,6 +42,7 @@ mod privileges;
 pub mod project;
 mod project_branch;
 pub mod psql;
+pub mod recover;
 pub mod replica;
 pub mod restore;
 mod revocation;

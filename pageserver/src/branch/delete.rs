@@ -73,7 +73,12 @@ impl Pageserver {
             return Ok(timeline.published().durable().await?);
         }
         // Ingest reads at the head, so none may be left to do, now or after a restart.
-        super::point::catch_up(self, timeline).await?;
+        if let Err(error) = super::point::catch_up(self, timeline).await
+            // Safekeepers that have lost WAL commit nothing more (H140).
+            && timeline.survey(self.safekeepers()).await.loss.is_none()
+        {
+            return Err(error.into());
+        }
         let trimmed_to = timeline.checkpoint(self.wait_lsn_timeout, &self.shutdown).await?;
         timeline.record(&Edit::State { state: TimelineState::Retired { trimmed_to } }).await
     }

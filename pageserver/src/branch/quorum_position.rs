@@ -43,38 +43,9 @@ pub async fn acknowledged_bound(
     tenant: TenantId,
     timeline: TimelineId,
 ) -> Result<Lsn, NoMajority> {
-    let mut asks = JoinSet::new();
-    for address in safekeepers {
-        let options = ConnectOptions::new(address.clone())
-            .parameter("replication", "true")
-            .parameter("application_name", "pageserver")
-            .setting("ogel.tenant", tenant)
-            .setting("ogel.timeline", timeline);
-        asks.spawn(async move {
-            flush_lsn(&options)
-                .await
-                .map_err(|error| (lacks_timeline(&error), format!("{}: {error:#}", options.endpoint)))
-        });
-    }
-    let (mut positions, mut reasons, mut without) = (Vec::new(), Vec::new(), 0);
-    loop {
-        let has_majority = bound(&positions, safekeepers.len()).is_some();
-        let patience = if has_majority { GRACE } else { ANSWER_TIMEOUT };
-        match timeout(patience, asks.join_next()).await {
-            Ok(Some(Ok(Ok(position)))) => positions.push(position),
-            Ok(Some(Ok(Err((lacks_timeline, reason))))) => {
-                without += usize::from(lacks_timeline);
-                reasons.push(reason);
-            }
-            Ok(Some(Err(failed))) => reasons.push(failed.to_string()),
-            Ok(None) => break,
-            Err(_elapsed) => {
-                reasons.push("the other safekeepers did not respond".to_owned());
-                break;
-            }
-        }
-    }
-    bound(&positions, safekeepers.len()).ok_or_else(|| NoMajority {
+    let Poll { positions, without, reasons } = poll(safekeepers, (tenant, timeline), GRACE, false).await;
+    let flushed: Vec<Lsn> = positions.iter().map(|position| position.flush_lsn).collect();
+    bound(&flushed, safekeepers.len()).ok_or_else(|| NoMajority {
         timeline,
         answered: positions.len(),
         asked: safekeepers.len(),
@@ -83,16 +54,78 @@ pub async fn acknowledged_bound(
     })
 }
 
+/// How far one safekeeper has a timeline.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Position {
+    pub flush_lsn: Lsn,
+    /// 0 unless it was requested.
+    pub commit_lsn: Lsn,
+}
+
+/// What the safekeepers report about a timeline.
+#[derive(Debug, Default)]
+pub(crate) struct Poll {
+    pub positions: Vec<Position>,
+    /// How many responded that they do not have the timeline.
+    pub without: usize,
+    /// Why the others have reported no position.
+    reasons: Vec<String>,
+}
+
+/// Asks all safekeepers. Once a majority has reported a position, each other one is awaited for `grace`.
+pub(crate) async fn poll(
+    safekeepers: &[Endpoint],
+    (tenant, timeline): (TenantId, TimelineId),
+    grace: Duration,
+    with_commit: bool,
+) -> Poll {
+    let mut asks = JoinSet::new();
+    for address in safekeepers {
+        let options = ConnectOptions::new(address.clone())
+            .parameter("replication", "true")
+            .parameter("application_name", "pageserver")
+            .setting("ogel.tenant", tenant)
+            .setting("ogel.timeline", timeline);
+        asks.spawn(async move {
+            position(&options, with_commit)
+                .await
+                .map_err(|error| (lacks_timeline(&error), format!("{}: {error:#}", options.endpoint)))
+        });
+    }
+    let mut poll = Poll::default();
+    loop {
+        let patience = if 2 * poll.positions.len() > safekeepers.len() { grace } else { ANSWER_TIMEOUT };
+        match timeout(patience, asks.join_next()).await {
+            Ok(Some(Ok(Ok(position)))) => poll.positions.push(position),
+            Ok(Some(Ok(Err((lacks_timeline, reason))))) => {
+                poll.without += usize::from(lacks_timeline);
+                poll.reasons.push(reason);
+            }
+            Ok(Some(Err(failed))) => poll.reasons.push(failed.to_string()),
+            Ok(None) => return poll,
+            Err(_elapsed) => {
+                poll.reasons.push("the other safekeepers did not respond".to_owned());
+                return poll;
+            }
+        }
+    }
+}
+
 fn lacks_timeline(error: &anyhow::Error) -> bool {
     let refusal = error.downcast_ref::<WireError>();
     matches!(refusal, Some(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::UNDEFINED_OBJECT)
 }
 
-async fn flush_lsn(options: &ConnectOptions) -> anyhow::Result<Lsn> {
+async fn position(options: &ConnectOptions, with_commit: bool) -> anyhow::Result<Position> {
     let mut client = Client::connect(options).await?;
-    let answer = client.simple_query("SHOW ogel.flush_lsn").await?;
+    let commit_lsn = if with_commit { lsn_of(&mut client, "IDENTIFY_SYSTEM", "xlogpos").await? } else { Lsn::INVALID };
+    Ok(Position { commit_lsn, flush_lsn: lsn_of(&mut client, "SHOW ogel.flush_lsn", "setting").await? })
+}
+
+async fn lsn_of(client: &mut Client, query: &str, column: &str) -> anyhow::Result<Lsn> {
+    let answer = client.simple_query(query).await?;
     let text =
-        answer.value(0, "setting").ok_or_else(|| anyhow::anyhow!("the safekeeper did not report its WAL position"))?;
+        answer.value(0, column).ok_or_else(|| anyhow::anyhow!("the safekeeper did not report its WAL position"))?;
     Ok(text.parse()?)
 }
 

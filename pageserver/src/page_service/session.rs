@@ -3,7 +3,10 @@
 use ogel_ids::{Lsn, TenantId, Term, TimelineId};
 use ogel_pgwire::{Accepted, Connection, FrontendMessage, ServerMessage, WireError, sqlstate};
 use ogel_service::auth::{Access, Grant};
-use ogel_storage_api::upgrade::Import;
+use ogel_storage_api::{
+    continuity::{OUTDATED_WAL, PRIMARY_OPTION, RECOVERY_HINT},
+    upgrade::Import,
+};
 
 use super::{
     ReadPool,
@@ -157,6 +160,11 @@ async fn send_basebackup(
     let attached = pageserver.attached(asked.tenant, asked.timeline).await;
     let timeline = attached.map_err(|error| Refused(unavailable(&error)))?;
     let lsn = asked.lsn.record_end(u64::from(timeline.wal_segment_size));
+    if connection.startup().setting(PRIMARY_OPTION) == Some("on")
+        && let Err(outdated) = pageserver.check_primary(&timeline, lsn).await
+    {
+        return Err(Refused(ServerMessage::error(OUTDATED_WAL, outdated.to_string()).with_hint(RECOVERY_HINT)));
+    }
     timeline
         .wait_for(lsn, asked.term, pageserver.wait_lsn_timeout, &pageserver.shutdown)
         .await

@@ -12,6 +12,7 @@ use crate::timeline::Timeline;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub const MONITOR: Job = Job::continuous("monitor");
+pub const CONTINUITY: Job = Job::continuous("continuity");
 pub const ACTIVITY: Job = Job::routine("activity", "could not receive the status of timelines from a safekeeper");
 pub const COMPACTION: Job = Job::critical("compaction", "could not compact layers, so reads and writes become slower");
 pub const FLUSH: Job = Job::critical("flush", "could not write layers to the local disk");
@@ -58,7 +59,8 @@ impl Timeline {
 
 fn ingest_error(timeline: &Timeline) -> Option<String> {
     let status = timeline.ingest_status();
-    status.error.filter(|_| status.stopped || !status.unwritten)
+    // The control plane reports lost WAL, unless a recovery has already replaced the timeline.
+    status.error.filter(|_| status.stopped || !status.unwritten && timeline.continuity().loss.is_none())
 }
 
 fn read_error(timeline: &Timeline) -> Option<String> {

@@ -24,6 +24,8 @@ pub(super) struct News {
 #[derive(Default)]
 struct State {
     reporting: usize,
+    /// Counts the times that a safekeeper began or ceased to report.
+    epoch: u64,
     /// With WAL that is not in the object store yet.
     unread: HashSet<Id>,
     sleeping: BTreeMap<Id, Arc<Notify>>,
@@ -40,8 +42,16 @@ impl News {
 
     /// A safekeeper begins to report.
     pub fn begin(self: &Arc<Self>) -> Reporting {
-        self.state.lock().reporting += 1;
+        let mut state = self.state.lock();
+        state.reporting += 1;
+        state.epoch += 1;
         Reporting(self.clone())
+    }
+
+    /// A number that changes when a safekeeper restarts; none while no majority reports.
+    pub fn epoch(&self) -> Option<u64> {
+        let state = self.state.lock();
+        (state.reporting >= self.needed).then_some(state.epoch)
     }
 
     /// A safekeeper says whether there is WAL of a timeline that the object store does not have.
@@ -97,6 +107,7 @@ impl Drop for Reporting {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.reporting -= 1;
+        state.epoch += 1;
         if state.reporting < self.0.needed {
             std::mem::take(&mut state.sleeping).into_values().for_each(|sleeper| sleeper.notify_one());
         }

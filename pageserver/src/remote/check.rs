@@ -1,6 +1,7 @@
 //! `pageserver check`: everything that pageservers keep in an object store. WAL there is the safekeepers': `safekeeper archive check`.
 
 mod contents;
+mod continuation;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,6 +44,9 @@ pub struct Report {
     /// When the newest object was written.
     #[serde(skip)]
     newest_s: i64,
+    /// For [`Report::check_wal`], without their layers.
+    #[serde(skip)]
+    manifests: Vec<Manifest>,
     /// What is wrong, by object.
     pub problems: Vec<Problem>,
     /// What is there, and what for.
@@ -240,7 +244,9 @@ impl Checker<'_> {
             self.forget_replaced(sound, tenant, timeline).await?;
         }
         self.orphans(&objects, &named, manifest.tree.has_levels());
-        self.wal(manifest, &objects).await
+        self.wal(manifest, &objects).await?;
+        self.report.manifests.push(Manifest { layers: BTreeMap::new(), ..loaded.manifest });
+        Ok(())
     }
 
     /// Notes what the timeline has, and what is wrong with its floor.

@@ -9,6 +9,7 @@
 //! - [`at_rest`]: the manifest of one that was closed.
 //! - [`TimelineStore`]: the upload queue of a timeline. Order: layers, then the edit that names them, then the newest
 //!   generation is looked up again, and only then is anything acknowledged, advertised or deleted (H24).
+//! - [`archived_wal`]: reads the WAL that safekeepers have archived.
 //! - [`wal_floor`]: which archived WAL may go. Pure.
 //! - [`encryption`]: which objects are still to be encrypted.
 //! - `layer_upload`: verifies layer files when they are uploaded. `missing_layers`: local files without an object.
@@ -18,6 +19,7 @@
 //! Nothing here overwrites an object. A process that was taken over may go on writing for a while: its objects bear its
 //! generation, nobody reads those that came after the takeover, and it learns of it before it acknowledges anything.
 
+pub mod archived_wal;
 pub mod at_rest;
 pub mod check;
 pub mod claim;

@@ -56,6 +56,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 pub use in_use::InUse;
+use ingest::SalvageRequests;
 pub use ingest::{EffectWriter, FreezeLimits, IngestStatus, run as run_ingest};
 use layer_map::LayerMap;
 pub use read::{BudgetError, DamagedPages, Hit, PageBatch, PageCache, PageId, PageMaker, ReadError, WaitError};
@@ -68,6 +69,7 @@ pub use upkeep::{
 use upkeep::{CheckpointRequest, GcState, Schedule};
 
 use crate::{
+    continuity::ContinuityState,
     keyspace::{Key, RunningState},
     layer::{
         Io,
@@ -180,6 +182,8 @@ pub struct Timeline {
     /// Held while frozen layers are written, one at a time.
     flush: Mutex<()>,
     ingest: Mutex<IngestStatus>,
+    salvage_requests: SalvageRequests,
+    pub(crate) continuity: Mutex<ContinuityState>,
     damaged: Mutex<DamagedPages>,
     /// Set off when nothing of this process works on it any more: it is deleted, or the process stops.
     pub closing: Shutdown,
@@ -242,6 +246,8 @@ impl Timeline {
             store,
             flush: Mutex::new(()),
             ingest: Mutex::default(),
+            salvage_requests: SalvageRequests::default(),
+            continuity: Mutex::default(),
             damaged: Mutex::default(),
             closing: Shutdown::new(),
             ingest_running: tokio::sync::Mutex::default(),

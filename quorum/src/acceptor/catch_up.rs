@@ -109,7 +109,8 @@ impl Acceptor {
         let Some((node, peer_term, commit_lsn)) = best else { return };
         let Some(peer) = self.peers.get(&node) else { return };
         let committed = peer.history.written_below(commit_lsn);
-        let cut = match self.state.history.common_end(flush_lsn, &committed, commit_lsn) {
+        // After a rollback, an election here can have reused a term of the peer's log. It has written nothing (H140).
+        let cut = match self.state.history.written_below(flush_lsn).common_end(flush_lsn, &committed, commit_lsn) {
             Ok(cut) if cut >= self.state.commit_lsn => cut,
             // Not this timeline's history, or one of the two is damaged: nothing is taken from it.
             _ => return,

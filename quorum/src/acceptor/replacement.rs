@@ -61,6 +61,9 @@ pub struct Join {
 
 impl Join {
     /// What `me` needs in order to join `membership`, by what the others report (status and membership of each).
+    ///
+    /// A member of the first generation succeeds no other store, so it has acknowledged nothing if it lacks the
+    /// timeline. It needs only one other member's log, and is then a member like any that lags.
     pub fn plan(
         me: Member,
         membership: &Membership,
@@ -75,8 +78,11 @@ impl Join {
             let adopted = |(status, theirs): &&(PeerStatus, Membership)| {
                 status.member == member && status.generation == membership.generation() && theirs == membership
             };
-            let (status, _) = others.iter().find(adopted).ok_or(JoinError::NotAdopted(member.node_id))?;
-            survivors.push(status);
+            match others.iter().find(adopted) {
+                Some((status, _)) => survivors.push(status),
+                None if membership.is_first() && others.iter().all(|(other, _)| other.member != member) => {}
+                None => return Err(JoinError::NotAdopted(member.node_id)),
+            }
         }
         let term = survivors.iter().map(|status| status.term).max().unwrap_or_default();
         let source = survivors.into_iter().max_by_key(|status| (status.last_log_term(), status.flush_lsn));

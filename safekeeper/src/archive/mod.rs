@@ -4,6 +4,7 @@
 //! names.rs    names of objects (pure)
 //! object.rs   one object read, whole or a range, in whichever form
 //! upload.rs   segments and idle tails up; compared with what is there
+//! same_history.rs  refuses an upload that contradicts archived WAL
 //! home.rs     which object store it is
 //! fetch.rs    WAL that is not here any more; an idle tail back; the floor, below which the store has none either
 //! metrics.rs  what is counted
@@ -18,6 +19,7 @@ mod home;
 mod metrics;
 pub mod names;
 mod object;
+mod same_history;
 mod upload;
 
 use std::sync::Arc;
@@ -57,10 +59,20 @@ pub enum ArchiveError {
     Rotten(#[from] StreamError),
     /// The store has other bytes than were committed. Nothing that depends on the object is removed.
     #[error(
-        "the object {key} differs from the committed WAL on this safekeeper: one of the two is corrupt; WAL is kept \
-         here; run `safekeeper archive check` with --data-dir, and move the corrupt object away"
+        "the object {key} differs from the committed WAL on this safekeeper: one of the two is corrupt, or the \
+         safekeepers were rolled back (docs/troubleshooting.md#rollback); WAL is kept here; run `safekeeper archive \
+         check` with --data-dir, and if the object is corrupt, move it away"
     )]
     Differs {
+        /// The object.
+        key: String,
+    },
+    /// The store has intact WAL of another history.
+    #[error(
+        "the object {key} contains other commits than this safekeeper has at the same LSNs, so the safekeepers were \
+         rolled back and then written to; nothing is archived or deleted; hint: see docs/troubleshooting.md#rollback"
+    )]
+    OtherHistory {
         /// The object.
         key: String,
     },

@@ -34,6 +34,11 @@ impl WalObject {
         Self { name: names::tail(key, term, end, size), length: end.segment_offset(size) }
     }
 
+    /// Bytes of WAL.
+    pub fn length(&self) -> u64 {
+        self.length
+    }
+
     /// Name of the object in this form.
     pub fn key(&self, form: Form) -> String {
         form.of(&self.name)

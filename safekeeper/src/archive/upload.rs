@@ -35,19 +35,23 @@ impl Archive {
     }
 
     /// Puts a finished, committed segment into the object store. If it is there already, in either form, it must be the same WAL.
-    /// `decoder` goes on from segment to segment.
+    /// `decoder` goes on from segment to segment. With `has_tails`, it must also continue the tails that are there.
     pub async fn upload_segment(
         &self,
         local: &LocalWal,
         number: u64,
         decoder: &mut Option<StreamDecoder>,
         urgent: bool,
+        has_tails: bool,
     ) -> Result<(), ArchiveError> {
         self.home.confirm_once(&self.store).await?;
         let (size, threads) = (local.folder.segment_size_bytes(), self.threads(urgent));
         let _room = self.room(2 * size).await;
         let (wal, continued) = read_local(threads, local, number, size, decoder.take()).await?;
         *decoder = Some(continued);
+        if has_tails {
+            self.check_same_history(local, number, &wal).await?;
+        }
         let object = WalObject::segment(local.key, number, size);
         let raw = if self.store.is_encrypting() { None } else { object.stored(&self.store, Form::Raw).await? };
         match raw {
@@ -86,6 +90,7 @@ impl Archive {
         let there = match object.find(&self.store).await? {
             Some(there) => there,
             None => {
+                self.check_same_history(local, end.segment_number(size), &wal).await?;
                 self.put(&self.background, &object, wal.clone()).await?;
                 (Form::Packed, object.packed(&self.store).await?)
             }
@@ -143,19 +148,22 @@ impl Archive {
         Err(ArchiveError::Differs { key: object.key(form) })
     }
 
-    /// Deletes tails that end at or before `end` once more than they have is there. A failure (`false`) costs nothing but space.
+    /// Deletes tails that end at or before `end` once more than they have is there. Returns whether no tail is left.
+    /// A failure costs nothing but space.
     pub async fn delete_tails(&self, local: &LocalWal, end: Lsn) -> bool {
         let size = local.folder.segment_size_bytes();
         let deleted = async {
             let tails = self.store.list_all(&names::tails_folder(local.key)).await?;
             let old = |key: &str| names::parse_tail(key.rsplit('/').next()?, size).filter(|(_, tail, _)| *tail <= end);
-            self.store.delete_all(tails.into_iter().map(|object| object.key).filter(|key| old(key).is_some())).await
+            let (obsolete, later): (Vec<_>, Vec<_>) =
+                tails.into_iter().map(|object| object.key).partition(|key| old(key).is_some());
+            self.store.delete_all(obsolete).await.map(|()| later.is_empty())
         };
         let deleted = deleted.await;
         if let Err(error) = &deleted {
             tracing::warn!(timeline = %local.key, %error, "could not delete obsolete partial WAL segments from the object store");
         }
-        deleted.is_ok()
+        deleted.unwrap_or(false)
     }
 }
 

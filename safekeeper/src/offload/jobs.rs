@@ -272,10 +272,12 @@ impl<'a> Worker<'a> {
         let _attempt = ARCHIVE.begin(self.timeline.key());
         let (archive, local) = (&self.offload.archive, self.timeline.local_wal());
         let began = std::time::Instant::now();
-        archive.upload_segment(&local, number, &mut self.decoder, pace::is_behind(self.timeline, number)).await?;
+        let (has_old_tails, urgent) = (self.timeline.old_tails_flag(), pace::is_behind(self.timeline, number));
+        archive
+            .upload_segment(&local, number, &mut self.decoder, urgent, has_old_tails.load(Ordering::Relaxed))
+            .await?;
         self.offload.last_upload.record(began);
         // They are parts of what is there now. A listing costs as much as the upload, so there is none for each segment.
-        let has_old_tails = self.timeline.old_tails_flag();
         let end = ogel_ids::Lsn((number + 1) * local.folder.segment_size_bytes());
         if has_old_tails.swap(false, Ordering::Relaxed) && !archive.delete_tails(&local, end).await {
             has_old_tails.store(true, Ordering::Relaxed);
@@ -343,7 +345,9 @@ impl<'a> Worker<'a> {
                 self.failures += 1;
                 self.past.retry_at = self.now() + pause;
                 self.offload.archive.metrics().failures.inc();
-                if let ArchiveError::Differs { .. } | ArchiveError::Rotten(_) = error {
+                if let ArchiveError::Differs { .. } | ArchiveError::OtherHistory { .. } | ArchiveError::Rotten(_) =
+                    error
+                {
                     self.past.retry_at = self.now() + MAX_PAUSE;
                     self.offload.archive.metrics().differences.inc();
                     tracing::error!(%timeline, %error, "{what}");

@@ -2,7 +2,7 @@
 
 use std::{str::FromStr, time::Duration};
 
-use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError};
+use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError, sqlstate};
 use quorum::Membership;
 use tokio::time::timeout;
 
@@ -24,6 +24,13 @@ pub enum AskError {
     /// Not understood.
     #[error("invalid response from the peer: {0}")]
     Answer(String),
+}
+
+impl AskError {
+    /// Whether the peer responded that it does not have the timeline.
+    pub fn lacks_timeline(&self) -> bool {
+        matches!(self, Self::Wire(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::UNDEFINED_OBJECT)
+    }
 }
 
 /// All timelines that a peer has.

@@ -91,11 +91,15 @@ async fn take_over(registry: &Registry, key: TimelineKey, say: &impl Fn(Step)) -
     let me = registry.shared().me;
     let Some(target) = next_membership(registry, key, me).await? else { return Ok(Step::NotAMember) };
     let mut reports = Vec::new();
-    for node in survivors(&target, me) {
+    for node in survivors(&target, me).into_iter().filter(|_| !target.is_first()) {
         adopt(registry, key, node, &target).await?;
     }
     for node in survivors(&target, me) {
-        reports.push((node, report(registry, key, node).await?));
+        match report(registry, key, node).await {
+            // That member has missed the timeline too, or has lost its disk and waits for this one to rejoin.
+            Err(RejoinError::Survivor { error, .. }) if target.is_first() && error.lacks_timeline() => {}
+            report => reports.push((node, report?)),
+        }
     }
     let identity = match &reports[..] {
         [] => return Err(RejoinError::Nowhere),

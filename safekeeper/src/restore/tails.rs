@@ -96,6 +96,10 @@ async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> an
     if before == Some(end) || end == local.identity.start_lsn {
         return Ok(end);
     }
+    // First, because a segment that contradicts the archive must also keep the tail after it out (H140).
+    let segment = end.segment_start(local.folder.segment_size_bytes());
+    let is_archived = wait(&timeline, SEGMENTS_PATIENCE, |timeline| timeline.state().backup_lsn >= segment).await;
+    ensure!(is_archived, "the segments before {end} are not archived");
     let term = timeline.watch().borrow().history.last_log_term(end);
     archive.upload_tail(&local, term, end).await?;
     if registry.is_deleted(key) {
@@ -104,9 +108,6 @@ async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> an
         return Ok(end);
     }
     timeline.old_tails_flag().store(true, Ordering::Relaxed);
-    let segment = end.segment_start(local.folder.segment_size_bytes());
-    let is_archived = wait(&timeline, SEGMENTS_PATIENCE, |timeline| timeline.state().backup_lsn >= segment).await;
-    ensure!(is_archived, "the segments before {end} are not archived");
     archive.delete_tails(&local, Lsn(end.0 - 1)).await;
     Ok(end)
 }

@@ -4,6 +4,7 @@ pub(crate) mod expiry;
 pub mod lineage;
 mod paused_jobs;
 pub mod point_in_time;
+mod recover;
 pub mod replace;
 mod reset;
 pub mod restore;

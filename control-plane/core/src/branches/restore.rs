@@ -190,14 +190,18 @@ impl Restorer {
 
     /// Checks that the computes of a branch can be stopped, and learns their passwords.
     pub(super) async fn prepare_to_leave(&self, old: &Branch, endpoints: &[Endpoint]) -> Result<(), Problem> {
+        self.check_can_stop(old, endpoints)?;
+        self.known_roles.settle_passwords(&old.project, &old.id).await
+    }
+
+    pub(super) fn check_can_stop(&self, old: &Branch, endpoints: &[Endpoint]) -> Result<(), Problem> {
         self.pauses.check_branch(&old.id)?;
         // Terms fence a compute when another one takes its timeline. After a restore nobody would take the old one.
         let mut writable = endpoints.iter().filter(|one| !one.follows);
         // A suspended compute has no clients, so the fence on the safekeepers suffices if an unknown host has it.
         writable.try_for_each(|one| {
             if one.is_awake { self.hosts.check_reachable(&one.id, true) } else { self.hosts.check_stopped(&one.id) }
-        })?;
-        self.known_roles.settle_passwords(&old.project, &old.id).await
+        })
     }
 
     pub(super) async fn end_all(&self, endpoints: &[Endpoint]) -> Result<(), Problem> {

@@ -1,6 +1,7 @@
 //! Timelines on the safekeepers, and on the pageserver that serves their tenant.
 
 pub(crate) mod cleanup;
+mod continuity;
 mod log_end;
 mod missing_timelines;
 pub mod pending;

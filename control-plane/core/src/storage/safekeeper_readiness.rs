@@ -33,6 +33,8 @@ pub struct SafekeeperReadiness {
     storage: Arc<Storage>,
     /// By address.
     disks: HashMap<String, StoreUuid>,
+    /// Identifies the process at each address.
+    runs: HashMap<String, u64>,
     /// The safekeepers whose membership is not confirmed yet, each with the number of closed timelines to read.
     unconfirmed: HashMap<String, usize>,
 }
@@ -49,9 +51,12 @@ impl BackgroundJob for SafekeeperReadiness {
         for (position, (node, state)) in all.iter().zip(states).enumerate() {
             // The health model reports a safekeeper that does not respond.
             let Ok(RolloutState { store_uuid, is_probed, verdict }) = state else { continue };
+            if self.runs.insert(node.clone(), verdict.run) != Some(verdict.run) {
+                // It may have started from a snapshot, which lacks the timelines that were created since.
+                self.storage.has_left_one_out.store(true, Ordering::Relaxed);
+            }
             let before = self.disks.insert(node.clone(), store_uuid);
             if before != Some(store_uuid) {
-                self.storage.has_left_one_out.store(true, Ordering::Relaxed);
                 self.unconfirmed.insert(node.clone(), before.map_or(0, |_| CLOSED_SAMPLE));
             }
             let is_awaited = is_probed && verdict.obstacle.is_some();
@@ -88,6 +93,7 @@ impl SafekeeperReadiness {
             store: core.store.clone(),
             storage: core.storage.clone(),
             disks: HashMap::new(),
+            runs: HashMap::new(),
             unconfirmed: HashMap::new(),
         }
     }
@@ -112,7 +118,7 @@ impl SafekeeperReadiness {
             } else if *has_endpoint && (holders > 0 || held[position].is_empty()) {
                 return Err(Problem::not_now(format!(
                     "only {holders} of the safekeepers have timeline {timeline}, so a rejoin could lose commits; \
-                     hint: see docs/troubleshooting.md#two-lost-safekeepers"
+                     hint: run `ogel recover`; see docs/troubleshooting.md#two-lost-safekeepers"
                 )));
             }
         }

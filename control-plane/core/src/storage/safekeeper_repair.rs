@@ -46,7 +46,8 @@ impl BackgroundJob for SafekeeperRepair {
                 is_put_off = true;
             } else if !self.store.with(move |tx| Unfinished::is_there(tx, timeline)).await? {
                 // A timeline that cannot be pulled keeps no other from it.
-                closed = closed.and(self.storage.close(gap, self.admits_new_disks).await);
+                let outcome = self.storage.close(gap, self.admits_new_disks).await;
+                closed = closed.and(outcome.map(|has_unblocked_others| is_put_off |= has_unblocked_others));
             }
         }
         self.is_due = is_put_off || closed.is_err();

@@ -4,6 +4,7 @@
 
 #![warn(missing_docs)]
 
+pub mod continuity;
 pub mod history;
 pub mod ownership;
 pub mod pageserver;

@@ -6,9 +6,11 @@
 //! - `tenants`: tenants and memory budgets.
 //! - `ownership`: which pageserver serves a tenant.
 //! - `branches`: branches and time.
+//! - `continuity`: safekeepers that have lost committed WAL.
 //! - `history`: changed blocks and committed transactions.
 
 mod branches;
+mod continuity;
 mod history;
 mod layers;
 mod ownership;
@@ -48,6 +50,7 @@ pub fn routes(base: described::Routes, pageserver: Arc<Pageserver>) -> Router {
         .merge(timelines::routes())
         .merge(layers::routes())
         .merge(pages::routes())
+        .merge(continuity::routes())
         .merge(history::routes())
         .merge(branches::routes());
     base.merge(own.with_state(pageserver)).into_router("OgelBase pageserver")

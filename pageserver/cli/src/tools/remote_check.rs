@@ -25,6 +25,9 @@ pub(super) struct CheckArgs {
     /// Also read every layer file and check all its checksums
     #[arg(long)]
     deep: bool,
+    /// Also check that the archived WAL continues from the end of each timeline's layers
+    #[arg(long)]
+    wal: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -44,6 +47,9 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let progress = !args.json && io::stderr().is_terminal();
     let mut report = runtime.block_on(check(&store, args.tenant, args.deep, now_s, progress))?;
+    if args.wal {
+        runtime.block_on(report.check_wal(&store))?;
+    }
     runtime.block_on(report.spare_fresh(&store));
     if args.json {
         print_line(serde_json::to_string_pretty(&report)?)?;

@@ -14,6 +14,11 @@ impl Timeline {
         fence(&self.terms.borrow(), term)
     }
 
+    /// Whether a safekeeper with this history lacks WAL that was ingested here, and may have other WAL in its place.
+    pub(super) fn has_diverged(&self, announced: &[TermStart]) -> bool {
+        has_diverged(&self.terms.borrow(), self.last_record_lsn(), announced)
+    }
+
     /// Takes a term history that a safekeeper announced. WAL of its terms is ingested after this: so whatever of it becomes durable does so
     /// behind the history.
     pub(in crate::timeline) fn learn_terms(&self, history: Vec<TermStart>) -> anyhow::Result<()> {
@@ -40,6 +45,13 @@ fn fence(history: &[TermStart], term: Term) -> Option<Lsn> {
     history.iter().filter(|entry| entry.term > term).map(|entry| entry.lsn).min()
 }
 
+/// Every term is announced before its WAL. So an unknown term that starts within the ingested WAL did not write it: it
+/// was elected by a minority, or after a rollback (H140). Terms before the first known one may have been forgotten.
+fn has_diverged(known: &[TermStart], ingested: Lsn, announced: &[TermStart]) -> bool {
+    let (Some(first), Some(last)) = (known.first(), announced.last()) else { return false };
+    last.lsn < ingested && last.term >= first.term && !known.contains(last)
+}
+
 /// Checks a history as it was announced: terms rise, starts do not fall.
 fn is_ordered(history: &[TermStart]) -> bool {
     history.windows(2).all(|pair| pair[0].term < pair[1].term && pair[0].lsn <= pair[1].lsn)
@@ -48,6 +60,19 @@ fn is_ordered(history: &[TermStart]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_term_that_starts_within_ingested_wal_is_of_another_history() {
+        let history = |entries: &[(u64, u64)]| -> Vec<TermStart> {
+            entries.iter().map(|&(term, lsn)| TermStart { term: Term(term), lsn: Lsn(lsn) }).collect()
+        };
+        let diverged =
+            |announced: &[(u64, u64)]| has_diverged(&history(&[(2, 100), (3, 200)]), Lsn(300), &history(announced));
+        assert!(!diverged(&[(2, 100)]) && !diverged(&[(1, 50)]), "a lagging safekeeper");
+        assert!(!diverged(&[(2, 100), (3, 200), (4, 300)]));
+        assert!(diverged(&[(2, 100), (3, 150)]), "a reused term");
+        assert!(diverged(&[(2, 100), (3, 200), (4, 200)]));
+    }
 
     #[test]
     fn the_first_later_term_is_the_limit() {

@@ -1,0 +1,108 @@
+//! `ogel recover`: continues the branches whose safekeepers were rolled back or lost.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use ogel_api::{
+    recover::{BranchRecovery, ProjectRecovery, RecoverProject},
+    storage::continuity::WalLoss,
+};
+use reqwest::StatusCode;
+use serde_json::json;
+
+use super::{paused_jobs, print, say};
+use crate::{
+    layout::Layout,
+    platform::{Api, Refused},
+};
+
+const AFTER_HELP: &str = "\
+Checks every branch and snapshot, and changes only those whose safekeepers cannot continue them. They keep their \
+connection strings, their history, and every commit that the pageserver, the object store or a safekeeper still has. \
+The command is safe to repeat.
+
+Exit status: 0 if all are intact or recovered; otherwise 1.";
+
+/// Options of `ogel recover`.
+#[derive(clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct Args {
+    /// Name or ID of a project [default: all projects]
+    project: Option<String>,
+    /// Report what needs recovery, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Permanently give up the commits that only an unavailable safekeeper or unreadable WAL contains
+    #[arg(long)]
+    force: bool,
+}
+
+/// Carries out `ogel recover`.
+pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    let api = Api::open(layout).await?;
+    let projects = match &args.project {
+        Some(named) => vec![api.project(named).await?],
+        None => api.projects().await?,
+    };
+    let options = serde_json::to_value(RecoverProject { dry_run: args.dry_run, force: args.force })?;
+    let (mut results, mut errors) = (Vec::new(), Vec::new());
+    for project in &projects {
+        say(&format!("checking project {}", project.name));
+        let recover = async {
+            let response = api.stream(&format!("/ogel/v1/projects/{}/recover-storage", project.id), &options).await;
+            let hint = "check that the project exists, and that the control plane has this release";
+            let body =
+                response.map_err(|error| Refused::with_hint(error, StatusCode::NOT_FOUND, hint))?.bytes().await?;
+            serde_json::from_slice::<ProjectRecovery>(&body).context("could not parse the control plane's response")
+        };
+        match recover.await {
+            Ok(result) => results.push(result),
+            Err(error) => errors.push(format!("could not check project {}: {error:#}", project.name)),
+        }
+    }
+    let mut affected = results.iter().flat_map(|result| &result.branches);
+    let is_good = errors.is_empty() && affected.all(|branch| branch.is_recovered && branch.error.is_none());
+    print(json, &json!({ "good": is_good, "projects": results, "errors": errors }), |_| report(&results, &errors));
+    Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn report(results: &[ProjectRecovery], errors: &[String]) -> String {
+    let mut lines = errors.to_vec();
+    for result in results {
+        lines.extend(result.branches.iter().map(|branch| describe(&result.project, branch).join("\n  ")));
+    }
+    let intact: usize = results.iter().map(|result| result.intact).sum();
+    let affected = results.iter().flat_map(|result| &result.branches);
+    let (recovered, remaining): (Vec<_>, Vec<_>) = affected.partition(|branch| branch.is_recovered);
+    lines.push(format!(
+        "branches and snapshots: {intact} intact, {} recovered, {} not recovered",
+        recovered.len(),
+        remaining.len()
+    ));
+    lines.join("\n")
+}
+
+fn describe(project: &str, branch: &BranchRecovery) -> Vec<String> {
+    let kind = if branch.is_snapshot { "snapshot" } else { "branch" };
+    let state = if branch.is_recovered { "recovered" } else { "needs recovery" };
+    let finding = match branch.cause {
+        Some(WalLoss::RolledBack) => format!("{state}, because its safekeepers were rolled back"),
+        Some(WalLoss::QuorumLost) => format!("{state}, because a majority of the safekeepers lacks it"),
+        None => "not checked".to_owned(),
+    };
+    let mut lines = vec![format!("{kind} {project}/{}: {finding}", branch.name)];
+    if let Some(kept) = branch.kept_lsn.filter(|_| branch.is_recovered || branch.error.is_none()) {
+        let time = branch.last_commit.as_ref().map(|time| format!("; the last one is from {time}"));
+        lines.push(format!("keeps: all commits up to LSN {kept}{}", time.unwrap_or_default()));
+        lines.push(match (branch.discarded_lsn, branch.unavailable_safekeepers) {
+            (Some(end), _) => format!("loses: the WAL from there to {end}, and any later commits"),
+            (None, 0) => "loses: any later commits; no safekeeper or archived WAL shows one".to_owned(),
+            (None, _) => "loses: any later commits, including those that an unavailable safekeeper has".to_owned(),
+        });
+    }
+    if branch.is_recovered && !branch.is_snapshot {
+        lines.extend(paused_jobs::after_a_reset(branch.paused.as_ref(), &format!("{} -p {project}", branch.name)));
+    }
+    lines.extend(branch.error.iter().map(|error| format!("error: {error}")));
+    lines
+}

@@ -1,0 +1,45 @@
+//! Timelines whose safekeepers have lost committed WAL (H140).
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use ogel_service::http::{
+    ApiError,
+    described::{get, post},
+};
+use ogel_storage_api::continuity::{Continuity, ROLLBACKS_PATH, Rollbacks, Salvage};
+
+use super::{Routes, Server, find, not_listed};
+
+pub(super) fn routes() -> Routes {
+    let timeline = |rest: &str| format!("/v1/tenant/{{tenant}}/timeline/{{timeline}}/{rest}");
+    Routes::default()
+        .at(ROLLBACKS_PATH, get("List the open timelines whose safekeepers were rolled back.", rollbacks))
+        .at(&timeline("continuity"), get("Check that the safekeepers have all committed WAL.", continuity))
+        .at(
+            &timeline("salvage"),
+            post("Ingest and flush all committed WAL of the archive and the safekeepers.", salvage),
+        )
+}
+
+async fn rollbacks(State(pageserver): Server) -> Json<Rollbacks> {
+    Json(pageserver.rollbacks())
+}
+
+async fn continuity(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+) -> Result<Json<Continuity>, ApiError> {
+    let timeline = find(&pageserver, &tenant, &timeline).await?;
+    timeline.archived_wal().await.map_err(not_listed)?;
+    Ok(Json(timeline.survey(pageserver.safekeepers()).await))
+}
+
+async fn salvage(
+    State(pageserver): Server,
+    Path((tenant, timeline)): Path<(String, String)>,
+) -> Result<Json<Salvage>, ApiError> {
+    let timeline = find(&pageserver, &tenant, &timeline).await?;
+    timeline.salvage(pageserver.safekeepers(), &pageserver.shutdown).await.map(Json).map_err(not_listed)
+}

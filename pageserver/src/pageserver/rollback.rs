@@ -1,0 +1,94 @@
+//! Refuses a primary whose safekeepers were rolled back, and looks for such timelines in the background (H140).
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt, stream};
+use ogel_ids::Lsn;
+use ogel_storage_api::continuity::{Rollback, Rollbacks, WalLoss};
+use tokio::time::timeout;
+
+use super::{Pageserver, TimelineSlot};
+use crate::timeline::Timeline;
+
+/// Computes must start during an outage of the object store, so the archive is awaited only for this time.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
+const SURVEY_INTERVAL: Duration = Duration::from_secs(3);
+const PARALLEL_SURVEYS: usize = 8;
+
+/// A primary would overwrite committed WAL.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot start a primary at {start_lsn}, because WAL was committed up to {committed_lsn}: the safekeepers that \
+     elected it were rolled back to an older state"
+)]
+pub struct OutdatedWal {
+    start_lsn: Lsn,
+    committed_lsn: Lsn,
+}
+
+impl Pageserver {
+    /// Checks the position at which an elected primary would append its first record.
+    ///
+    /// A rollback restarts the safekeeper, which ends its connection to this process. So the archive and the
+    /// safekeepers are asked only once after each change of these connections.
+    pub(crate) async fn check_primary(&self, timeline: &Timeline, start_lsn: Lsn) -> Result<(), OutdatedWal> {
+        let (epoch, state) = (self.news.epoch(), timeline.continuity());
+        let is_verified = epoch.is_some() && state.verified_epoch == epoch && state.loss.is_none();
+        if is_verified && timeline.last_record_lsn() <= start_lsn {
+            return Ok(());
+        }
+        let is_listed = matches!(timeout(LISTING_TIMEOUT, timeline.archived_wal()).await, Ok(Ok(_)));
+        let survey = timeline.survey(&self.safekeepers).await;
+        if survey.committed_lsn.record_end(timeline.wal_segment_size.into()) > start_lsn {
+            return Err(OutdatedWal { start_lsn, committed_lsn: survey.committed_lsn });
+        }
+        timeline.continuity.lock().verified_epoch = epoch.filter(|_| is_listed && survey.has_quorum);
+        Ok(())
+    }
+
+    /// The open timelines that the last surveys found rolled back.
+    pub fn rollbacks(&self) -> Rollbacks {
+        let rollback = |timeline: Arc<Timeline>| {
+            let state = timeline.continuity();
+            let rollback = Rollback { timeline: timeline.id, committed_lsn: state.committed_lsn };
+            (state.loss == Some(WalLoss::RolledBack)).then_some(rollback)
+        };
+        Rollbacks { timelines: self.active_timelines().into_iter().filter_map(rollback).collect() }
+    }
+
+    /// Surveys the timelines whose ingest is in doubt, until shutdown begins.
+    pub(super) async fn run_surveys(self: Arc<Self>) {
+        while timeout(SURVEY_INTERVAL, self.shutdown.wait()).await.is_err() {
+            let mut surveys = Vec::new();
+            for timeline in self.active_timelines().into_iter().filter(|timeline| needs_survey(timeline)) {
+                let safekeepers = self.safekeepers.clone();
+                surveys.push(async move { drop(timeline.survey(&safekeepers).await) });
+            }
+            tokio::select! {
+                () = stream::iter(surveys).buffer_unordered(PARALLEL_SURVEYS).collect::<()>() => {}
+                () = self.shutdown.wait() => {}
+            }
+        }
+    }
+
+    /// Does not mark them as in use, which would keep idle ones open.
+    fn active_timelines(&self) -> Vec<Arc<Timeline>> {
+        let timelines = self.timelines.read();
+        let active = timelines.values().filter_map(|slot| match slot {
+            TimelineSlot::Active(timeline) if !timeline.is_ending() => Some(timeline.clone()),
+            _ => None,
+        });
+        active.collect()
+    }
+}
+
+fn needs_survey(timeline: &Timeline) -> bool {
+    let ingest = timeline.ingest_status();
+    match timeline.continuity().loss {
+        // A recovery retires the timeline, which keeps its outdated safekeepers.
+        Some(_) => !timeline.is_retired(),
+        None => {
+            ingest.error.is_some() || ingest.commit_lsn.is_valid() && ingest.commit_lsn < timeline.last_record_lsn()
+        }
+    }
+}
