@@ -17,7 +17,7 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-use crate::{Reloaded, read_chain, server_config, x509};
+use crate::{Reloaded, read_chain, server_config, trust_chain, x509};
 
 /// Also in `compute-ext/page_client/page_connection.c`.
 pub const SERVICE_NAME: &str = "services.ogelbase.internal";
@@ -57,18 +57,21 @@ pub(crate) struct Credentials {
 impl Credentials {
     fn load([ca, certificate, key]: &[PathBuf; 3]) -> anyhow::Result<Self> {
         let (authorities, chain, mut roots) = (read_chain(ca)?, read_chain(certificate)?, RootCertStore::empty());
-        let of_ca = authorities.iter().filter_map(|one| x509::validity(one)).max_by_key(|(_, until)| *until);
-        let validity = x509::validity(&chain[0]).into_iter().chain(of_ca).min_by_key(|(_, until)| *until);
-        authorities.into_iter().try_for_each(|authority| roots.add(authority))?;
+        authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into()).build()?;
         let mut server = server_config(chain.clone(), key)?;
         server.send_tls13_tickets = 0;
         server.ignore_client_order = true;
-        let loaded = Self { server: server.into(), verifier, validity };
-        loaded.verify(&chain[0], &chain[1..], UnixTime::now()).with_context(|| {
-            format!("{} is not a valid certificate for {SERVICE_NAME} from {}", certificate.display(), ca.display())
-        })?;
-        Ok(loaded)
+        let invalid =
+            || format!("{} is not a valid certificate for {SERVICE_NAME} from {}", certificate.display(), ca.display());
+        let now = UnixTime::now();
+        verifier.verify_server_cert(&chain[0], &chain[1..], &service_name(), &[], now).with_context(invalid)?;
+        let of_root = trust_chain::root_validity(&authorities, &chain, now).with_context(invalid)?;
+        // The chain has just been verified, so it does not need a certificate that has expired.
+        let periods = chain.iter().filter_map(|one| x509::validity(one)).chain([of_root]);
+        let validity =
+            periods.filter(|(_, until)| *until >= now.as_secs().cast_signed()).min_by_key(|(_, until)| *until);
+        Ok(Self { server: server.into(), verifier, validity })
     }
 
     pub fn verify(

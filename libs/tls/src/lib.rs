@@ -10,6 +10,7 @@ mod cluster;
 pub mod issue;
 mod reloaded;
 mod stream;
+mod trust_chain;
 mod verify;
 pub mod x509;
 

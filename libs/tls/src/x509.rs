@@ -1,18 +1,31 @@
-//! Reads two properties of a DER-encoded certificate.
+//! Reads some properties of a DER-encoded certificate.
 
 use jiff::{civil::DateTime, tz::Offset};
 use ring::digest;
 
 /// The fields `notBefore` and `notAfter` (RFC 5280, section 4.1), in seconds since 1970.
 pub fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
+    let [_issuer, validity, _subject] = names_and_validity(certificate)?;
+    let (from, rest) = der_value(validity)?;
+    Some((der_time(from)?, der_time(der_value(rest)?.0)?))
+}
+
+/// Whether the issuer is the subject, as in the certificate of a root CA.
+pub(crate) fn is_self_issued(certificate: &[u8]) -> bool {
+    names_and_validity(certificate).is_some_and(|[issuer, _validity, subject]| issuer == subject)
+}
+
+/// The contents of the fields `issuer`, `validity` and `subject`.
+fn names_and_validity(certificate: &[u8]) -> Option<[&[u8]; 3]> {
     const VERSION: u8 = 0xa0;
     let (mut fields, _) = der_value(der_value(certificate)?.0)?;
-    // Skips the optional version, the serial number, the signature algorithm and the issuer.
-    for _ in 0..3 + usize::from(fields.first() == Some(&VERSION)) {
+    // Skips the optional version, the serial number and the signature algorithm.
+    for _ in 0..2 + usize::from(fields.first() == Some(&VERSION)) {
         fields = der_value(fields)?.1;
     }
-    let (from, rest) = der_value(der_value(fields)?.0)?;
-    Some((der_time(from)?, der_time(der_value(rest)?.0)?))
+    let (issuer, fields) = der_value(fields)?;
+    let (validity, fields) = der_value(fields)?;
+    Some([issuer, validity, der_value(fields)?.0])
 }
 
 /// Parses `GeneralizedTime`, and `UTCTime`, whose two digits stand for the years 1950 to 2049.
