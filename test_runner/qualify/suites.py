@@ -26,6 +26,8 @@ class Suite:
     # Debian packages, in addition to those that .ci/run installs.
     packages: tuple[str, ...] = ()
     needs_helm: bool = False
+    # Its tests drive a browser, and its make target does not install the packages for that.
+    needs_console: bool = False
     # Hosted runners cannot run it.
     needs_own_runner: bool = False
 
@@ -45,7 +47,7 @@ def whole(name: str, profile: str = "release", packages: tuple[str, ...] = (), n
 
 SUITES = [
     Suite("test-chart", is_required=True, needs_build=False, needs_helm=True),
-    Suite("test-slow", is_required=True, packages=("iptables", "locales")),
+    Suite("test-slow", is_required=True, packages=("iptables", "locales"), needs_console=True),
     Suite("regress SUITES=core", is_required=True, resumes=False),
     Suite("twin", seeds=200, required_seeds=3),
     Suite("twin-proxy", seeds=500, required_seeds=5),
@@ -58,8 +60,8 @@ SUITES = [
     Suite("test-random-undo", seeds=200, required_seeds=5),
     Suite("test-row-history", seeds=25, required_seeds=1),
     Suite("sim", seeds=2000, required_seeds=100),
-    Suite("test-heavy"),
-    Suite("test-import"),
+    Suite("test-heavy", needs_console=True),
+    Suite("test-import", packages=("locales",), needs_console=True),
     Suite("test-restore"),
     Suite("test-export"),
     Suite("test-changes", packages=("openjdk-17-jdk-headless",)),

@@ -31,4 +31,6 @@ def installation_commands(suite: Suite, tools: Path) -> list[list[str]]:
         if not shutil.which("micromamba"):
             raise MissingTool("could not install Helm\nhint: install helm, or micromamba to fetch it")
         commands.append(["micromamba", "create", "-qy", "-p", str(tools), "-c", "conda-forge", "kubernetes-helm"])
+    if suite.needs_console:
+        commands.append(["make", "console/node_modules/.package-lock.json"])
     return commands

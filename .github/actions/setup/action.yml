@@ -23,4 +23,5 @@ runs:
         rustup component add clippy rustfmt
         apt-get update -q
         read -ra packages <<<"$PACKAGES"
-        apt-get install -qy --no-install-recommends iptables libipc-run-perl openjdk-17-jdk-headless sudo systemd "${packages[@]}"
+        # A cache is found only with the compression that it was saved with, so zstd must be there before any restore.
+        apt-get install -qy --no-install-recommends iptables libipc-run-perl openjdk-17-jdk-headless sudo systemd zstd "${packages[@]}"
