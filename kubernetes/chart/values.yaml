@@ -21,11 +21,14 @@ image:
   pullSecrets: []
 
 bucket:
-  # s3://BUCKET/PREFIX
+  # s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://ACCOUNT/CONTAINER/PREFIX
   url: ""
+  # Not needed on AWS, Google Cloud or Azure.
   endpoint: ""
+  # Only for s3:// URLs.
   region: ""
-  # Has the variables OGEL_S3_ACCESS_KEY_ID and OGEL_S3_SECRET_ACCESS_KEY, and OGEL_KEY for encryption at rest.
+  # Has the credentials (OGEL_S3_ACCESS_KEY_ID and OGEL_S3_SECRET_ACCESS_KEY, OGEL_GCS_KEY or OGEL_AZURE_KEY), and
+  # OGEL_KEY for encryption at rest.
   existingSecret: ""
   # For a workload identity. Hosts and proxies do not get it.
   serviceAccountName: ""
@@ -57,6 +60,8 @@ defaults:
 
 safekeeper:
   replicas: 3
+  # Requires three zones, with one safekeeper in each. Set it at the installation, because volumes stay in their zones.
+  requireZones: false
   storage: {size: 20Gi, className: ""}
   resources: {requests: {cpu: 200m, memory: 256Mi}}
 
@@ -86,17 +91,29 @@ proxy:
   drainSeconds: 300
   # For connection strings and the generated certificate. Defaults to the name of the Service.
   hostname: ""
-  service: {type: ClusterIP, port: 5432, nodePort: 0, externalTrafficPolicy: "", annotations: {}}
+  service:
+    type: ClusterIP
+    port: 5432
+    nodePort: 0
+    # Defaults to Local for LoadBalancer and NodePort. With Cluster, the proxy sees nodes' addresses instead of clients'.
+    externalTrafficPolicy: ""
+    # The networks from which a LoadBalancer accepts clients; all if empty.
+    loadBalancerSourceRanges: []
+    # Defaults to PreferSameNode if Helm is connected to Kubernetes 1.34 or later, and otherwise to PreferClose.
+    trafficDistribution: ""
+    annotations: {}
   # Has tls.crt and tls.key for clients, and optionally ca.crt.
   tls: {existingSecret: ""}
 
 backup:
-  # The backup repository, s3://BUCKET/PREFIX; "" disables backups.
+  # The backup repository, in the form of bucket.url; "" disables backups.
   url: ""
   endpoint: ""
   region: ""
-  # Has the variables OGEL_SECOND_S3_ACCESS_KEY_ID and OGEL_SECOND_S3_SECRET_ACCESS_KEY.
+  # Has the credentials, with names that begin with OGEL_SECOND_ instead of OGEL_.
   existingSecret: ""
+  # The workload identity of backups and restores, which use both stores. Defaults to bucket.serviceAccountName.
+  serviceAccountName: ""
 
 controller:
   enabled: false
@@ -111,6 +128,8 @@ networkPolicy:
   hostEgress:
     - to:
         - ipBlock: {cidr: 0.0.0.0/0, except: [10.0.0.0/8, 100.64.0.0/10, 169.254.0.0/16, 172.16.0.0/12, 192.168.0.0/16]}
+  # The IPv6 ranges of your pods, nodes and private networks. If any is set, hosts reach all other public IPv6 addresses.
+  internalIPv6Ranges: []
 
 monitoring:
   # Requires the Prometheus Operator.

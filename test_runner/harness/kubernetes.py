@@ -121,7 +121,8 @@ def publish_chart(tag: str) -> None:
     values["image"] |= {"repository": IMAGES, "tag": tag, "pullPolicy": "Never"}
     values["defaults"]["minReadySeconds"] = 0
     values["proxy"]["drainSeconds"] = 15
-    values["proxy"]["service"] |= {"type": "NodePort", "nodePort": SQL_PORT}
+    # No load balancer keeps the clients away from a node without a proxy.
+    values["proxy"]["service"] |= {"type": "NodePort", "nodePort": SQL_PORT, "externalTrafficPolicy": "Cluster"}
     values["host"]["resources"] = {"requests": {"cpu": "500m"}, "limits": {"memory": "1Gi"}}
     (WORK / "chart/values.yaml").write_text(yaml.safe_dump(values))
 

@@ -181,6 +181,19 @@ def test_resources() -> None:
     assert {endpoint["current_state"] for endpoint in ogel(f"api {project}/endpoints")["endpoints"]} == {"idle"}
 
 
+def test_a_namespace_with_a_branch_can_be_deleted() -> None:
+    shell("kubectl create namespace preview-2")
+    k8s.upgrade("'controller.namespaces={default,preview-2}'")
+    spec = {"projectRef": "shop", "projectNamespace": "default", "deletionPolicy": "Delete"}
+    branch = {"apiVersion": "ogelbase.io/v1alpha1", "kind": "Branch", "metadata": {"name": "pr"}, "spec": spec}
+    shell("kubectl apply -n preview-2 -f -", json.dumps(branch))
+    shell("""kubectl wait -n preview-2 --for condition=Ready --timeout 3m branch/pr
+        kubectl delete namespace preview-2 --timeout 3m""")
+    k8s.upgrade("'controller.namespaces={*}'")
+    branches = ogel(f"api /projects/{get('project shop')['status']['projectId']}/branches")["branches"]
+    assert "k8s.preview-2.pr" not in {branch["name"] for branch in branches}
+
+
 def test_a_project_that_exhausts_its_host_interrupts_no_other(url: str) -> None:
     k8s.upgrade("host.replicas=1,host.storage.className=small")
     greedy = []

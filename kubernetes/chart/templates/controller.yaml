@@ -19,7 +19,9 @@ spec:
     spec:
       {{- include "ogel.apiClient" (append $this (list "controller" "--namespaces" (join "," $namespaces))) | nindent 6 }}
       serviceAccountName: {{ .Release.Name }}-controller
-{{- range $namespaces }}
+{{- /* Deleting a namespace deletes its Roles, but the controller must still remove the finalizers of its resources. */}}
+{{- $resourcesIn := without $namespaces .Release.Namespace | empty | ternary .Release.Namespace "*" }}
+{{- range append $namespaces $resourcesIn | uniq }}
 {{- $kind := ternary "ClusterRole" "Role" (eq . "*") }}
 {{- $metadata := dict "name" (printf "%s.%s-controller" $.Release.Namespace $.Release.Name) "namespace" (trimAll "*" .) }}
 ---
@@ -27,9 +29,13 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}
 metadata: {{ toJson $metadata }}
 rules:
+  {{- if eq . $resourcesIn }}
   - {apiGroups: [ogelbase.io], resources: [projects, branches], verbs: [get, list, watch, patch]}
   - {apiGroups: [ogelbase.io], resources: [projects/status, branches/status], verbs: [patch]}
+  {{- end }}
+  {{- if has . $namespaces }}
   - {apiGroups: [""], resources: [secrets], verbs: [get, create, update]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding

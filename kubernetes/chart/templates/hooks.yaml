@@ -12,8 +12,7 @@ metadata: {{ $always }}
 rules:
   - {apiGroups: [""], resources: [secrets, configmaps], verbs: [create]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-keys], verbs: [get]}
-  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-connection], verbs: [get, update]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-keys, {{ $name }}-connection], verbs: [get]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: [data-{{ $name }}-safekeeper-1], verbs: [get]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-version, {{ $name }}-storage], verbs: [get, patch]}
 ---
@@ -44,7 +43,7 @@ spec:
       {{- if $createsKeys }}
         - name: keys
           {{- include "ogel.container" (list . "setup" "controller") | nindent 10 }}
-          args: [store-keys, {{ $name }}-keys, /keys, data-{{ $name }}-safekeeper-1]
+          args: [store-keys, {{ $name }}-keys, /keys, data-{{ $name }}-safekeeper-1, --connection-secret={{ $name }}-connection]
           volumeMounts: [{name: keys, mountPath: /keys}]
       {{- end }}
       initContainers:

@@ -5,9 +5,18 @@ metadata: {name: {{ $.Release.Name }}, labels: { {{ include "ogel.labels" (list 
 spec:
   type: {{ .type }}
   # Kubernetes keeps routing to the pods of a lost node for almost a minute. A node with a nearby proxy avoids them.
-  trafficDistribution: {{ semverCompare ">=1.34-0" $.Capabilities.KubeVersion.Version | ternary "PreferSameNode" "PreferClose" }}
-  {{- with .externalTrafficPolicy }}
-  externalTrafficPolicy: {{ . }}
+  {{- /* Without a cluster, Helm assumes its newest Kubernetes version, and knows no kinds. */}}
+  {{- $isRecent := and ($.Capabilities.APIVersions.Has "apps/v1/Deployment") (semverCompare ">=1.34-0" $.Capabilities.KubeVersion.Version) }}
+  trafficDistribution: {{ .trafficDistribution | default (ternary "PreferSameNode" "PreferClose" $isRecent) }}
+  {{- if has .type (list "LoadBalancer" "NodePort") }}
+  # Local preserves the clients' addresses, on which the projects' address lists and the audit log depend.
+  externalTrafficPolicy: {{ .externalTrafficPolicy | default "Local" }}
+  {{- else if .externalTrafficPolicy }}
+  {{- fail "proxy.service.externalTrafficPolicy requires the type LoadBalancer or NodePort" }}
+  {{- end }}
+  {{- with .loadBalancerSourceRanges }}
+  {{- if ne $.Values.proxy.service.type "LoadBalancer" }}{{ fail "proxy.service.loadBalancerSourceRanges requires the type LoadBalancer" }}{{ end }}
+  loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   selector: { {{ include "ogel.labels" (list $ "proxy") }} }
   ports: [{name: postgresql, port: {{ .port }}, targetPort: 5432{{ with .nodePort }}, nodePort: {{ . }}{{ end }}}]

@@ -7,6 +7,10 @@
 {{- if and $v.backup.url (eq $v.backup.url $v.bucket.url) (eq $v.backup.endpoint $v.bucket.endpoint) }}
 {{- fail "backup.url must differ from bucket.url" }}
 {{- end }}
+{{- range $key, $store := pick $v "bucket" "backup" }}
+{{- if and $store.region $store.url (not (hasPrefix "s3:" $store.url)) }}{{ fail (print $key ".region applies only to an s3:// URL") }}{{ end }}
+{{- end }}
+{{- if and $v.trial $v.safekeeper.requireZones }}{{ fail "trial=true runs on one node, so safekeeper.requireZones cannot be set" }}{{ end }}
 {{- if gt (len .Release.Name) 38 }}{{ fail "the release name can have at most 38 characters" }}{{ end }}
 {{- if not (or $v.host.runAsRoot $v.host.acceptSharedUser) }}
 {{- fail "with host.runAsRoot=false, all projects share the user that can read the host's keys; set host.acceptSharedUser=true to accept that" }}
@@ -22,10 +26,14 @@
 {{- if ne $name "restore" }}{{ $_ := set $env "OGEL_DATA_DIR" (print "/data/" $name) }}{{ end }}
 {{- if $tls }}{{ $_ := merge $env (dict "OGEL_CLUSTER_TLS_DIR" "/tls" "OGEL_CLUSTER_TLS" $v.tls.mode) }}{{ end }}
 {{- $envFrom := $own.extraEnvFrom }}
+{{- $account := "" }}{{ $usesAzure := false }}
 {{- range $service.stores }}
   {{- $store := get $v . }}{{ $prefix := ternary "OGEL_" "OGEL_SECOND_" (eq . "bucket") }}
   {{- $_ := set $env (print $prefix "REMOTE") ($store.url | default "file:///objects/store") }}
-  {{- $_ := merge $env (dict (print $prefix "S3_ENDPOINT") $store.endpoint (print $prefix "S3_REGION") $store.region) }}
+  {{- $provider := get (dict "gs:" "GCS" "az:" "AZURE") (trunc 3 $store.url) | default "S3" }}
+  {{- $_ := merge $env (dict (print $prefix $provider "_ENDPOINT") $store.endpoint (print $prefix "S3_REGION") $store.region) }}
+  {{- $account = $store.serviceAccountName | default $account }}
+  {{- $usesAzure = or $usesAzure (eq $provider "AZURE") }}
   {{- with $store.existingSecret }}{{ $envFrom = append $envFrom (dict "secretRef" (dict "name" .)) }}{{ end }}
 {{- end }}
 ---
@@ -48,13 +56,14 @@ spec:
   {{- end }}
   template:
     metadata:
-      labels: { {{ $labels }} }
+      {{- /* AKS gives a workload identity only to pods with this label. */}}
+      labels: { {{ $labels }}{{ if and $account $usesAzure }}, azure.workload.identity/use: "true"{{ end }} }
       annotations: {{ toJson $own.podAnnotations }}
     spec:
       {{- include "ogel.pod" $this | nindent 6 }}
       automountServiceAccountToken: false
-      {{- if and $service.stores $v.bucket.serviceAccountName }}
-      serviceAccountName: {{ $v.bucket.serviceAccountName }}
+      {{- with $account }}
+      serviceAccountName: {{ . }}
       {{- end }}
       {{- if eq $name "restore" }}
       shareProcessNamespace: true
@@ -74,10 +83,14 @@ spec:
             - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: { {{ $labels }} }}}
       {{- end }}
       topologySpreadConstraints:
-        {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" "ScheduleAnyway" }}
+        {{- range $key, $otherwise := dict "kubernetes.io/hostname" "DoNotSchedule" "topology.kubernetes.io/zone" ($own.requireZones | default false | ternary "DoNotSchedule" "ScheduleAnyway") }}
         - topologyKey: {{ $key }}
           whenUnsatisfiable: {{ $otherwise }}
           maxSkew: 1
+          {{- if and $own.requireZones (hasSuffix "zone" $key) }}
+          # Otherwise a zone that has no node at the moment would not count.
+          minDomains: 3
+          {{- end }}
           nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: { {{ $labels }} }}
           matchLabelKeys: [pod-template-hash]

@@ -33,6 +33,24 @@ fn fields(uri: &str, ca: Option<&Path>) -> anyhow::Result<BTreeMap<String, ByteS
     Ok(fields.into_iter().chain(ca).map(|(name, value)| (name.to_owned(), ByteString(value.into()))).collect())
 }
 
+fn purpose(owner: Option<&OwnerReference>) -> String {
+    owner.map_or("firstProject".into(), |owner| format!("{}/{}", owner.kind, owner.name))
+}
+
+/// Fails if the Secret was written for anything else.
+pub async fn existing(
+    secrets: &Api<Secret>,
+    name: &str,
+    owner: Option<&OwnerReference>,
+) -> anyhow::Result<Option<Secret>> {
+    let (found, purpose) = (secrets.get_opt(name).await?, purpose(owner));
+    ensure!(
+        found.as_ref().is_none_or(|secret| secret.annotations().get(WRITTEN_FOR) == Some(&purpose)),
+        "Secret {name} exists, and was not written for {purpose}; hint: choose another connectionSecret"
+    );
+    Ok(found)
+}
+
 /// Creates or updates a Secret. Refuses to replace one that was written for anything else.
 pub async fn write(
     secrets: &Api<Secret>,
@@ -41,12 +59,7 @@ pub async fn write(
     uri: &str,
     ca: Option<&Path>,
 ) -> anyhow::Result<()> {
-    let purpose = owner.as_ref().map_or("firstProject".into(), |owner| format!("{}/{}", owner.kind, owner.name));
-    let before = secrets.get_opt(name).await?;
-    ensure!(
-        before.as_ref().is_none_or(|secret| secret.annotations().get(WRITTEN_FOR) == Some(&purpose)),
-        "Secret {name} exists, and was not written for {purpose}; hint: choose another connectionSecret"
-    );
+    let (before, purpose) = (existing(secrets, name, owner.as_ref()).await?, purpose(owner.as_ref()));
     let mut secret = Secret { data: Some(fields(uri, ca)?), ..before.clone().unwrap_or_default() };
     (secret.metadata.name, secret.metadata.owner_references) = (Some(name.to_owned()), owner.map(|owner| vec![owner]));
     secret.annotations_mut().insert(WRITTEN_FOR.into(), purpose);

@@ -30,7 +30,13 @@ fn named(name: &str) -> ObjectMeta {
 }
 
 /// One Secret holds all keys, so that they are created and backed up together. `A/B` becomes the key `A.B`.
-pub async fn store_keys(client: Client, name: &str, directory: &Path, claim: &str) -> anyhow::Result<()> {
+pub async fn store_keys(
+    client: Client,
+    name: &str,
+    directory: &Path,
+    claim: &str,
+    connection_secret: Option<&str>,
+) -> anyhow::Result<()> {
     let secrets = Api::<Secret>::default_namespaced(client.clone());
     if secrets.get_opt(name).await?.is_some() {
         println!("keeping the keys in Secret {name}");
@@ -41,6 +47,13 @@ pub async fn store_keys(client: Client, name: &str, directory: &Path, claim: &st
         "volume {claim} exists, but Secret {name} does not; hint: restore the Secret; to erase the cluster \
          instead, delete its volumes"
     );
+    if let Some(stale) = connection_secret {
+        ensure!(
+            secrets.get_opt(stale).await?.is_none(),
+            "Secret {stale} belongs to an erased cluster, and would prevent the creation of the first project; hint: \
+             delete it"
+        );
+    }
     let mut data = BTreeMap::new();
     for service in fs::read_dir(directory)? {
         for file in fs::read_dir(service?.path())? {
@@ -105,7 +118,14 @@ async fn write(maps: &Api<ConfigMap>, name: &str, data: BTreeMap<String, String>
     Ok(())
 }
 
+/// Argo CD runs this hook after every sync. The project may have been renamed or deleted by then, or have another
+/// password, so the Secret records that the hook has run.
 pub async fn first_project(client: Client, api: &ControlPlanes, name: &str, secret: &str) -> anyhow::Result<()> {
+    let secrets = Api::default_namespaced(client);
+    if connection::existing(&secrets, secret, None).await?.is_some() {
+        println!("keeping Secret {secret}");
+        return Ok(());
+    }
     let began = Instant::now();
     let project = loop {
         match api.ensure_project(name, json!({})).await {
@@ -115,5 +135,5 @@ pub async fn first_project(client: Client, api: &ControlPlanes, name: &str, secr
         tokio::time::sleep(Duration::from_secs(2)).await;
     };
     let uri = api.connection_string(&project, None).await?;
-    connection::write(&Api::default_namespaced(client), secret, None, &uri, api.proxy_ca.as_deref()).await
+    connection::write(&secrets, secret, None, &uri, api.proxy_ca.as_deref()).await
 }

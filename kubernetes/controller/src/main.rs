@@ -31,6 +31,9 @@ enum Command {
         directory: PathBuf,
         /// A PersistentVolumeClaim that shows that the cluster has had keys
         claim: String,
+        /// A Secret that cannot belong to a cluster with new keys
+        #[arg(long)]
+        connection_secret: Option<String>,
     },
     /// Record the version in a ConfigMap, and fail if a newer minor version has been installed
     CheckVersion {
@@ -39,7 +42,7 @@ enum Command {
     },
     /// Fail if the new values conflict with running pods, or with the volumes of an uninstalled release
     CheckPods(running_pods::NewValues),
-    /// Create a project unless it exists, and write its connection Secret
+    /// Create a project and its connection Secret, unless that Secret exists
     FirstProject {
         #[command(flatten)]
         api: api::ControlPlanes,
@@ -58,8 +61,8 @@ async fn main() -> anyhow::Result<()> {
     let client = kube::Client::try_default().await?;
     match command {
         Command::Controller { api, namespaces } => reconcile::run(client, api, &namespaces).await,
-        Command::StoreKeys { secret, directory, claim } => {
-            hooks::store_keys(client, &secret, &directory, &claim).await?
+        Command::StoreKeys { secret, directory, claim, connection_secret } => {
+            hooks::store_keys(client, &secret, &directory, &claim, connection_secret.as_deref()).await?
         }
         Command::CheckVersion { config_map } => hooks::check_version(client, &config_map).await?,
         Command::CheckPods(new) => running_pods::check(client, &new).await?,
