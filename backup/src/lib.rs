@@ -155,7 +155,7 @@ pub enum StoreCommand {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("remote", |arg| arg.help("The cluster's primary object store, which is written only for repairs and backup markers: file:///directory or s3://bucket/prefix")))]
+#[command(mut_arg("remote", |arg| arg.help("The cluster's primary object store, which is written only for repairs and backup markers: file:///directory or a bucket's URL")))]
 pub struct CopyArgs {
     #[command(flatten)]
     remote: RemoteArgs,

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use ogel_object_store::BEHIND_VARIABLE;
+use ogel_object_store::{BEHIND_VARIABLE, CREDENTIALS};
 
 use crate::{
     cluster::{
@@ -14,15 +14,13 @@ use crate::{
     restore::follow::FOLLOWS_COPIES,
 };
 
-const FIRST_KEYS: [&str; 3] = ["OGEL_S3_ACCESS_KEY_ID", "OGEL_S3_SECRET_ACCESS_KEY", "OGEL_S3_SECRET_ACCESS_KEY_FILE"];
-
 /// What the services, and their tools, see of the variables: each with its value, or none to hide the shell's.
 pub fn node_variables(layout: &Layout, cluster: &Cluster) -> Vec<(&'static str, Option<String>)> {
     let mut all = cluster.environment().for_nodes();
     all.extend([behind(layout), (FOLLOWS_COPIES, cluster.follows.as_ref().map(|_| "true".to_owned()))]);
     all.extend(encryption::of_services(layout).variables());
     // Its store is a folder, beside which they would be refused.
-    all.extend(FIRST_KEYS.map(|name| (name, None)).into_iter().filter(|_| cluster.follows.is_some()));
+    all.extend(CREDENTIALS.map(|name| (name, None)).into_iter().filter(|_| cluster.follows.is_some()));
     if cluster.listen.is_set() {
         // A loopback address in OGEL_PUBLISHED_ON would make the proxy accept remote clients without TLS.
         all.extend([(AUTH, Some(SCRAM.to_owned())), ("OGEL_PUBLISHED_ON", None)]);

@@ -8,7 +8,8 @@ use ogel_ids::NodeId;
 use ogel_object_store::RemoteArgs;
 use ogel_service::{RunAsArgs, auth::AuthArgs, config::ServiceArgs};
 
-const REMOTE_HELP: &str = "Object store for the WAL archive: file:///directory, s3://bucket/prefix, or memory: (for tests). Without it, \
+const REMOTE_HELP: &str = "Object store for the WAL archive: file:///directory, s3://bucket/prefix, \
+     gs://bucket/prefix, az://account/container/prefix, or memory: (for tests). Without it, \
      all WAL stays on the local disk";
 
 /// Keeps the WAL of many timelines: a commit is durable when a majority of safekeepers has fsynced it

@@ -11,7 +11,7 @@ import pytest
 
 from harness.cluster import RELEASE, ROOT
 
-FILES = [ROOT / "docker-compose.yml", ROOT / "docker-compose.s3.yml"]
+FILES = [ROOT / "docker-compose.yml", ROOT / "docker-compose.s3.yml", ROOT / "docker-compose.cloud.yml"]
 
 
 @cache

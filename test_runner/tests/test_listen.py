@@ -135,6 +135,7 @@ def test_a_restored_cluster_serves_only_remote_clients_with_credentials(
     with on_another_machine(network):
         for url in urls:
             assert urlsplit(url).netloc.endswith(f"@{address}")
+            assert "sslmode=require" in urlsplit(url).query
             assert rows(url, QUERY) == [(SECRET,)]
             assert SECRET in over_http(address, url) and SECRET.encode() in over_websocket(url)
             with pytest.raises(psycopg.OperationalError, match="must be encrypted"):

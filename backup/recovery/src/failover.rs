@@ -48,7 +48,7 @@ pub async fn leave_marker(opening: &Opening, own: &TakenOver) -> anyhow::Result<
         },
         Err(StoreError::NotFound { .. }) if matches!(error, StoreError::Refused { .. }) => format!(
             "could not write the failover marker that stops the original cluster (nothing was changed): {error}; \
-             hint: set OGEL_SECOND_S3_… to credentials that can create objects, or stop the original cluster \
+             hint: set OGEL_SECOND_… to credentials that can create objects, or stop the original cluster \
              manually and use `ogel restore`"
         ),
         Err(_) => return Err(error).context(unknown),

@@ -4,11 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use futures::TryStreamExt;
-use ogel_object_store::{ObjectStore, Opening, StoreMetrics, item::Item};
-
-/// Prefix of the variables that give access to a cluster's own store.
-pub const FIRST_KEYS: &str = "OGEL_S3_";
-const SECOND_KEYS: &str = "OGEL_SECOND_S3_";
+use ogel_object_store::{ObjectStore, Opening, Provider, SECOND_CREDENTIALS, StoreMetrics, URL_FORMS, item::Item};
 
 /// The environment variables with this prefix.
 pub fn variables(prefix: &str) -> impl Iterator<Item = (String, String)> {
@@ -24,27 +20,34 @@ pub fn is_within(url: &str, other: &str) -> bool {
 /// What opens the store that is read: the shell's keys of a second store if they are this one's, else those that were
 /// `kept` for it, else the shell's keys of a first store.
 pub fn opening_of(from: &str, kept: Option<&Opening>) -> anyhow::Result<Opening> {
+    let provider = Provider::of_url(from);
     ensure!(
-        from.starts_with("s3://") || from.starts_with("file://"),
-        "invalid object store URL {from}; hint: use s3://bucket/prefix or file:///directory"
+        provider.is_some() || from.starts_with("file://"),
+        "invalid object store URL {from}; hint: use {URL_FORMS}"
     );
+    let provider = provider.unwrap_or(Provider::S3);
+    let (first_prefix, second_prefix) = (provider.prefix(), provider.second_prefix());
     let second = std::env::var("OGEL_SECOND_REMOTE").ok();
     let is_second = second.is_none_or(|second| second.trim().trim_end_matches('/') == from);
-    let given: BTreeMap<_, _> = variables(SECOND_KEYS).filter(|_| is_second).collect();
+    let given: BTreeMap<_, _> = variables(&second_prefix).filter(|_| is_second).collect();
     let mut settings = match kept.filter(|kept| kept.url() == from) {
         Some(kept) => kept.0.clone(),
-        None if given.is_empty() => {
-            variables(FIRST_KEYS).map(|(name, value)| (name.replacen(FIRST_KEYS, SECOND_KEYS, 1), value)).collect()
-        }
+        None if given.is_empty() => variables(first_prefix)
+            .map(|(name, value)| (name.replacen(first_prefix, &second_prefix, 1), value))
+            .collect(),
         None => BTreeMap::new(),
     };
-    if given.contains_key("OGEL_SECOND_S3_ACCESS_KEY_ID") {
+    let has_new_credentials = match provider {
+        Provider::S3 => given.contains_key("OGEL_SECOND_S3_ACCESS_KEY_ID"),
+        Provider::Gcs | Provider::Azure => SECOND_CREDENTIALS.iter().any(|name| given.contains_key(*name)),
+    };
+    if has_new_credentials {
         settings.retain(|name, _| name.ends_with("_ENDPOINT") || name.ends_with("_REGION"));
     }
     settings.extend(given);
     settings.insert("OGEL_SECOND_REMOTE".into(), from.to_owned());
     // A daemon reads it later, and from another folder.
-    if let Some(file) = settings.get_mut("OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE").filter(|file| !file.is_empty()) {
+    for (_, file) in settings.iter_mut().filter(|(name, file)| name.ends_with("_KEY_FILE") && !file.is_empty()) {
         *file = std::path::absolute(&*file)?.to_string_lossy().into_owned();
     }
     Ok(Opening(settings))

@@ -104,11 +104,30 @@ const CHECK_KEYS: &str = "check the access key (OGEL_S3_ACCESS_KEY_ID), its secr
      bucket";
 const CHECK_SETTINGS: &str = "check OGEL_REMOTE (--remote) and the S3 settings (OGEL_S3_…)";
 
+pub(crate) const USE_CONDITIONAL_WRITES: &str = "use a store with conditional writes, such as AWS S3, Cloudflare R2, \
+     Google Cloud Storage (with a gs:// URL) or Azure Blob Storage; see docs/store.md#supported-stores";
+
+/// The status is 404, as for a missing object.
+const MISSING_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
+
+/// A store may check a lock or the permission to overwrite before the condition, and then report an existing object
+/// with status 403. The first code is R2's, the second is Azure's, and the others are Google's.
+const OVERWRITE_DENIALS: [&str; 5] = [
+    "ObjectLockedByBucketPolicy",
+    "UnauthorizedBlobOverwrite",
+    "RetentionPolicyNotMet",
+    "ObjectUnderActiveHold",
+    "storage.objects.delete",
+];
+
 /// What the store's own error code asks for, by what codes it is told.
-const REMEDIES: [(&[&str], &str); 4] = [
-    (&["NoSuchBucket"], "create the bucket, or specify another one in OGEL_REMOTE (--remote)"),
+const REMEDIES: [(&[&str], &str); 7] = [
+    (&MISSING_BUCKET, "create the bucket, or specify another one in OGEL_REMOTE (--remote)"),
+    (&["performing token request"], "check the workload identity of this process, or configure credentials"),
+    (&["BlobArchived"], "move the objects out of the archive tier, and remove the rule that archives them"),
+    (&["BlobImmutable", "RetentionPolicyNotMet", "ObjectUnderActiveHold"], "remove the retention policy or the hold"),
     (
-        &["RequestTimeTooSkewed", "RequestExpired", "ExpiredRequest"],
+        &["RequestTimeTooSkewed", "RequestExpired", "ExpiredRequest", "Request date header too"],
         "synchronize this machine's clock (NTP): request signatures are valid for 15 minutes",
     ),
     (
@@ -132,18 +151,26 @@ fn passes(cause: &str) -> bool {
     PASSING.iter().any(|code| cause.contains(&format!("<Code>{code}")))
 }
 
+fn mentions(cause: &str, codes: &[&str]) -> bool {
+    codes.iter().any(|code| cause.contains(code))
+}
+
 fn remedy(cause: &str) -> Option<&'static str> {
-    REMEDIES.iter().find(|(codes, _)| codes.iter().any(|code| cause.contains(code))).map(|(_, remedy)| *remedy)
+    REMEDIES.iter().find(|(codes, _)| mentions(cause, codes)).map(|(_, remedy)| *remedy)
 }
 
 impl Failure {
     /// Of a creation that must find the name free: only there a conflict says something about the object.
     pub(crate) fn of_creation(error: object_store::Error) -> Self {
         use object_store::Error;
+        let cause = describe(&error);
         match error {
             Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. } => Failure::Conflict,
-            // R2 checks a bucket lock before the condition, and reports it with status 403.
-            error if error.to_string().contains("ObjectLockedByBucketPolicy") => Failure::Conflict,
+            _ if mentions(&cause, &OVERWRITE_DENIALS) => Failure::Conflict,
+            _ if status(&cause) == Some(501) || cause.contains("<Code>NotImplemented") => Failure::Permanent {
+                cause: format!("it does not implement conditional writes: {cause}"),
+                remedy: USE_CONDITIONAL_WRITES,
+            },
             error => error.into(),
         }
     }
@@ -154,13 +181,17 @@ impl From<object_store::Error> for Failure {
         use object_store::Error;
         let cause = describe(&error);
         match error {
-            Error::NotFound { .. } if cause.contains("NoSuchBucket") => {
+            Error::NotFound { .. } if mentions(&cause, &MISSING_BUCKET) => {
                 Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause }
             }
             Error::NotFound { .. } => Failure::NotFound,
             // A request without a condition conflicts with another that is under way (S3: 409, OperationAborted), which passes.
             Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. } => {
-                Failure::transient(cause)
+                // Azure also reports immutable and archived objects with status 409.
+                match remedy(&cause) {
+                    Some(remedy) => Failure::Permanent { cause, remedy },
+                    None => Failure::transient(cause),
+                }
             }
             // A clock that is off is worth no retry, a token that has just expired neither.
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
@@ -175,6 +206,9 @@ impl From<object_store::Error> for Failure {
             Error::Generic { .. } => match status(&cause) {
                 Some(429 | 503) => Failure::Transient { cause, slow_down: true },
                 _ if passes(&cause) => Failure::transient(cause),
+                Some(409) if cause.contains(BATCH_FAILURE) => {
+                    Failure::Permanent { cause, remedy: "remove the object's immutability policy, hold or snapshots" }
+                }
                 Some(300..=399) => Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause },
                 None if cause.contains("eceived redirect") => {
                     Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause }
@@ -205,11 +239,15 @@ fn describe(error: &object_store::Error) -> String {
         source = cause.source();
     }
     let one_line: String = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    one_line.chars().take(600).collect()
+    one_line.chars().take(1200).collect()
 }
+
+/// How the library reports that Azure refused one deletion of a batch.
+const BATCH_FAILURE: &str = "Bulk delete request failed";
 
 /// The HTTP status in an error's text; the library keeps its type to itself. `tests/hostile_server.rs` pins the form.
 fn status(cause: &str) -> Option<u16> {
-    let (_, rest) = cause.split_once("status code: ")?;
+    let marker = if cause.contains(BATCH_FAILURE) { "(code: " } else { "status code: " };
+    let (_, rest) = cause.split_once(marker)?;
     rest.get(..3)?.parse().ok()
 }

@@ -1,6 +1,6 @@
 //! The object store as our services use it.
 //!
-//! One store per process, shared: a local directory (the default, fsynced), S3 or what speaks its protocol, or memory (tests).
+//! One store per process, shared: a local directory (the default, fsynced), a bucket ([`Provider`]), or memory (tests).
 //! Objects are written once and never overwritten: everything that decides who wins is **create-if-absent** ([`ObjectStore::put_new`]),
 //! and a store on which two such creations both win is refused before the first of them counts (`probe`).
 //!
@@ -30,6 +30,7 @@ mod object_info;
 mod open;
 mod overwrite;
 mod probe;
+mod provider;
 mod retry;
 mod rush;
 mod second;
@@ -43,6 +44,7 @@ pub use error::StoreError;
 pub use metrics::StoreMetrics;
 pub use object_info::ObjectInfo;
 pub use probe::START_LIMIT;
+pub use provider::{CREDENTIALS, Provider, SECOND_CREDENTIALS, URL_FORMS};
 pub use rush::{Rush, Urgent};
 pub use second::{Opening, SecondArgs};
 pub use store::ObjectStore;

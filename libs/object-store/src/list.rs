@@ -3,12 +3,21 @@
 use std::collections::BTreeMap;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream, stream::BoxStream};
-use object_store::ObjectMeta;
+use object_store::{
+    ObjectMeta,
+    list::{PaginatedListOptions, PaginatedListStore},
+};
 
 use crate::{ObjectInfo, ObjectStore, StoreError, behind, error::Failure};
 
 /// Names that one step of a listing hands over at most.
 const PAGE: usize = 1000;
+
+/// Where the next page of a listing begins.
+struct Position {
+    after: Option<object_store::path::Path>,
+    token: Option<String>,
+}
 
 impl ObjectStore {
     /// Everything below a folder, in pages. Objects written or deleted while it runs may or may not be in it, and a store may show
@@ -61,13 +70,19 @@ impl ObjectStore {
         after: Option<object_store::path::Path>,
     ) -> impl Stream<Item = Result<Vec<ObjectInfo>, StoreError>> + Send + use<> {
         let (this, folder) = (self.clone(), folder.trim_end_matches('/').to_owned());
-        stream::try_unfold(Some(after), move |state| {
+        stream::try_unfold(Some(Position { after, token: None }), move |state| {
             let (this, folder) = (this.clone(), folder.clone());
             async move {
-                let Some(after) = state else { return Ok(None) };
-                let page = this.list_page(&folder, after.as_ref()).await?;
-                let next = page.last().filter(|_| page.len() == PAGE && this.inner.backend.sorted_lists);
-                let next = next.map(|last| Some(last.location.clone()));
+                let Some(position) = state else { return Ok(None) };
+                let (page, next) = match &this.inner.backend.token_lists {
+                    Some(store) => this.page_by_token(store.as_ref(), &folder, position).await?,
+                    None => {
+                        let page = this.list_page(&folder, position.after.as_ref()).await?;
+                        let last = page.last().filter(|_| page.len() == PAGE && this.inner.backend.sorted_lists);
+                        let next = last.map(|last| Position { after: Some(last.location.clone()), token: None });
+                        (page, next)
+                    }
+                };
                 let infos = page.into_iter().filter_map(|meta| this.info(meta)).collect();
                 Ok(Some((infos, next)))
             }
@@ -109,6 +124,29 @@ impl ObjectStore {
         })
         .await
         .map(|page: Vec<ObjectMeta>| self.without_late(page))
+    }
+
+    /// Azure's order of names depends on the kind of account, and a server that does not know the starting name
+    /// ignores it. A listing that continued after the last name could therefore skip objects, or never end.
+    async fn page_by_token(
+        &self,
+        store: &dyn PaginatedListStore,
+        folder: &str,
+        Position { after, token }: Position,
+    ) -> Result<(Vec<ObjectMeta>, Option<Position>), StoreError> {
+        let path = self.path(folder)?;
+        let prefix = (!path.as_ref().is_empty()).then(|| format!("{path}/"));
+        let options = PaginatedListOptions {
+            offset: after.as_ref().map(ToString::to_string),
+            max_keys: Some(PAGE),
+            page_token: token,
+            ..PaginatedListOptions::default()
+        };
+        let request = || async { Ok(store.list_paginated(prefix.as_deref(), options.clone()).await?) };
+        let listed = self.attempts("list", folder, 0, request).await?;
+        let mut page = self.without_late(listed.result.objects);
+        page.retain(|meta| after.as_ref().is_none_or(|after| meta.location > *after));
+        Ok((page, listed.page_token.map(|token| Position { after, token: Some(token) })))
     }
 
     pub(crate) fn info(&self, meta: ObjectMeta) -> Option<ObjectInfo> {

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use object_store::PutPayload;
 
-use crate::{ObjectStore, StoreError, item};
+use crate::{ObjectStore, Provider, StoreError, error::USE_CONDITIONAL_WRITES, item};
 
 /// A start does not wait longer for a store that does not answer.
 pub const START_LIMIT: Duration = Duration::from_secs(8);
@@ -27,11 +27,12 @@ impl ObjectStore {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {} s", START_LIMIT.as_secs()),
         };
+        let prefix = self.inner.backend.provider.unwrap_or(Provider::S3).prefix();
         tracing::warn!(
             store = self.url(),
             cause = unanswered,
-            "the object store is not responding; continuing startup without it (check OGEL_S3_ENDPOINT, and any command \
-             in OGEL_KEY, if this persists)"
+            "the object store is not responding; continuing startup without it (check {prefix}ENDPOINT, any workload \
+             identity, and any command in OGEL_KEY, if this persists)"
         );
         Ok(())
     }
@@ -99,11 +100,8 @@ impl ObjectStore {
         match second {
             Ok(()) | Err(StoreError::AlreadyExists { .. }) => Err(StoreError::Refused {
                 store: self.url().to_owned(),
-                cause: "it does not enforce conditional writes (it ignores `If-None-Match: *`), so two servers could \
-                     own the same data"
-                    .into(),
-                remedy: "use a store with conditional writes (AWS S3, Cloudflare R2, Ceph radosgw, or a local directory), or a newer version of this one"
-                    .into(),
+                cause: "it does not enforce conditional writes, so two servers could own the same data".into(),
+                remedy: USE_CONDITIONAL_WRITES.into(),
             }),
             Err(error) => Err(error),
         }

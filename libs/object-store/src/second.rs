@@ -8,20 +8,21 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ObjectStore, RemoteArgs, StoreError, StoreMetrics,
+    ObjectStore, Provider, RemoteArgs, SECOND_CREDENTIALS, StoreError, StoreMetrics, URL_FORMS,
     settings::{Settings, Variables},
 };
 
 /// Where the backup repository is. Secrets come from the environment or a file, never from a flag.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct SecondArgs {
-    /// Backup repository: s3://bucket/prefix or file:///directory
+    /// Backup repository: s3://bucket/prefix, gs://bucket/prefix, az://account/container/prefix or file:///directory
     #[arg(long, env = "OGEL_SECOND_REMOTE", value_name = "URL")]
     pub second_remote: Option<String>,
     /// S3 endpoint URL of the backup repository [default: AWS]
     #[arg(long, env = "OGEL_SECOND_S3_ENDPOINT", value_name = "URL")]
     pub second_s3_endpoint: Option<String>,
-    /// S3 region of the backup repository [default: auto with --second-s3-endpoint]
+    /// S3 region of the backup repository [default: that of an AWS endpoint, or auto with another
+    /// --second-s3-endpoint]
     #[arg(long, env = "OGEL_SECOND_S3_REGION", value_name = "NAME")]
     pub second_s3_region: Option<String>,
     /// S3 access key id for the backup repository; the secret is read from OGEL_SECOND_S3_SECRET_ACCESS_KEY (and
@@ -31,6 +32,20 @@ pub struct SecondArgs {
     /// File that contains only the secret access key for the backup repository
     #[arg(long, env = "OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE", value_name = "FILE")]
     pub second_s3_secret_access_key_file: Option<PathBuf>,
+    /// Google Cloud Storage endpoint URL of the backup repository [default: https://storage.googleapis.com]
+    #[arg(long, env = "OGEL_SECOND_GCS_ENDPOINT", value_name = "URL")]
+    pub second_gcs_endpoint: Option<String>,
+    /// JSON key file of a Google service account for the backup repository; OGEL_SECOND_GCS_KEY can hold its contents
+    /// instead [default: the workload identity]
+    #[arg(long, env = "OGEL_SECOND_GCS_KEY_FILE", value_name = "FILE")]
+    pub second_gcs_key_file: Option<PathBuf>,
+    /// Azure Blob Storage endpoint URL of the backup repository [default: https://ACCOUNT.blob.core.windows.net]
+    #[arg(long, env = "OGEL_SECOND_AZURE_ENDPOINT", value_name = "URL")]
+    pub second_azure_endpoint: Option<String>,
+    /// File that contains only the key of the backup repository's Azure storage account; alternatively, set
+    /// OGEL_SECOND_AZURE_KEY or OGEL_SECOND_AZURE_SAS_TOKEN [default: the workload identity]
+    #[arg(long, env = "OGEL_SECOND_AZURE_KEY_FILE", value_name = "FILE")]
+    pub second_azure_key_file: Option<PathBuf>,
 }
 
 /// All that opens a second store, its secrets too: the variables `OGEL_SECOND_…` by name. A cluster that reads the
@@ -70,6 +85,10 @@ impl Opening {
             second_s3_region: value("OGEL_SECOND_S3_REGION"),
             second_s3_access_key_id: value("OGEL_SECOND_S3_ACCESS_KEY_ID"),
             second_s3_secret_access_key_file: value("OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE").map(PathBuf::from),
+            second_gcs_endpoint: value("OGEL_SECOND_GCS_ENDPOINT"),
+            second_gcs_key_file: value("OGEL_SECOND_GCS_KEY_FILE").map(PathBuf::from),
+            second_azure_endpoint: value("OGEL_SECOND_AZURE_ENDPOINT"),
+            second_azure_key_file: value("OGEL_SECOND_AZURE_KEY_FILE").map(PathBuf::from),
         };
         ObjectStore::open_second_with(&args, &value, metrics)
     }
@@ -92,15 +111,20 @@ impl ObjectStore {
             return Err(StoreError::Refused {
                 store: "for backups".into(),
                 cause: "no backup repository is configured".into(),
-                remedy: "set OGEL_SECOND_REMOTE to s3://bucket/prefix or file:///directory".into(),
+                remedy: format!("set OGEL_SECOND_REMOTE to {URL_FORMS}"),
             });
         };
+        refuse_unused_credentials(&url, variables)?;
         let remote = RemoteArgs {
             remote: Some(url),
             s3_endpoint: given(&args.second_s3_endpoint),
             s3_region: given(&args.second_s3_region),
             s3_access_key_id: given(&args.second_s3_access_key_id),
             s3_secret_access_key_file: args.second_s3_secret_access_key_file.clone(),
+            gcs_endpoint: given(&args.second_gcs_endpoint),
+            gcs_key_file: args.second_gcs_key_file.clone(),
+            azure_endpoint: given(&args.second_azure_endpoint),
+            azure_key_file: args.second_azure_key_file.clone(),
             remote_timeout_s: 20,
         };
         let opened = ObjectStore::open_with(&remote, Settings::Second, variables, Path::new("."), metrics);
@@ -111,6 +135,20 @@ impl ObjectStore {
             }
             other => other,
         })
+    }
+}
+
+/// With only another provider's credentials, the workload identity would silently be used in their place.
+fn refuse_unused_credentials(url: &str, variables: Variables<'_>) -> Result<(), StoreError> {
+    let Some(provider) = Provider::of_url(url) else { return Ok(()) };
+    let is_set = |name: &&str| variables(name).is_some_and(|value| !value.is_empty());
+    match SECOND_CREDENTIALS.into_iter().filter(is_set).find(|name| !name.starts_with(&provider.second_prefix())) {
+        Some(name) => Err(StoreError::Refused {
+            store: url.to_owned(),
+            cause: format!("{name} is set, but applies to another kind of store"),
+            remedy: format!("remove it, and use the variables {}…", provider.second_prefix()),
+        }),
+        None => Ok(()),
     }
 }
 

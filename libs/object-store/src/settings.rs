@@ -20,7 +20,9 @@ impl Settings {
             Settings::Second => text
                 .replace("OGEL_REMOTE (--remote)", "OGEL_SECOND_REMOTE")
                 .replace("OGEL_REMOTE", "OGEL_SECOND_REMOTE")
-                .replace("OGEL_S3_", "OGEL_SECOND_S3_"),
+                .replace("OGEL_S3_", "OGEL_SECOND_S3_")
+                .replace("OGEL_GCS_", "OGEL_SECOND_GCS_")
+                .replace("OGEL_AZURE_", "OGEL_SECOND_AZURE_"),
         }
     }
 

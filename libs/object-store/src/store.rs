@@ -9,11 +9,14 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
-use object_store::{GetOptions, GetResult, GetResultPayload, PutPayload, multipart::MultipartStore, path::Path};
+use object_store::{
+    GetOptions, GetResult, GetResultPayload, PutPayload, list::PaginatedListStore, multipart::MultipartStore,
+    path::Path,
+};
 use tokio::sync::{OnceCell, Semaphore};
 
 use crate::{
-    ObjectInfo, Rush, StoreError, StoreMetrics, behind::Behind, checksums::Checksums, encryption::Keyring,
+    ObjectInfo, Provider, Rush, StoreError, StoreMetrics, behind::Behind, checksums::Checksums, encryption::Keyring,
     error::Failure, folder::Folder, retry, settings::Settings, transfer,
 };
 
@@ -21,8 +24,6 @@ use crate::{
 const MAX_REQUESTS: usize = 64;
 /// Address of a store in memory.
 pub(crate) const MEMORY_URL: &str = "memory:";
-/// What a store takes in one delete.
-const DELETE_BATCH: usize = 1000;
 
 /// A handle to the object store; clones are cheap and share everything.
 #[derive(Clone)]
@@ -79,8 +80,31 @@ pub(crate) struct Backend {
     pub(crate) folder: Option<Folder>,
     /// Lists come in the order of names, and can be resumed after one.
     pub(crate) sorted_lists: bool,
+    /// Present if a listing must be continued with the server's token instead of a name.
+    pub(crate) token_lists: Option<Arc<dyn PaginatedListStore>>,
+    /// Present for a bucket.
+    pub(crate) provider: Option<Provider>,
     /// Which variables its errors name.
     pub(crate) settings: Settings,
+}
+
+impl Backend {
+    /// For a store with multipart uploads and sorted listings.
+    pub(crate) fn of<T>(store: Arc<T>, provider: Option<Provider>, settings: Settings) -> Backend
+    where
+        T: object_store::ObjectStore + MultipartStore,
+    {
+        Backend {
+            store: store.clone(),
+            multipart: Some(store),
+            checksums: None,
+            folder: None,
+            sorted_lists: true,
+            token_lists: None,
+            provider,
+            settings,
+        }
+    }
 }
 
 impl fmt::Debug for ObjectStore {
@@ -298,7 +322,7 @@ impl ObjectStore {
 
     pub(crate) async fn delete_own(&self, keys: &[String]) -> Result<(), StoreError> {
         let paths = keys.iter().map(|key| self.path(key)).collect::<Result<Vec<_>, _>>()?;
-        for batch in paths.chunks(DELETE_BATCH) {
+        for batch in paths.chunks(Provider::delete_batch(self.inner.backend.provider)) {
             let first = batch[0].to_string();
             let _removals = match &self.inner.backend.folder {
                 Some(folder) => folder.prepare_removals(batch.iter().map(Path::as_ref)).await,
@@ -412,6 +436,7 @@ impl ObjectStore {
             Failure::Conflict => StoreError::AlreadyExists { key },
             Failure::Transient { cause, .. } => StoreError::Unavailable { operation, key, cause, retryable: true },
             Failure::Permanent { cause, remedy } => {
+                let remedy = self.inner.backend.provider.map_or(remedy, |provider| provider.remedy(remedy));
                 let remedy = self.inner.backend.settings.named_in(remedy);
                 StoreError::Refused { store: self.inner.url.clone(), cause, remedy }
             }

@@ -132,6 +132,34 @@ async fn memory() {
     conforms(&ObjectStore::memory(StoreMetrics::default()), folder.path()).await;
 }
 
+/// `test_cloud_stores.py` runs it against emulators.
+#[tokio::test]
+#[ignore = "needs an empty prefix of a bucket in OGEL_REMOTE"]
+async fn configured_bucket() {
+    #[derive(clap::Parser)]
+    struct Environment {
+        #[command(flatten)]
+        remote: RemoteArgs,
+    }
+    let (args, folder) = (<Environment as clap::Parser>::parse_from(["test"]).remote, tempfile::tempdir().unwrap());
+    assert!(args.remote.is_some(), "OGEL_REMOTE is not set");
+    let store = ObjectStore::open(&args, folder.path(), StoreMetrics::default()).unwrap();
+    conforms(&store, folder.path()).await;
+    assert!(!store.try_lock().await.unwrap());
+    store.overwrite("once/a", "repaired".into()).await.unwrap();
+    assert_eq!(store.get("once/a", 100).await.unwrap(), "repaired");
+
+    // More than one page of a listing, and more than one batch of deletions.
+    let keys: Vec<_> = (0..1010).map(|number| format!("many/{number:04}")).collect();
+    for batch in keys.chunks(8) {
+        futures::future::try_join_all(batch.iter().map(|key| store.put_new(key, "x"))).await.unwrap();
+    }
+    let listed = store.list_after("many", &keys[2]).await.unwrap();
+    assert!(listed.iter().map(|object| &object.key).eq(&keys[3..]));
+    store.delete_all(keys).await.unwrap();
+    assert_eq!(store.list_all("many").await.unwrap(), []);
+}
+
 #[tokio::test]
 async fn local_directory() {
     let folder = tempfile::tempdir().unwrap();

@@ -19,7 +19,8 @@ async fn store(answer: impl Fn(&Method, usize) -> Response<Body> + Send + Sync +
     store_by_request(move |request, before| answer(&request.method, before)).await
 }
 
-async fn store_by_request(answer: impl Fn(&Parts, usize) -> Response<Body> + Send + Sync + 'static) -> ObjectStore {
+/// Returns the server's URL.
+pub async fn serve(answer: impl Fn(&Parts, usize) -> Response<Body> + Send + Sync + 'static) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (answer, count) = (Arc::new(answer), Arc::new(AtomicUsize::new(0)));
@@ -32,12 +33,16 @@ async fn store_by_request(answer: impl Fn(&Parts, usize) -> Response<Body> + Sen
         }
     });
     ogel_service::task::spawn(async move { axum::serve(listener, router).await });
+    format!("http://{address}")
+}
+
+async fn store_by_request(answer: impl Fn(&Parts, usize) -> Response<Body> + Send + Sync + 'static) -> ObjectStore {
     let folder = tempfile::tempdir().unwrap();
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "not a real one\n").unwrap();
     let args = RemoteArgs {
         remote: Some("s3://bucket/some/prefix".into()),
-        s3_endpoint: Some(format!("http://{address}")),
+        s3_endpoint: Some(serve(answer).await),
         s3_access_key_id: Some("id".into()),
         s3_secret_access_key_file: Some(secret),
         remote_timeout_s: 1,
@@ -46,7 +51,7 @@ async fn store_by_request(answer: impl Fn(&Parts, usize) -> Response<Body> + Sen
     ObjectStore::open(&args, folder.path(), StoreMetrics::default()).unwrap()
 }
 
-fn status(code: u16, body: &'static str) -> Response<Body> {
+pub fn status(code: u16, body: &'static str) -> Response<Body> {
     let etag = ("etag", "\"1\"");
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = StatusCode::from_u16(code).unwrap();

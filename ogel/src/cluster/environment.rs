@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context, bail};
+use ogel_object_store::{Provider, SECOND_CREDENTIALS, URL_FORMS};
 use serde::{Deserialize, Serialize};
 
 /// A variable that is kept.
@@ -28,13 +29,6 @@ const PRUNE_EVERY: &str = "OGEL_SECOND_PRUNE_EVERY_S";
 const ALLOW_UNLOCKED: &str = "OGEL_SECOND_ALLOW_UNLOCKED";
 const DRILL_EVERY: &str = "OGEL_SECOND_DRILL_EVERY_S";
 const STOP_WITHOUT_COPY: &str = "OGEL_STOP_WITHOUT_COPY_S";
-/// Only the copier sees them.
-const SECOND_KEYS: [&str; 4] = [
-    "OGEL_SECOND_S3_ACCESS_KEY_ID",
-    "OGEL_SECOND_S3_SECRET_ACCESS_KEY",
-    "OGEL_SECOND_S3_SECRET_ACCESS_KEY_FILE",
-    "OGEL_SECOND_S3_SESSION_TOKEN",
-];
 pub const AUTH: &str = "OGEL_AUTH";
 pub const SCRAM: &str = "scram-sha-256";
 const ELSEWHERE: &str = "another object store would not contain the cluster's data, and WAL archived there would be \
@@ -42,10 +36,12 @@ const ELSEWHERE: &str = "another object store would not contain the cluster's da
 const LESS_HISTORY: &str = "a shorter retention period permanently deletes older history";
 const LESS_WAL: &str = "archived WAL that is no longer retained is permanently deleted";
 
-const KEPT: [Variable; 22] = [
+const KEPT: [Variable; 26] = [
     Variable { name: REMOTE, default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_S3_REGION", default: "", consequence: None },
+    Variable { name: "OGEL_GCS_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
+    Variable { name: "OGEL_AZURE_ENDPOINT", default: "", consequence: Some(ELSEWHERE) },
     Variable { name: "OGEL_RETENTION_S", default: "604800", consequence: Some(LESS_HISTORY) },
     Variable { name: "OGEL_RETENTION_BYTES", default: "0", consequence: Some(LESS_HISTORY) },
     Variable { name: "OGEL_WAL_MARGIN_S", default: "86400", consequence: Some(LESS_WAL) },
@@ -64,6 +60,8 @@ const KEPT: [Variable; 22] = [
     Variable { name: SECOND_REMOTE, default: NONE, consequence: None },
     Variable { name: "OGEL_SECOND_S3_ENDPOINT", default: "", consequence: None },
     Variable { name: "OGEL_SECOND_S3_REGION", default: "", consequence: None },
+    Variable { name: "OGEL_SECOND_GCS_ENDPOINT", default: "", consequence: None },
+    Variable { name: "OGEL_SECOND_AZURE_ENDPOINT", default: "", consequence: None },
     Variable { name: EVERY, default: "900", consequence: None },
     Variable { name: KEEP_DAYS, default: "35", consequence: None },
     Variable { name: VERIFY_DAYS, default: "30", consequence: None },
@@ -108,10 +106,12 @@ impl Environment {
             if default.parse::<u64>().is_ok() && value.parse::<u64>().is_err() {
                 bail!("invalid value for {name}: {value}; hint: specify a whole number, such as {default}");
             }
-            if name == SECOND_REMOTE && value != NONE && !value.starts_with("s3://") && !value.starts_with("file:") {
-                bail!(
-                    "invalid value for {name}: {value}; hint: specify s3://bucket/prefix, file:///directory or {NONE}"
-                );
+            if name == SECOND_REMOTE
+                && value != NONE
+                && Provider::of_url(&value).is_none()
+                && !value.starts_with("file:")
+            {
+                bail!("invalid value for {name}: {value}; hint: specify {URL_FORMS}, or {NONE}");
             }
             let value = if [REMOTE, SECOND_REMOTE].contains(&name) { in_full(name, &value)? } else { value };
             values.insert(name.to_owned(), value);
@@ -143,7 +143,7 @@ impl Environment {
                 }
                 Some(_) => {}
                 // The region of a bucket, where there is one.
-                None if self.remote().is_none() && name.starts_with("OGEL_S3_") => {}
+                None if self.is_for_another_provider(name) => {}
                 None => _ = together.0.insert(name.to_owned(), value.clone()),
             }
         }
@@ -160,12 +160,22 @@ impl Environment {
 
     /// The same, but harmful values are taken too.
     pub fn replaced_by(&self, now: &Environment) -> Environment {
-        Environment(self.0.clone().into_iter().chain(now.0.clone()).collect())
+        let mut all = Environment(self.0.clone().into_iter().chain(now.0.clone()).collect());
+        // The services would refuse the endpoint of the previous provider.
+        for name in self.0.keys().filter(|name| now.remote().is_some() && now.is_for_another_provider(name)) {
+            all.0.remove(name);
+        }
+        all
+    }
+
+    /// Whether this variable configures a kind of bucket that the cluster's object store is not.
+    fn is_for_another_provider(&self, name: &str) -> bool {
+        is_for_another_provider(name, self.remote().unwrap_or_default())
     }
 
     /// The same cluster with the store in its own folder.
     pub fn without_remote(mut self) -> Environment {
-        self.0.retain(|name, _| name != REMOTE && !name.starts_with("OGEL_S3_"));
+        self.0.retain(|name, _| name != REMOTE && Provider::of_variable(name).is_none());
         self
     }
 
@@ -198,7 +208,7 @@ impl Environment {
 
     /// For the nodes: each variable with its value, or none where they must not see the one of the shell.
     pub fn for_nodes(&self) -> Vec<(&'static str, Option<String>)> {
-        self.for_copier().into_iter().chain(SECOND_KEYS.map(|name| (name, None))).collect()
+        self.for_copier().into_iter().chain(SECOND_CREDENTIALS.map(|name| (name, None))).collect()
     }
 
     /// The same for the one that has the keys of the second store.
@@ -223,6 +233,11 @@ impl Environment {
     pub fn remote(&self) -> Option<&str> {
         self.0.get(REMOTE).map(String::as_str)
     }
+}
+
+/// Whether this variable configures a kind of bucket that the store at `url` is not.
+pub fn is_for_another_provider(name: &str, url: &str) -> bool {
+    Provider::of_variable(name).is_some_and(|provider| Some(provider) != Provider::of_url(url))
 }
 
 fn is_of_copies(name: &str) -> bool {

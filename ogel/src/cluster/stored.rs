@@ -43,6 +43,8 @@ pub fn open_with_keys(layout: &Layout, environment: &Environment, keys: &KeySett
         remote: kept("OGEL_REMOTE").or_else(|| Some(layout.remote_url())),
         s3_endpoint: kept("OGEL_S3_ENDPOINT"),
         s3_region: kept("OGEL_S3_REGION"),
+        gcs_endpoint: kept("OGEL_GCS_ENDPOINT"),
+        azure_endpoint: kept("OGEL_AZURE_ENDPOINT"),
         ..Shell::try_parse_from(["ogel"])?.remote
     };
     Ok(ObjectStore::open_with_keys(&remote, keys, Path::new("."), StoreMetrics::default())?)

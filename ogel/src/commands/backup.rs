@@ -39,8 +39,15 @@ use crate::{
 
 /// What a drill's cluster sees of the shell's `OGEL_…`: how to read the second store, and where the programs are. All
 /// else could lead it to the cluster that is in use.
-const OF_A_DRILL: [&str; 5] =
-    ["OGEL_SECOND_S3_", "OGEL_PORT_RANGE", "OGEL_PG_MANIFEST", "OGEL_EXT_DIR", "OGEL_CACHE_DIR"];
+const OF_A_DRILL: [&str; 7] = [
+    "OGEL_SECOND_S3_",
+    "OGEL_SECOND_GCS_",
+    "OGEL_SECOND_AZURE_",
+    "OGEL_PORT_RANGE",
+    "OGEL_PG_MANIFEST",
+    "OGEL_EXT_DIR",
+    "OGEL_CACHE_DIR",
+];
 
 /// Options of `ogel backup`.
 #[derive(clap::Args)]
@@ -58,7 +65,7 @@ pub enum Verb {
     /// List the completed backups in the backup repository
     #[command(visible_alias = "ls")]
     List,
-    /// Delete old backups; the credentials in OGEL_SECOND_S3_… must allow deleting objects
+    /// Delete old backups; the credentials in OGEL_SECOND_… must allow deleting objects
     Prune(PruneArgs),
     /// Run a restore test: restore all projects from the backup repository to a temporary cluster, and read all their
     /// data
@@ -185,7 +192,11 @@ impl Trial<'_> {
         {
             command.env_remove(name);
         }
-        let second = self.environment.for_copier().into_iter().filter(|(name, _)| name.starts_with(OF_A_DRILL[0]));
+        let second = self
+            .environment
+            .for_copier()
+            .into_iter()
+            .filter(|(name, _)| ogel_object_store::Provider::of_second_variable(name).is_some());
         ogel_process::node::give(&mut command, &second.collect::<Vec<_>>());
         command.envs(self.key.iter().map(|key| ("OGEL_KEY", key)));
         command.arg("--dir").arg(self.layout.root()).arg("--json").args(words);

@@ -54,12 +54,12 @@ const PASSWORDS_KEY_BYTES: usize = 32;
 
 /// Options of `ogel restore`.
 #[derive(Default, clap::Args)]
-#[command(after_help = "The source bucket is accessed with OGEL_SECOND_S3_ENDPOINT, _REGION, _ACCESS_KEY_ID and \
-         _SECRET_ACCESS_KEY, or with OGEL_S3_… if these are not set. The new cluster stores its data in \
+#[command(after_help = "The source bucket is accessed with OGEL_SECOND_S3_…, OGEL_SECOND_GCS_… or \
+         OGEL_SECOND_AZURE_…, or with the variables without SECOND_ if these are not set. The new cluster stores its data in \
          OGEL_REMOTE, which must be empty, or by default in its own directory.")]
 pub struct Args {
-    /// Backup repository, or object store of a lost cluster: s3://bucket/prefix or file:///directory. It is not
-    /// modified
+    /// Backup repository, or object store of a lost cluster: a bucket's URL (s3://, gs:// or az://) or
+    /// file:///directory. It is not modified
     #[arg(value_name = "URL")]
     from: String,
     /// Restore the latest backup taken at or before this time, such as "3 days ago" [default: the latest backup]

@@ -7,13 +7,16 @@ use std::{ffi::OsStr, path::PathBuf, process::Stdio};
 
 use anyhow::{Context, ensure};
 use ogel_api::storage::restore::NewestCopy;
-use ogel_object_store::{BEHIND_VARIABLE, Opening};
-use ogel_recovery::stores::{FIRST_KEYS, is_within, variables};
+use ogel_object_store::{BEHIND_VARIABLE, Opening, Provider};
+use ogel_recovery::stores::{is_within, variables};
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use crate::{
-    cluster::{environment::Environment, listen},
+    cluster::{
+        environment::{Environment, is_for_another_provider},
+        listen,
+    },
     install::Install,
     layout::Layout,
 };
@@ -34,22 +37,25 @@ pub struct Programs {
 impl Programs {
     /// For a new store where the shell says. Refuses one that is the one to read, or lies in it.
     pub fn opened_by(layout: &Layout, opening: Opening) -> anyhow::Result<Self> {
-        let is_bucket = std::env::var("OGEL_REMOTE").is_ok_and(|url| url.trim().starts_with("s3:"));
-        Self::new(layout, opening, |name| name.starts_with(FIRST_KEYS) && !is_bucket)
+        let into = std::env::var("OGEL_REMOTE").unwrap_or_default();
+        Self::new(layout, opening, |name| is_for_another_provider(name, into.trim()))
     }
 
     /// For a new store in the folder, whatever the shell says.
     pub fn in_folder(layout: &Layout, opening: Opening) -> anyhow::Result<Self> {
-        Self::new(layout, opening, |name| name.starts_with(FIRST_KEYS) || name == "OGEL_REMOTE")
+        Self::new(layout, opening, |name| Provider::of_variable(name).is_some() || name == "OGEL_REMOTE")
     }
 
     fn new(layout: &Layout, opening: Opening, is_unused: impl Fn(&str) -> bool) -> anyhow::Result<Self> {
         let is_hidden = |name: &str| name.starts_with(SECOND) || is_unused(name);
         let environment = Environment::read(|name| std::env::var(name).ok().filter(|_| !is_hidden(name)))?;
         let into = environment.remote().map_or_else(|| layout.remote_url(), str::to_owned);
-        let (from, endpoint) = (opening.url().to_owned(), opening.0.get("OGEL_SECOND_S3_ENDPOINT"));
-        let is_same_service =
-            !into.starts_with("s3:") || endpoint.map(String::as_str) == environment.value("OGEL_S3_ENDPOINT");
+        let from = opening.url().to_owned();
+        let is_same_service = Provider::of_url(&into).is_none_or(|provider| {
+            let endpoint = opening.0.get(&format!("{}ENDPOINT", provider.second_prefix()));
+            let endpoint = endpoint.map(String::as_str).filter(|endpoint| !endpoint.is_empty());
+            endpoint == environment.value(&format!("{}ENDPOINT", provider.prefix()))
+        });
         ensure!(
             !is_same_service || !is_within(&into, &from) && !is_within(&from, &into),
             "the new cluster's object store {into} overlaps the source {from}; hint: set OGEL_REMOTE to an empty \
@@ -71,7 +77,7 @@ impl Programs {
 
     fn command(&self, program: PathBuf) -> Command {
         let mut command = Command::new(program);
-        let unused = variables(FIRST_KEYS).filter(|_| !self.into.starts_with("s3:"));
+        let unused = variables("OGEL_").filter(|(name, _)| is_for_another_provider(name, &self.into));
         for (name, _) in variables(SECOND).chain(unused) {
             command.env_remove(name);
         }

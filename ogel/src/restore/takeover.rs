@@ -38,7 +38,7 @@ use crate::{
 
 /// Options of `ogel takeover`.
 #[derive(clap::Args)]
-#[command(after_help = "The backup repository is accessed with OGEL_SECOND_S3_…; the credentials must allow creating \
+#[command(after_help = "The backup repository is accessed with OGEL_SECOND_…; the credentials must allow creating \
          objects. A follower uses its saved credentials. The new cluster stores its data in OGEL_REMOTE, which must \
          be empty, or by default in its own directory.")]
 pub struct Args {

@@ -54,7 +54,7 @@ impl RestoreCommand {
         let plan = fs::read(&self.plan).with_context(|| format!("could not read {}", self.plan.display()))?;
         let plan: Plan = serde_json::from_slice(&plan)
             .context("could not parse the restore plan; it may come from another release")?;
-        ensure!(self.remote.remote.is_some(), "--remote is missing: specify file:///directory or s3://bucket/prefix");
+        ensure!(self.remote.remote.is_some(), "--remote is missing: specify file:///directory or a bucket's URL");
         let store = ObjectStore::open(&self.remote, ".".as_ref(), StoreMetrics::default())?;
         ensure!(
             store.identity().await? == Some(self.into),

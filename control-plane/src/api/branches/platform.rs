@@ -205,9 +205,10 @@ async fn look_at(
         Some(proxy) => (proxy, format!("{}.{}", shown.role, shown.look.compute)),
         None => (&shown.look.address, shown.role.clone()),
     };
+    let options = view::tls_option(&parts, place);
     let parts = [&user, &shown.password, &shown.database].map(|text| utf8_percent_encode(text, view::ESCAPED));
     let [user, password, database] = parts;
-    seen(format!("postgresql://{user}:{password}@{place}/{database}"), shown.look)
+    seen(format!("postgresql://{user}:{password}@{place}/{database}{options}"), shown.look)
 }
 
 fn seen(connection_string: String, look: TemporaryCompute) -> Result<Seen, Problem> {

@@ -102,7 +102,7 @@ pub fn without_store() -> DiagnosticCheck {
 /// `probe` tells whether the store refused a deletion, and is `None` after a timeout.
 pub fn of_store(url: &str, probe: Option<Result<bool, StoreError>>) -> DiagnosticCheck {
     let failed = |detail: &str, hint: &str| problem(Failed, passed("store", url, detail), hint);
-    let unavailable = "check OGEL_S3_ENDPOINT, and that the key may read, write, list and delete objects";
+    let unavailable = "check the store's endpoint, and that the credentials may read, write, list and delete objects";
     match probe {
         Some(Ok(false)) => passed("store", url, "reads, conditional writes, listings and deletions work"),
         Some(Ok(true)) => failed(

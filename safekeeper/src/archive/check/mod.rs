@@ -47,7 +47,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("remote", |arg| arg.help("Object store: file:///directory or s3://bucket/prefix")))]
+#[command(mut_arg("remote", |arg| arg.help("Object store: file:///directory or a bucket's URL")))]
 struct AdoptArgs {
     #[command(flatten)]
     remote: RemoteArgs,
@@ -58,7 +58,7 @@ struct AdoptArgs {
 
 /// What to check.
 #[derive(Debug, Clone, clap::Args)]
-#[command(mut_arg("remote", |arg| arg.help("Object store: file:///directory or s3://bucket/prefix")))]
+#[command(mut_arg("remote", |arg| arg.help("Object store: file:///directory or a bucket's URL")))]
 pub struct CheckArgs {
     /// Where the WAL is.
     #[command(flatten)]
@@ -108,8 +108,7 @@ async fn adopt(args: &AdoptArgs) -> anyhow::Result<()> {
 }
 
 fn open(remote: &RemoteArgs) -> anyhow::Result<ObjectStore> {
-    let url =
-        remote.remote.as_deref().context("--remote is missing: specify file:///directory or s3://bucket/prefix")?;
+    let url = remote.remote.as_deref().context("--remote is missing: specify file:///directory or a bucket's URL")?;
     if let Some(folder) = url.strip_prefix("file://") {
         ensure!(std::path::Path::new(folder).is_dir(), "{url} is not a directory");
     }
