@@ -82,6 +82,12 @@ async fn of_backups(service: &Service) -> Result<BackupFacts, Unread> {
     status.map_err(|error| unread(service, "the state of the backups", &error.error))
 }
 
+/// An earlier release lacks the route.
+async fn rollbacks_of(service: &Service) -> Result<Option<Rollbacks>, Unread> {
+    let found = service.http.get_if_found(&service.address, ROLLBACKS_PATH).await;
+    found.map_err(|error| unread(service, "which branches were rolled back", &error.error))
+}
+
 /// This control plane, and the daemon of a local cluster.
 async fn own(parts: &Parts) -> Vec<ServiceFacts> {
     let facts = |name: &str, health| ServiceFacts { kind: None, name: name.to_owned(), health };
@@ -104,12 +110,14 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         own(parts),
         join_all(listed.iter().map(of_service)),
         join_all(of_kind(Kind::Safekeeper).map(of_safekeeper)),
-        join_all(of_kind(Kind::Pageserver).map(|service| ask::<Rollbacks>(service, ROLLBACKS_PATH))),
+        join_all(of_kind(Kind::Pageserver).map(rollbacks_of)),
         join_all(of_kind(Kind::Backup).map(of_backups)),
         async { if parts.pageservers.is_several() { parts.pageservers.list().await.map(Some) } else { Ok(None) } },
     );
     let (safekeepers, unread): (Vec<_>, Vec<_>) = safekeepers.into_iter().unzip();
-    let unread = unread.into_iter().chain(backups.iter().map(|read| read.as_ref().err().cloned())).flatten().collect();
+    let mut unread: Vec<Unread> = unread.into_iter().flatten().collect();
+    unread.extend(backups.iter().filter_map(|read| read.as_ref().err().cloned()));
+    unread.extend(rollbacks.iter().filter_map(|read| read.as_ref().err().cloned()));
     // A branch that was created, reset or deleted meanwhile may be missing from some safekeepers.
     let stable = branches(parts).await?.into_iter().filter(|(timeline, _)| before.contains_key(timeline));
     let preserved = before.iter().filter(|(_, branch)| branch.is_preserved_state);
@@ -122,7 +130,7 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         branches: stable.map(|(timeline, branch)| (timeline, branch.name)).collect(),
         preserved_states: preserved.map(|(timeline, _)| *timeline).collect(),
         safekeepers,
-        rollbacks: rollbacks.into_iter().flatten().flat_map(|found| found.timelines).collect(),
+        rollbacks: rollbacks.into_iter().flatten().flatten().flat_map(|found| found.timelines).collect(),
         pageservers: pageservers?.map(|all| all.pageservers),
         lost_hosts: lost.collect(),
         has_no_host: parts.hosts.are_absent(),

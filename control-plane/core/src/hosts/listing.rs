@@ -78,8 +78,16 @@ impl Hosts {
         let left = self.placement.lock().time_until_lost(host, asked_at).unwrap_or(ANSWER_TIMEOUT);
         let response = timeout(left.clamp(PROBE_INTERVAL, ANSWER_TIMEOUT), self.http.get(host, &query)).await;
         let silent = |_| ApiError::unavailable(format!("request to host {host} timed out"), "see the host's log");
-        let Computes { computes, available_bytes, postgres, pg_versions, is_leaving, losses, platform, outdated_extensions } =
-            response.map_err(silent)??;
+        let Computes {
+            computes,
+            available_bytes,
+            postgres,
+            pg_versions,
+            is_leaving,
+            losses,
+            platform,
+            outdated_extensions,
+        } = response.map_err(silent)??;
         if !self.is_registered(host) {
             return Err(ApiError::unavailable(format!("host {host} has unregistered"), "try again"));
         }
