@@ -11,6 +11,7 @@ from harness.cluster import PG_MAJOR, PG_MAJORS
 from harness.levels import check_levels
 from scenarios.checks import SCHEMA, check_catalog
 from scenarios.deployments import DEPLOYMENTS
+from scenarios.operations.backups import restore_all_backups
 from scenarios.operations.data import check_slot, write_to
 from scenarios.registry import OPERATIONS
 from scenarios.scenario import NotApplicable, Scenario
@@ -45,6 +46,7 @@ def run(
             check_slot(scenario, branch)
         if subscriber := scenario.model.subscriber:
             scenario.verify(subscriber)
+        restore_all_backups(scenario)
         return counts
     except Exception:
         log(scenario.deployment.cluster.logs_tail(60))

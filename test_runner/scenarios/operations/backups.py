@@ -74,6 +74,12 @@ def restore_backup(s: Scenario) -> None:
     check_restore(s, store, expected, is_damaged, "--at", time)
 
 
+def restore_all_backups(s: Scenario) -> None:
+    """Every backup that reported success and was not pruned must contain the state at its time."""
+    for time, expected in s.backups:
+        check_restore(s, link_objects(s, s.dir / "repository"), expected, False, "--at", time)
+
+
 @operation(1)
 def restore_object_store(s: Scenario) -> None:
     """Restores from the cluster's own store. It has no inventory, so a loss of its newest objects is undetectable."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
+from harness.cluster import wait_until
 from scenarios.deployments import SAFEKEEPERS, SingleMachine
 from scenarios.model import Branch
 from scenarios.operations.data import write_to
@@ -83,8 +85,8 @@ def restart_cluster(s: Scenario) -> None:
 
 @operation(1)
 def save_volumes(s: Scenario) -> None:
-    """Takes the volume snapshots that `roll_back_volume` restores."""
-    for node in [s.deployment.control_plane, *s.deployment.pageservers]:
+    """Takes the volume snapshots that `roll_back_volume` and `roll_back_volumes` restore."""
+    for node in [s.deployment.control_plane, *s.deployment.pageservers, *SAFEKEEPERS]:
         shutil.rmtree(s.dir / node, ignore_errors=True)
         with s.deployment.frozen(node):
             shutil.copytree(s.deployment.cluster.dir / node, s.dir / node)
@@ -94,8 +96,48 @@ def save_volumes(s: Scenario) -> None:
 def roll_back_volume(s: Scenario) -> None:
     node = pick_node(s)
     with s.deployment.killed(node):
-        shutil.rmtree(s.deployment.cluster.dir / node)
-        shutil.copytree(s.dir / node, s.deployment.cluster.dir / node)
+        restore_volume(s, node)
+
+
+def restore_volume(s: Scenario, node: str) -> None:
+    shutil.rmtree(s.deployment.cluster.dir / node)
+    shutil.copytree(s.dir / node, s.deployment.cluster.dir / node)
+
+
+@operation(1, setup=save_volumes)
+def roll_back_volumes(s: Scenario) -> None:
+    """Restores any subset of the volumes. The object store has every commit, so `ogel recover` must keep them all."""
+    deployment = s.deployment
+    # A branch that is undeleted later would need another recovery.
+    require(not s.model.deleted_branches and not s.model.deleted_snapshots)
+    nodes = [node for node in [*SAFEKEEPERS, *deployment.pageservers, deployment.control_plane] if s.chance(0.7)]
+    s.log(" ".join(nodes))
+    with deployment.killed(deployment.host):
+        for node in SAFEKEEPERS:
+            deployment.cluster.http(node, "/v1/tails", "POST")
+        for node in nodes:
+            deployment.kill(node)
+            restore_volume(s, node)
+        for node in nodes:
+            deployment.resume(node)
+    s.model.crash_computes()
+    recovered: set[str] = set()
+
+    def recover() -> bool:
+        done = deployment.cluster.run("--json", "recover")
+        s.log(f"ogel recover exits with status {done.returncode}")
+        for project in json.loads(done.stdout or '{"projects": []}')["projects"]:
+            if project["project"] == deployment.project:
+                recovered.update(one["name"] for one in project["branches"] if one["is_recovered"])
+        return done.returncode == 0
+
+    wait_until(recover, "all branches are intact or recovered")
+    for branch in s.model.branches:
+        if branch.name in recovered:
+            branch.slot = None
+            if s.model.subscriber is branch:
+                s.model.subscriber = None
+        s.verify(branch)
 
 
 @operation(2)
@@ -114,4 +156,7 @@ def lose_volume(s: Scenario) -> None:
     s.deployment.ogel("chaos", "wipe", node)
     if node in SAFEKEEPERS:
         s.deployment.ogel("safekeeper", "replace", node.removeprefix("safekeeper-"))
+        # The earlier snapshots have a membership with the lost disk.
+        if (s.dir / node).exists():
+            save_volumes(s)
     s.deployment.wait_until_ready()
