@@ -238,11 +238,6 @@ async fn serve(
         Some(address) => {
             let listener = listen::bind(address).await.context("OGEL_HTTP_LISTEN (--http-listen)")?;
             tracing::info!(address = %listen::bound(&listener)?, "HTTP API is listening");
-            let mut registry = Registry::default();
-            match &position {
-                Some(position) => registry.register_collector(Box::new(position.clone())),
-                None => progress.register(&mut registry),
-            }
             let surface = http::Surface {
                 board: board.clone(),
                 progress: progress.clone(),
@@ -265,7 +260,7 @@ async fn serve(
                 allow_unauthenticated: config.allow_unauthenticated,
                 timeline: (config.tenant, config.timeline),
             };
-            let routes = http::routes(surface, Arc::new(registry), access);
+            let routes = http::routes(surface, Arc::new(metrics(position.as_ref(), &progress)), access);
             Some(ogel_service::task::spawn(http::serve(listener, routes, shutdown.clone())))
         }
     };
@@ -289,4 +284,14 @@ async fn serve(
         let _late = tokio::time::timeout(std::time::Duration::from_millis(500), server).await;
     }
     outcome
+}
+
+/// A replica has a position, and a primary has progress.
+fn metrics(position: Option<&Position>, progress: &Progress) -> Registry {
+    let mut registry = Registry::default();
+    match position {
+        Some(position) => registry.register_collector(Box::new(position.clone())),
+        None => progress.register(&mut registry),
+    }
+    registry
 }

@@ -129,11 +129,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
         host.open_ports().await?;
     }
     // This can take long, so direct ports do not wait for it.
-    let computes = folder.path().join("computes");
-    end_leftovers(&computes, |_| true).await;
-    host.ended.take_all(&computes).context("could not remove the directories of an earlier host's computes")?;
-    host.kept_caches.remove_leftovers().context("could not remove the kept caches of an earlier host")?;
-    host.upgrades.remove_leftovers().await;
+    clean_up_earlier_run(&host, &folder.path().join("computes")).await?;
     let readiness = Readiness::starting();
     start_jobs(&host, &shutdown);
     let mut registry = Registry::default();
@@ -174,6 +170,14 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
     }
     server.await?;
     shutdown.result()
+}
+
+async fn clean_up_earlier_run(host: &Host, computes: &Path) -> anyhow::Result<()> {
+    end_leftovers(computes, |_| true).await;
+    host.ended.take_all(computes).context("could not remove the directories of an earlier host's computes")?;
+    host.kept_caches.remove_leftovers().context("could not remove the kept caches of an earlier host")?;
+    host.upgrades.remove_leftovers().await;
+    Ok(())
 }
 
 fn start_jobs(host: &Arc<Host>, shutdown: &Shutdown) {

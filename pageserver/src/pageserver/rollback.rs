@@ -62,7 +62,7 @@ impl Pageserver {
             let mut surveys = Vec::new();
             for timeline in self.active_timelines().into_iter().filter(|timeline| needs_survey(timeline)) {
                 let safekeepers = self.safekeepers.clone();
-                surveys.push(async move { drop(timeline.survey(&safekeepers).await) });
+                surveys.push(async move { _ = timeline.survey(&safekeepers).await });
             }
             tokio::select! {
                 () = stream::iter(surveys).buffer_unordered(PARALLEL_SURVEYS).collect::<()>() => {}

@@ -10,7 +10,7 @@ pub mod restrictions;
 use std::{net::IpAddr, sync::Arc};
 
 use control_plane_catalog::{
-    Branch, Project, Record, Store, Unfinished, default_roles,
+    Branch, Project, Record, Role, Store, Unfinished, default_roles,
     deleted::Deletion,
     find,
     new::{HISTORY_S, new_endpoint, new_id, new_project, with_defaults},
@@ -155,9 +155,7 @@ impl Projects {
             endpoint.save(tx)?;
             roles::enter(tx, &branch.id, &there, began_at)?;
             roles::named_here(tx, &branch.id, &[database])?;
-            let mut role = find::role(tx, &branch.id, &role)?;
-            role.password = Some(sealed);
-            role.save(tx)?;
+            Role { password: Some(sealed), ..find::role(tx, &branch.id, &role)? }.save(tx)?;
             Unfinished::forget(tx, branch.timeline)?;
             let operations = vec![
                 operation_log::note(tx, "create_timeline", &branch, None, began_at)?,
