@@ -363,6 +363,8 @@ export interface components {
             is_awake: boolean;
             is_off?: boolean;
             is_read_only?: boolean;
+            last_loss?: components["schemas"]["Loss"];
+            obstacle?: components["schemas"]["ObstacleKind"];
             outlook?: components["schemas"]["Outlook"];
             reason: string;
             reason_code?: components["schemas"]["ComputeReason"];
@@ -518,6 +520,11 @@ export interface components {
             project_name?: string;
             request?: components["schemas"]["AuditEntry"];
         };
+        Loss: {
+            asynchronous_commits: boolean;
+            at: string;
+            unlogged_rows: boolean;
+        };
         Lsn: string;
         Mark: {
             at: string;
@@ -576,6 +583,7 @@ export interface components {
             projects?: string[];
             right: components["schemas"]["Right"];
         };
+        ObstacleKind: "quorum" | "disk_space" | "unlogged_tables" | "other";
         OnConflict: "stop" | "keep" | "overwrite";
         Operation: {
             action: string;

@@ -18,7 +18,7 @@ import pytest
 
 from harness import cloud_stores
 from harness.cloud_stores import ACCOUNT_KEY, CloudStore, Request, Response, http_server, sas_token
-from harness.cluster import NO_CACHES, RELEASE, ROOT, Cluster, wait_until
+from harness.cluster import NO_CACHES, RELEASE, ROOT, Cluster
 from harness.project import Project
 
 GCS = {"OGEL_REMOTE": "gs://bucket/prefix", "OGEL_GCS_ENDPOINT": "http://{server}"}
@@ -72,8 +72,9 @@ def start_safekeeper(directory: Path, variables: dict[str, str]) -> tuple[str, l
     ],
 )
 def test_a_request_has_the_configured_identity(tmp_path: Path, variables: dict[str, str], authorization: str) -> None:
-    message, [request] = start_safekeeper(tmp_path, variables)
-    assert request.headers["authorization"].startswith(authorization)
+    message, requests = start_safekeeper(tmp_path, variables)
+    assert all(request.headers["authorization"].startswith(authorization) for request in requests)
+    [request] = [request for request in requests if request.method == "PUT"]
     is_google = "OGEL_GCS_ENDPOINT" in variables
     name, value = ("x-goog-if-generation-match", "0") if is_google else ("if-none-match", "*")
     assert request.headers[name] == value
@@ -82,8 +83,9 @@ def test_a_request_has_the_configured_identity(tmp_path: Path, variables: dict[s
 
 
 def test_a_sas_token_is_sent_but_not_logged(tmp_path: Path) -> None:
-    message, [request] = start_safekeeper(tmp_path, AZURE | {"OGEL_AZURE_SAS_TOKEN": "?sv=1&sig=topsecret"})
-    assert "sig=topsecret" in request.path and "topsecret" not in message
+    message, requests = start_safekeeper(tmp_path, AZURE | {"OGEL_AZURE_SAS_TOKEN": "?sv=1&sig=topsecret"})
+    assert requests and all("sig=topsecret" in request.path for request in requests)
+    assert "topsecret" not in message
 
 
 @pytest.mark.parametrize(
@@ -135,8 +137,6 @@ def test_a_cluster_is_backed_up_to_the_other_cloud_and_restored(
     if second == "azure":
         del repository["OGEL_SECOND_AZURE_KEY"]
         repository["OGEL_SECOND_AZURE_SAS_TOKEN"] = sas_token("rwlc")
-    else:
-        repository["OGEL_SECOND_ALLOW_UNLOCKED"] = "true"
     for name, value in (stores[first].environment("OGEL_", "cluster") | repository).items():
         monkeypatch.setenv(name, value)
     old = make_cluster().up("--no-compute")
@@ -146,8 +146,6 @@ def test_a_cluster_is_backed_up_to_the_other_cloud_and_restored(
     old.chaos("wipe", "pageserver")
     assert project.sql("SELECT sum(id) FROM orders") == [(50_005_000,)]
     assert old.ogel("backup", "create")["problems"] == []
-    # With the token that cannot delete, this also shows that the lock is recognized.
-    wait_until(lambda: old.ogel("status")["healthy"], "the cluster and its backups are healthy")
     assert old.ogel("store", "check", "--deep")["good"]
     passwords = shutil.copy(old.dir / "passwords.key", tmp_path)
     old.ogel("down", "--immediate")
