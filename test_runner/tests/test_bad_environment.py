@@ -92,7 +92,7 @@ def test_missing(folder: Path, starts, variable: str):
     (pageserver, {"OGEL_PAGE_CACHE_MB": "0"}, "OGEL_PAGE_CACHE_MB"),
     (pageserver, {"OGEL_REMOTE": ""}, "OGEL_REMOTE"),
     (pageserver, {"OGEL_REMOTE": "s3://b", "OGEL_S3_ENDPOINT": "https://s3.example"}, "OGEL_S3_SECRET_ACCESS_KEY"),
-    (safekeeper, {"OGEL_REMOTE": "gs://bucket"}, "OGEL_REMOTE"),
+    (safekeeper, {"OGEL_REMOTE": "ftp://bucket"}, "OGEL_REMOTE"),
     (safekeeper, {"OGEL_DATA_DIR": "/proc/ogel"}, "OGEL_DATA_DIR"),
     (safekeeper, {"OGEL_AUTH_KEYS": "/nowhere.pub"}, "OGEL_AUTH_KEYS"),
     (safekeeper, {"OGEL_AUTH_TOKEN_FILE": "/nowhere.token"}, "OGEL_AUTH_TOKEN_FILE"),
