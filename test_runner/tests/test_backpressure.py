@@ -14,10 +14,13 @@ from harness.marks import first_in_ci
 LIMIT_MB = 24
 # Each writes three times the limit. Its query returns true afterward.
 STATEMENTS = {
-    "INSERT INTO big SELECT i, repeat('x', 1000) FROM generate_series(1, 72000) i":
-        "SELECT (count(*), sum(i)) = (72000, 36000::bigint * 72001) FROM big",
+    "INSERT INTO big SELECT i, repeat('x', 1000) FROM generate_series(1, 72000) i": (
+        "SELECT (count(*), sum(i)) = (72000, 36000::bigint * 72001) FROM big"
+    ),
     "DELETE FROM rows": "SELECT count(*) = 0 FROM rows",
-    "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000))) FROM generate_series(1, 72000)": "SELECT true",
+    "SELECT count(pg_logical_emit_message(false, 'test', repeat('x', 1000))) FROM generate_series(1, 72000)": (
+        "SELECT true"
+    ),
 }
 LAG = "SELECT pageserver_lag_bytes, writers_slowed, waits_for FROM ogel.lsn"
 FELT = "SELECT writers_slowed + readers_waiting > 0 FROM ogel.lsn"
@@ -43,7 +46,9 @@ def small_limit(make_cluster) -> Cluster:
     ids=["pageserver", "quorum"],
 )
 @pytest.mark.parametrize("statement", first_in_ci(*STATEMENTS), ids=["insert", "delete", "message"])
-def test_writers_stop_within_the_bound(small_limit: Cluster, storage: str, behind: str, nodes: list[str], statement: str):
+def test_writers_stop_within_the_bound(
+    small_limit: Cluster, storage: str, behind: str, nodes: list[str], statement: str
+):
     """Within one statement, be it new pages, changes of pages in memory or WAL without pages.
 
     Without a quorum all of it stays on the compute's disk (H30).

@@ -35,7 +35,8 @@ def compared(description: dict[str, Any], ask: Callable[[str], Any], names: dict
         if answer is None or needs_more or not set(re.findall(r"{(\w+)}", path)) <= names.keys():
             continue
         schema = {**answer["schema"], "components": description["components"]}
-        errors = Draft202012Validator(schema).iter_errors(ask(path.format(**names)))
+        filled = path.replace("/api_keys/{id}", "/api_keys/1").format(**names)
+        errors = Draft202012Validator(schema).iter_errors(ask(filled))
         wrong += [f"{path}: {error.message} at {error.json_path}" for error in errors]
         count += 1
     return count, wrong

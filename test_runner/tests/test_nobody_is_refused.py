@@ -138,9 +138,9 @@ def crowd(cluster: Cluster, branches: int) -> Crowd:
     return Crowd(cluster, ["main", *names], seed)
 
 
-@pytest.mark.parametrize("branches", first_in_ci(1, 4))
-def test_nobody_is_refused(cluster: Cluster, branches: int):
-    crowd(cluster, branches).run(sleeps=3 * branches, disturb=True)
+@pytest.mark.parametrize("sleeps", first_in_ci(4, 12))
+def test_nobody_is_refused(cluster: Cluster, sleeps: int):
+    crowd(cluster, 4).run(sleeps, disturb=True)
 
 
 @pytest.mark.heavy

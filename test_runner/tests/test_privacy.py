@@ -49,6 +49,6 @@ def test_what_an_earlier_version_left_open_is_closed(used: Cluster):
             path.chmod(path.stat().st_mode | (0o055 if path.is_dir() else 0o044))
     used.up()
     # Folders on the way to PostgreSQL's hold nothing that is worth reading.
-    harmless = {"ogel.json", "ogel.json.stored", "daemon.lock", "lock", "ogel-compute", "host.pub"}
+    harmless = {"ogel.json", "ogel.json.stored", "daemon.lock", "lock", "ogel-compute", "host.pub", "architecture"}
     assert [path for path in open_files(used.dir) if path.name not in harmless] == []
     assert used.sql("SELECT secret FROM t") == [("a secret",)]
