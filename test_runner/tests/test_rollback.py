@@ -212,3 +212,23 @@ def test_h4_a_branch_that_one_safekeeper_missed_survives_the_loss_of_another(sho
     shop.restart_compute(branch="dev")
     add_rows(shop, 1, "dev")
     assert shop.sql(COUNT, branch="dev") == [(106,)]
+
+
+def test_a_branch_whose_wal_was_lost_with_the_store_is_not_reported_as_intact(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, timeline = shop.cluster, shop.timeline()
+    ((segment,),) = shop.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    cluster.ogel("down")
+    copy(store, tmp_path / "older")
+    start(shop)
+    shop.sql("SELECT pg_logical_emit_message(true, 'pad', repeat('x', 34000000))")
+    add_rows(shop, 1)
+    cluster.http("pageserver", f"{shop.timeline_path()}/checkpoint", "POST")
+    files = f"safekeeper-*/tenants/*/timelines/{timeline}/{segment}*"
+    wait_until(lambda: not any(cluster.dir.glob(files)), "the safekeepers remove the segment")
+    cluster.ogel("down")
+    copy(tmp_path / "older", store)
+    start(shop)
+    done = cluster.run("--json", "recover", "shop")
+    assert done.returncode == 1, done.stdout

@@ -74,7 +74,9 @@ impl Restorer {
         let found = self.storage.continuity(attempt.project.tenant, timeline).await?;
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
         match found.loss {
-            None if found.has_quorum => return Ok(()),
+            None if found.has_quorum => {
+                return self.storage.check_ingest(attempt.project.tenant, timeline, found.safekeeper_commit_lsn).await;
+            }
             None => {
                 return Err(Problem::not_now(
                     "could not check the WAL: no majority of the safekeepers can serve it; hint: start the \
