@@ -41,8 +41,8 @@ impl Rollback {
         let Self { detected_at, last_abandoned_backup: backup } = self;
         format!(
             "a rollback of the cluster's object store was detected at {detected_at}: the backup of {backup} contains \
-             changes that the cluster has lost, and later backups omit them; hint: to recover them, run `ogel restore` \
-             with --at {backup} in a new directory before that backup is pruned"
+             changes that the cluster has lost, and later backups omit them; hint: to recover them, restore that backup \
+             into a new directory (--at {backup}) before that backup is pruned"
         )
     }
 }
