@@ -52,8 +52,8 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Describes the projects that cannot run on a machine of the CPU architecture `own`. If the local project is one of
-    /// them, this fails, because its computes start without the control plane's check.
+    /// Describes the projects that cannot run on a machine of the CPU architecture `own`. If the local project is one
+    /// of them, this fails, because its computes start without the control plane's check.
     pub fn check_architecture(&self, local: TenantId, own: &str) -> anyhow::Result<Vec<String>> {
         let mut problems = Vec::new();
         for (tenant, name, architecture) in self.architectures.iter().filter(|(.., one)| one != own) {

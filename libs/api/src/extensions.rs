@@ -13,8 +13,8 @@ pub const MAX_BYTES: usize = 1 << 30;
 /// The magic number of a skippable zstd frame. Another format version gets the next one.
 const MAGIC: [u8; 4] = [0x51, 0x2a, 0x4d, 0x18];
 
-/// The default of `max_worker_processes` with pg_cron, which loses a run if it finds no free slot. It allows for 5 jobs,
-/// 8 parallel workers, 4 replication workers, the launchers and our own workers.
+/// The default of `max_worker_processes` with pg_cron, which loses a run if it finds no free slot. It allows for 5
+/// jobs, 8 parallel workers, 4 replication workers, the launchers and our own workers.
 const WORKERS_WITH_CRON: &str = "24";
 
 /// Whether the name can be part of a path.

@@ -23,7 +23,8 @@ use crate::{
 /// Header of `PUT /v1/computes/ID`: the [`TicketSecret`](crate::proxy::TicketSecret) for the life that begins. A
 /// header, since hosts refuse fields that they do not know.
 pub const TICKET_SECRET: &str = "ogel-ticket-secret";
-/// Header of `PUT /v1/computes/ID`: the CPU architecture of the project's data. A host of another one refuses the start.
+/// Header of `PUT /v1/computes/ID`: the CPU architecture of the project's data. A host of another one refuses the
+/// start.
 pub const ARCHITECTURE: &str = "ogel-architecture";
 
 /// Why a replica does not start. Control planes up to 0.4 look for these words in the host's response.

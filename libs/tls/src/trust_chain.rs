@@ -1,7 +1,8 @@
 //! Checks that OpenSSL will accept a certificate that rustls accepts.
 //!
 //! Services verify each other with rustls, which takes any certificate in `ca.crt` as a trust anchor, and ignores its
-//! dates. Computes verify the pageserver with libpq, whose OpenSSL requires a chain to a self-signed root that is valid.
+//! dates. Computes verify the pageserver with libpq, whose OpenSSL requires a chain to a self-signed root that is
+//! valid.
 
 use anyhow::{Context, ensure};
 use rustls::{

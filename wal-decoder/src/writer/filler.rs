@@ -1,7 +1,8 @@
 //! WAL that does nothing, in the place of WAL that is lost while its pages are not. Pure.
 //!
-//! A pageserver may store pages before a safekeeper stores their WAL, which it does by whole segments. A log has no gaps, so what lies between is
-//! filled with `XLOG_NOOP` records. They end wherever the lost ones did that a branch or a compute can begin behind: no history is lost.
+//! A pageserver may store pages before a safekeeper stores their WAL, which it does by whole segments. A log has no
+//! gaps, so what lies between is filled with `XLOG_NOOP` records. They end wherever the lost ones did that a branch or
+//! a compute can begin behind: no history is lost.
 
 use ogel_ids::{Lsn, WAL_PAGE_SIZE};
 

@@ -1,4 +1,5 @@
-//! Finds the background workers of extensions that keep exiting. `compute-ext/branching/worker_exits.c` records the exits.
+//! Finds the background workers of extensions that keep exiting. `compute-ext/branching/worker_exits.c` records the
+//! exits.
 
 use std::{
     collections::BTreeMap,

@@ -111,8 +111,8 @@ impl Replicas {
         found.await
     }
 
-    /// A replica with its branch, the first database and the role that connects to it. The branches of `ogel up` ask for no
-    /// password, but the way to a replica does: an owner who has none there gets one.
+    /// A replica with its branch, the first database and the role that connects to it. The branches of `ogel up` ask
+    /// for no password, but the way to a replica does: an owner who has none there gets one.
     pub async fn reach(
         &self,
         project: &str,
