@@ -13,6 +13,7 @@ mod acting_roles;
 pub mod authority;
 pub mod catalog;
 mod collations;
+pub mod cron_table;
 pub mod pg_metrics;
 mod privileges;
 pub mod publishing;

@@ -10,6 +10,7 @@ use ogel_service::http::ApiError;
 
 use crate::{
     authority::{IS_OWNER, IS_PRIVILEGED},
+    cron_table,
     sql::{column, execute_generated, identifier, literal, refused},
 };
 
@@ -29,9 +30,6 @@ const ACLS: &str = "
     UNION ALL SELECT datacl, datdba, '', format('DATABASE %I', datname) FROM pg_database
     UNION ALL SELECT spcacl, spcowner, '', format('TABLESPACE %I', spcname) FROM pg_tablespace
     UNION ALL SELECT paracl, 10, '', format('PARAMETER %I', parname) FROM pg_parameter_acl";
-/// Returns a row if `cron.job` is pg_cron's table. A user's relation of that name could run code as the superuser.
-const HAS_JOB_TABLE: &str = "SELECT 1 FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner
-    WHERE pg_class.oid = to_regclass('cron.job') AND rolsuper";
 
 /// Changes nothing if the role's objects cannot be transferred. `DROP ROLE` then fails, and names them.
 pub async fn prepare(client: &mut Client, socket: &Path, role: &str) -> Result<(), ApiError> {
@@ -95,11 +93,8 @@ async fn check_jobs(client: &mut Client, socket: &Path, role: &str) -> Result<()
         return Ok(());
     };
     let Some(mut client) = session::connect_to(socket, &database).await.map_err(refused)? else { return Ok(()) };
-    // The lock keeps the table from being replaced after the second check.
-    for prelude in ["", "BEGIN; SET LOCAL lock_timeout = '2s'; LOCK cron.job IN ACCESS SHARE MODE;"] {
-        if column(&mut client, &format!("{prelude}{HAS_JOB_TABLE}")).await?.is_empty() {
-            return Ok(());
-        }
+    if !cron_table::lock(&mut client).await.map_err(refused)? {
+        return Ok(());
     }
     let condition = format!("username = {}", literal(role));
     let query =

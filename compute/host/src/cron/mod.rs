@@ -9,7 +9,10 @@ use axum::{
     extract::{Path, State},
 };
 use compute::postgres::session;
-use compute_http::sql::{all_rows, connect, refused};
+use compute_http::{
+    cron_table,
+    sql::{all_rows, connect, refused},
+};
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use ogel_api::extensions::NextJob;
 use ogel_pgwire::{Client, WireError};
@@ -30,9 +33,6 @@ const SCHEDULER: &str = "
     FROM pg_settings WHERE name = 'cron.database_name' AND NOT pg_is_in_recovery()
         AND current_setting('ogel.paused_workers') = '' AND current_setting('ogel.rehearsal') = 'off'
         AND current_setting('cron.launch_active_jobs', true) IS DISTINCT FROM 'off'";
-/// An owner's view of that name would run as the superuser.
-const IS_GENUINE: &str = "
-    SELECT 1 FROM pg_class JOIN pg_roles ON pg_roles.oid = relowner WHERE pg_class.oid = to_regclass('cron.job') AND rolsuper";
 
 pub fn routes() -> Routes<Arc<Host>> {
     Routes::default().at("/v1/computes/{id}/next-job", get("Returns the time until the next pg_cron job.", next_job))
@@ -63,11 +63,8 @@ async fn next_job(State(host): State<Arc<Host>>, Path(id): Path<String>) -> Resu
 }
 
 async fn schedules(client: &mut Client) -> Result<Vec<String>, WireError> {
-    // The lock keeps the table from being replaced after the second check.
-    for prelude in ["", "BEGIN; SET LOCAL lock_timeout = '2s'; LOCK cron.job IN ACCESS SHARE MODE;"] {
-        if client.simple_query(&format!("{prelude}{IS_GENUINE}")).await?.rows.is_empty() {
-            return Ok(Vec::new());
-        }
+    if !cron_table::lock(client).await? {
+        return Ok(Vec::new());
     }
     Ok(all_rows(client, "SELECT DISTINCT schedule FROM cron.job WHERE active")
         .await?
