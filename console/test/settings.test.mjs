@@ -67,6 +67,30 @@ test("a setting that PostgreSQL refuses can be taken back, and the compute start
   assert.equal(await settings.getByLabel("Value of work_mem").inputValue(), "16MB");
 });
 
+test("saving and reverting a setting keep a concurrent change of another", async () => {
+  const page = await console.open(`/projects/${(await project(0)).id}/settings`);
+  const settings = part(page, "PostgreSQL settings");
+  let path;
+  await page.route("**/endpoints/*", async (route) => {
+    if (route.request().method() === "PATCH" && !path) {
+      path = new URL(route.request().url()).pathname;
+      await route.fetch({ postData: { endpoint: { pg_settings_changes: { lock_timeout: "3s" } } } });
+    }
+    await route.continue();
+  });
+  await settings.getByLabel("Value of work_mem").fill("much");
+  await save(page, "PostgreSQL settings");
+  await settings.getByText("still uses the previous settings").waitFor();
+  await settings.getByRole("button", { name: "Restart compute" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Restart compute" }).click();
+  await page.getByRole("dialog").getByText('invalid value for parameter "work_mem"').waitFor();
+  await page.getByRole("button", { name: "Cancel" }).click();
+  await settings.getByRole("button", { name: "Revert settings" }).click();
+  await page.getByText("The compute has started").waitFor();
+  const { endpoint } = await console.fixture(path);
+  assert.deepEqual(endpoint.settings.pg_settings, { work_mem: "16MB", statement_timeout: 30_000, lock_timeout: "3s" });
+});
+
 test("a project goes only when its name is typed; one whose name cannot be typed, by its id", async () => {
   const { id, name } = await project(9);
   assert.equal(name, "\u202ereversed");

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { type Problem, get, patch, post, url } from "../../api";
+import { type Problem, patch, post, url } from "../../api";
 import { refresh } from "../../data";
 import { Confirm } from "../../parts/dialog";
 import { Failure } from "../../parts/failure";
@@ -11,6 +11,8 @@ import { Part, useDraft } from "./part";
 
 type Values = NonNullable<Endpoint["settings"]["pg_settings"]>;
 type Row = [name: string, value: string];
+/** New values by name. Null removes a setting. */
+type Changes = Record<string, string | null>;
 
 const LIMIT_MS = 120_000;
 /** Offered while somebody types; any other is taken, too. */
@@ -32,8 +34,8 @@ const USUAL = [
   "work_mem",
 ];
 
-/** What computes had before they were given settings that they have not been started with yet. */
-const before = new Map<string, Values>();
+/** By compute, the changes that revert what was saved here since its last start. */
+const before = new Map<string, Changes>();
 
 const rowsOf = (values: Values = {}): Row[] => Object.entries(values).map(([name, value]) => [name, String(value)]);
 
@@ -47,7 +49,9 @@ export function Postgres({ endpoint, project }: { endpoint: Endpoint; project: P
     const wanted = rows.map(([name, value]): Row => [name.trim().toLowerCase(), value.trim()]);
     const twice = wanted.find(([name], at) => wanted.findIndex((other) => other[0] === name) !== at);
     if (twice) return { status: 0, code: "", message: `${twice[0]} is listed twice: remove one entry` };
-    return write(at, endpoint.id, (values) => changed(values, stored, wanted));
+    const problem = await write(at, changed(stored, wanted));
+    if (!problem) before.set(endpoint.id, { ...changed(wanted, stored), ...before.get(endpoint.id) });
+    return problem;
   };
   const inherited = rowsOf(project.default_endpoint_settings.pg_settings).filter(([name]) => !rows.some((row) => row[0] === name));
   const about = (
@@ -102,22 +106,18 @@ export function Postgres({ endpoint, project }: { endpoint: Endpoint; project: P
   );
 }
 
-/** The present settings with only that changed which was changed here. */
-function changed(values: Values, stored: Row[], wanted: Row[]): Values {
-  const [had, wants] = [new Map(stored), new Map(wanted)];
-  const kept = Object.entries(values).filter(([name]) => !had.has(name) || wants.has(name));
-  const fresh = wanted.filter(([name, value]) => had.get(name) !== value);
-  return { ...Object.fromEntries(kept), ...Object.fromEntries(fresh) };
+function changed(from: Row[], to: Row[]): Changes {
+  const byName = (rows: Row[]) => new Map(rows.map(([name, value]) => [name.toLowerCase(), value]));
+  const [had, wants] = [byName(from), byName(to)];
+  const names = [...had.keys(), ...wants.keys()].filter((name) => had.get(name) !== wants.get(name));
+  return Object.fromEntries(names.map((name) => [name, wants.get(name) ?? null]));
 }
 
-async function write(at: string, id: string, change: (values: Values) => Values): Promise<Problem | undefined> {
-  const { value, problem } = await get<{ endpoint: Endpoint }>(at);
-  if (problem) return problem;
-  const present = value.endpoint.settings.pg_settings ?? {};
-  const saved = await patch(at, { endpoint: { settings: { pg_settings: change(present) } } });
-  if (!saved.problem && !before.has(id)) before.set(id, present);
+/** The server applies only the changes, so that a concurrent change of another setting is kept. */
+async function write(at: string, changes: Changes): Promise<Problem | undefined> {
+  const { problem } = await patch(at, { endpoint: { pg_settings_changes: changes } });
   refresh(at.replace(/\/endpoints\/[^/]*$/, ""));
-  return saved.problem;
+  return problem;
 }
 
 /** Starts the compute with what was set. When it does not start, it can have back what it had. */
@@ -139,7 +139,7 @@ function Restart({ at, endpoint, hasOwnPort }: { at: string; endpoint: Endpoint;
   };
   const goBack = async () => {
     setIsGoingBack(true);
-    const problem = (await write(at, endpoint.id, () => known!)) ?? (await restart());
+    const problem = (await write(at, known!)) ?? (await restart());
     setRefused(problem);
     setIsGoingBack(false);
   };
