@@ -57,6 +57,18 @@ def test_a_superuser_session_ends_with_its_key(project: Project, make_key: MakeK
     assert project.sql(SESSION_ROLES) == []
 
 
+def test_a_superuser_session_cannot_move_to_a_replica(project: Project, make_key: MakeKey) -> None:
+    url = superuser_url(make_key("leaver"), project)
+    replica = project.ogel("replica", "create")["connection_string"]
+    with psycopg.connect(replica) as reader:
+        endpoint = reader.info.user.rpartition(".")[2]
+    assert project.endpoint() in url and endpoint.startswith("ep-")
+    with pytest.raises(psycopg.OperationalError):
+        psycopg.connect(url.replace(project.endpoint(), endpoint))
+    with psycopg.connect(url) as primary:
+        assert row(primary, "SHOW is_superuser") == ("on",)
+
+
 @pytest.mark.slow
 def test_a_superuser_session_ends_when_its_key_expires(project: Project, make_key: MakeKey) -> None:
     with psycopg.connect(superuser_url(make_key("brief", "--expires", "6s"), project), autocommit=True) as session:

@@ -7,6 +7,7 @@ use ogel_api::{
     catalog::Catalog,
     platform::Limits,
     proxy::{Login, Target},
+    roles::SESSION_ROLE,
     v2::BareNames,
 };
 use ogel_ids::TenantId;
@@ -58,6 +59,10 @@ impl Logins {
         }
         let (wanted, main) = (asked.clone(), self.config.main.timeline.map(|main| main.0));
         let (endpoint, branch) = self.store.with(move |tx| compute_meant(tx, &wanted, main)).await?;
+        // The end of a superuser session terminates its connections only on the primary.
+        if endpoint.is_read_only && asked.role.starts_with(SESSION_ROLE) {
+            return Err(Problem::rule("a superuser session cannot connect to a replica; hint: connect to the primary"));
+        }
         let timeline = branch.timeline;
         let is_door = self.hosts.is_door(&endpoint.id);
         // A paused compute has told its roles before it stopped. Its client waits for the wake, after the login.
