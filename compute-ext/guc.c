@@ -176,7 +176,7 @@ define_limits(void)
 							PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.file_cache_max_size",
 							"Largest size to which the local file cache can be set while the server runs.",
-							"0 disables the file cache; -1 means twice its size at startup, rounded up to a power of two of at least 1GB.  Requires 0.4 percent of this size in shared memory.",
+							"0 disables the file cache; -1 means twice its size at startup, rounded up to a power of two of at least 1GB.  Requires 0.5 percent of this size in shared memory.",
 							&ogel_file_cache_max_size, -1, -1, LARGEST_FILE_CACHE_MB,
 							PGC_POSTMASTER, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.hot_pages",

@@ -5,7 +5,8 @@
  *
  * A page that leaves the buffer pool, or comes from the page server, is also
  * kept in a local file, so that reading it again needs no round trip.  The
- * file is emptied at start, unless it was kept at a suspension (kept_cache.c).
+ * file is emptied at start, unless it was kept at a clean stop (kept_cache.c).
+ * On the disk it is divided into files of 1 GB (file_cache_io.c).
  *
  * Why no stale page is served.  An entry, once readable, holds what the page
  * server would answer now (or the same version with more hint bits):
@@ -65,6 +66,9 @@
 #include "miscadmin.h"
 #include "port/pg_bitutils.h"
 
+/* A smaller cache is probably in the kernel's cache, where advice only costs time. */
+#define ADVISED_PER_BUFFER	8
+
 /* An entry that this process reads (pinned) or writes (reserved) */
 typedef struct Held
 {
@@ -80,23 +84,6 @@ StaticAssertDecl(FILE_CACHE_MAX_BLOCKS <= PG_IOV_MAX, "a run is read in one call
 /* Where this process found a free place last */
 static uint64 last_position = 0;
 static uint32 last_way = 0;
-
-static uint32
-set_number(const CacheEntry *entry)
-{
-	return ((const char *) entry - (const char *) cache_table->sets) / sizeof(CacheSet);
-}
-
-/* The block of the file that belongs to an entry */
-static uint64
-block_of(const CacheEntry *entry)
-{
-	uint32		number = set_number(entry);
-	uint32		segment = segment_of(number);
-	uint32		way = segment * WAYS + (entry - cache_table->sets[number].entries);
-
-	return blocks_before(way) + number - sets_before(segment);
-}
 
 static CacheSet *
 set_of(uint64 position, uint32 segment)
@@ -120,7 +107,8 @@ run_length(const Held *held, int nheld)
 {
 	int			length = 1;
 
-	while (length < nheld && held[length].offset == held[0].offset + length * (off_t) BLCKSZ)
+	while (length < nheld && held[length].offset == held[0].offset + length * (off_t) BLCKSZ &&
+		   held[length].offset % CACHE_FILE_BYTES != 0)
 		length++;
 	return length;
 }
@@ -150,17 +138,20 @@ is_free(CacheEntry *entry)
 static uint32
 find_free_way(uint64 position, uint32 nways)
 {
-	CacheSet   *set = NULL;
-
 	if (position == last_position + 1 && last_way < nways &&
 		is_free(&set_of(position, last_way / WAYS)->entries[last_way % WAYS]))
 		return last_way;
-	for (uint32 way = 0; way < nways; way++)
+	for (uint32 first = 0; first < nways; first += WAYS)
 	{
-		if (way % WAYS == 0)
-			set = set_of(position, way / WAYS);
-		if (is_free(&set->entries[way % WAYS]))
-			return way;
+		uint32		number = number_of(position, first / WAYS);
+		CacheSet   *set = &cache_table->sets[number];
+		uint8	   *end = set->tags + Min(nways - first, WAYS);
+
+		if (!group_populated(number))
+			return first;
+		for (uint8 *tag = set->tags; (tag = memchr(tag, 0, end - tag)) != NULL; tag++)
+			if (is_free(&set->entries[tag - set->tags]))
+				return first + (tag - set->tags);
 	}
 	return nways;
 }
@@ -195,7 +186,7 @@ is_evictable(CacheEntry *entry)
 static CacheEntry *
 evict_entry(CacheEntry *entry)
 {
-	pg_atomic_fetch_add_u64(&cache_table->evictions, 1);
+	pg_atomic_fetch_add_u64(&own_counters()->evictions, 1);
 	set_free(entry);
 	return entry;
 }
@@ -285,6 +276,35 @@ file_cache_contains(const RelFork *key, BlockNumber blocknum)
 	return entry != NULL && entry->state == ENTRY_VALID;
 }
 
+/* Asks the kernel to read those of the blocks that are here.  Takes no lock either. */
+void
+file_cache_prefetch(const RelFork *key, BlockNumber first, int nblocks)
+{
+	uint64		position;
+	uint64		begin = 0;
+	uint64		end = 0;
+
+	if (!usable() || pg_atomic_read_u64(&cache_table->used) < (uint64) NBuffers * ADVISED_PER_BUFFER)
+		return;
+	position = position_of(key, first);
+	for (int i = 0; i < nblocks; i++)
+	{
+		CacheEntry *entry = find(position + i, key, first + i);
+		uint64		block;
+
+		if (entry == NULL || entry->state != ENTRY_VALID)
+			continue;
+		block = block_of(entry);
+		if (block != end || block * BLCKSZ % CACHE_FILE_BYTES == 0)
+		{
+			file_cache_io_prefetch(begin * BLCKSZ, (end - begin) * BLCKSZ);
+			begin = block;
+		}
+		end = block + 1;
+	}
+	file_cache_io_prefetch(begin * BLCKSZ, (end - begin) * BLCKSZ);
+}
+
 /* Would the page find a free entry?  Also given without a lock. */
 bool
 file_cache_has_room(const RelFork *key, BlockNumber blocknum)
@@ -330,6 +350,7 @@ pin(Held *held, const RelFork *key, BlockNumber first, uint64 wanted, int *unreq
 		{
 			entry->unrequested = false;
 			(*unrequested)++;
+			note_change(entry);
 		}
 		else if (entry->usage < LARGEST_USAGE)
 			entry->usage++;
@@ -360,7 +381,7 @@ read_run(const RelFork *key, BlockNumber first, void *const *buffers, const Held
 			found |= UINT64CONST(1) << held[i].index;
 		else
 		{
-			pg_atomic_fetch_add_u64(i < nread ? &cache_table->bad_checksums : &cache_table->io_errors, 1);
+			pg_atomic_fetch_add_u64(i < nread ? &own_counters()->bad_checksums : &own_counters()->io_errors, 1);
 			drop_damaged(held[i].entry, held[i].lock, key, blocknum);
 		}
 	}
@@ -389,13 +410,23 @@ file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers, ui
 		found |= read_run(key, first, buffers, held + i, length);
 	}
 	if (found != wanted)
-		pg_atomic_fetch_add_u64(&cache_table->misses, pg_popcount64(wanted & ~found));
+		pg_atomic_fetch_add_u64(&own_counters()->misses, pg_popcount64(wanted & ~found));
 	if (found != 0)
 	{
-		pg_atomic_fetch_add_u64(&cache_table->hits, pg_popcount64(found));
+		pg_atomic_fetch_add_u64(&own_counters()->hits, pg_popcount64(found));
 		counters_file_cache_hits(pg_popcount64(found));
 	}
 	return found;
+}
+
+static void
+raise_fork_end(const RelFork *key, BlockNumber end)
+{
+	pg_atomic_uint32 *bound = fork_end(key);
+	uint32		current = pg_atomic_read_u32(bound);
+
+	while (current < end && !pg_atomic_compare_exchange_u32(bound, &current, end))
+		continue;
 }
 
 /*
@@ -425,11 +456,13 @@ reserve(uint64 position, const RelFork *key, BlockNumber blocknum, Admission adm
 			return NULL;
 		entry->usage = 0;
 	}
-	pg_atomic_write_u32(&cache_table->groups[set_number(entry) / SETS_PER_LOCK], GROUP_POPULATED);
+	raise_fork_end(key, blocknum + 1);
 	entry->key = *key;
 	entry->blocknum = blocknum;
 	entry->unrequested = admission == ADMIT_UNREQUESTED;
 	entry->state = ENTRY_WRITING;
+	*tag_in_set(entry) = tag_of(position);
+	note_change(entry);
 	pg_atomic_fetch_add_u64(&cache_table->used, 1);
 	return entry;
 }
@@ -452,14 +485,15 @@ publish(const Held *held, int nheld, int nwritten)
 		{
 			entry->checksum = held[i].checksum;
 			entry->state = ENTRY_VALID;
+			note_change(entry);
 		}
 		else
 			set_free(entry);
 	}
 	change_lock(&locked, NULL, LW_EXCLUSIVE);
-	pg_atomic_fetch_add_u64(&cache_table->writes, nwritten);
+	pg_atomic_fetch_add_u64(&own_counters()->writes, nwritten);
 	if (nwritten < nheld)
-		pg_atomic_fetch_add_u64(&cache_table->io_errors, nheld - nwritten);
+		pg_atomic_fetch_add_u64(&own_counters()->io_errors, nheld - nwritten);
 }
 
 /* Writes pages into reserved places that form a run. */

@@ -30,6 +30,7 @@ typedef enum Admission
 extern uint64 file_cache_readv(const RelFork *key, BlockNumber first, void *const *buffers,
 							   uint64 wanted, int *unrequested);
 extern bool file_cache_contains(const RelFork *key, BlockNumber blocknum);
+extern void file_cache_prefetch(const RelFork *key, BlockNumber first, int nblocks);
 extern bool file_cache_has_room(const RelFork *key, BlockNumber blocknum);
 
 /* a version that leaves the buffer pool: the newest there is */
@@ -46,7 +47,10 @@ extern void file_cache_write_answers(const RelFork *key, BlockNumber first, void
 /* Blocks that fit */
 extern uint64 file_cache_capacity(void);
 
-/* none of these throws or touches the disk */
+/* Blocks that are here */
+extern uint64 file_cache_used(void);
+
+/* none of these throws or touches the cache's pages */
 extern void file_cache_drop(const RelFork *key, BlockNumber begin, BlockNumber end);
 extern void file_cache_drop_database(Oid dbOid);
 
@@ -54,7 +58,7 @@ extern void file_cache_drop_database(Oid dbOid);
 extern void file_cache_drop_relation(RelFileLocator rlocator);
 extern void file_cache_drop_relations_now(void);
 
-/* All requested pages that are here, with their use counts; some may be gone already */
+/* The requested pages that are here, or a sample of a large cache, with their use counts */
 typedef void (*FileCacheVisitor) (const RelFork *key, BlockNumber blocknum, int usage,
 								  void *context);
 extern void file_cache_visit(FileCacheVisitor visit, void *context);

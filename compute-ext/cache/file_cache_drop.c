@@ -3,7 +3,7 @@
  * file_cache_drop.c
  *	  Pages that the file cache must forget.
  *
- * Rule 3 of file_cache.c.  Nothing here throws or touches the disk.
+ * Rule 3 of file_cache.c.  Nothing here throws or touches the cache's pages.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,41 +14,39 @@
 
 typedef bool (*EntryFilter) (const CacheEntry *entry, const void *context);
 
-/* Drops every entry that the filter wants dropped. */
+/* Drops the entries of sets [begin, end) that the filter wants dropped. */
 static void
-drop_matching(EntryFilter is_wanted, const void *context)
+drop_in_sets(uint32 begin, uint32 end, EntryFilter is_wanted, const void *context)
 {
 	LWLock	   *locked = NULL;
 
-	for (uint32 number = 0; number < sets_reached(); number++)
+	for (uint32 number = begin; number < end; number++)
 	{
 		CacheSet   *set = &cache_table->sets[number];
 
 		change_lock(&locked, lock_of(number), LW_EXCLUSIVE);
 		for (int way = 0; way < WAYS && group_populated(number); way++)
-		{
-			CacheEntry *entry = &set->entries[way];
-
-			if (entry->state != ENTRY_FREE && is_wanted(entry, context))
-				discard(entry);
-		}
+			if (set->tags[way] != 0 && is_wanted(&set->entries[way], context))
+				discard(&set->entries[way]);
 	}
 	change_lock(&locked, NULL, LW_EXCLUSIVE);
 }
 
-/* What drop_matching() looks for when the blocks of a fork are too many to be looked up */
-typedef struct ForkEnd
+/* What drop_in_sets() looks for when the blocks of a fork are too many to be looked up */
+typedef struct BlockRange
 {
 	const RelFork *key;
 	BlockNumber begin;
-} ForkEnd;
+	BlockNumber end;
+} BlockRange;
 
 static bool
-is_of_fork_end(const CacheEntry *entry, const void *context)
+is_in_range(const CacheEntry *entry, const void *context)
 {
-	const ForkEnd *end = context;
+	const BlockRange *range = context;
 
-	return entry->blocknum >= end->begin && memcmp(&entry->key, end->key, sizeof(RelFork)) == 0;
+	return entry->blocknum >= range->begin && entry->blocknum < range->end &&
+		memcmp(&entry->key, range->key, sizeof(RelFork)) == 0;
 }
 
 static bool
@@ -57,32 +55,38 @@ is_of_database(const CacheEntry *entry, const void *context)
 	return entry->key.dbOid == *(const Oid *) context;
 }
 
-/* Drops blocks [begin, end) of a fork. */
+/*
+ * Drops blocks [begin, end) of a fork.  Visits only the sets to which they map,
+ * and each of those once.
+ */
 void
 file_cache_drop(const RelFork *key, BlockNumber begin, BlockNumber end)
 {
 	LWLock	   *locked = NULL;
-	uint64		position;
+	BlockRange	range = {key, begin, end};
+	uint64		first;
 
 	/* An empty cache needs the locks too: a page may be about to enter it. */
 	if (cache_table == NULL || begin >= end)
 		return;
-	if (end - begin > sets_reached())
+	first = position_of(key, begin);
+	for (uint32 segment = 0; segment < pg_atomic_read_u32(&cache_table->nsegments); segment++)
 	{
-		ForkEnd		fork_end = {key, begin};
+		/* The segments grow, so no lock is held yet. */
+		if (end - begin > sets_in(segment))
+		{
+			drop_in_sets(sets_before(segment), sets_before(segment + 1), is_in_range, &range);
+			continue;
+		}
+		for (BlockNumber i = 0; i < end - begin; i++)
+		{
+			CacheEntry *entry;
 
-		drop_matching(is_of_fork_end, &fork_end);
-		return;
-	}
-	position = position_of(key, begin);
-	for (BlockNumber blocknum = begin; blocknum < end; blocknum++, position++)
-	{
-		CacheEntry *entry;
-
-		change_lock(&locked, lock_of(position), LW_EXCLUSIVE);
-		entry = find(position, key, blocknum);
-		if (entry != NULL)
-			discard(entry);
+			change_lock(&locked, lock_of(first + i), LW_EXCLUSIVE);
+			entry = find_in_segment(segment, first + i, key, begin + i);
+			if (entry != NULL)
+				discard(entry);
+		}
 	}
 	change_lock(&locked, NULL, LW_EXCLUSIVE);
 }
@@ -123,13 +127,38 @@ is_of_dropped(const CacheEntry *entry, const void *context)
 				sizeof(RelFileLocator), compare_rlocators) != NULL;
 }
 
+/* Drops the relations' blocks by their numbers, unless a scan of the table is cheaper. */
+static bool
+drop_by_lookup(const DroppedRelations *dropped)
+{
+	uint64		nblocks = 0;
+
+	for (int i = 0; i < dropped->count; i++)
+		for (ForkNumber fork = MAIN_FORKNUM; fork <= MAX_FORKNUM; fork++)
+		{
+			RelFork		key = relfork_make(dropped->rlocators[i], fork);
+
+			nblocks += pg_atomic_read_u32(fork_end(&key));
+		}
+	if (dropped->count > 1 && nblocks * pg_atomic_read_u32(&cache_table->nsegments) > sets_reached())
+		return false;
+	for (int i = 0; i < dropped->count; i++)
+		for (ForkNumber fork = MAIN_FORKNUM; fork <= MAX_FORKNUM; fork++)
+		{
+			RelFork		key = relfork_make(dropped->rlocators[i], fork);
+
+			file_cache_drop(&key, 0, pg_atomic_read_u32(fork_end(&key)));
+		}
+	return true;
+}
+
 /* Searches for blocks of relations that were dropped.  Caller holds DROPPED_LOCK. */
 static void
 search_for_dropped(void)
 {
 	DroppedRelations *dropped = &cache_table->dropped;
 
-	if (dropped->count > 0 && pg_atomic_read_u64(&cache_table->used) > 0)
+	if (dropped->count > 0 && pg_atomic_read_u64(&cache_table->used) > 0 && !drop_by_lookup(dropped))
 	{
 		DroppedSearch search = {dropped};
 
@@ -137,7 +166,7 @@ search_for_dropped(void)
 			search.numbers[number_word(dropped->rlocators[i].relNumber)] |=
 				number_bit(dropped->rlocators[i].relNumber);
 		qsort(dropped->rlocators, dropped->count, sizeof(RelFileLocator), compare_rlocators);
-		drop_matching(is_of_dropped, &search);
+		drop_in_sets(0, sets_reached(), is_of_dropped, &search);
 	}
 	dropped->count = 0;
 }
@@ -171,5 +200,5 @@ void
 file_cache_drop_database(Oid dbOid)
 {
 	if (cache_table != NULL)
-		drop_matching(is_of_database, &dbOid);
+		drop_in_sets(0, sets_reached(), is_of_database, &dbOid);
 }

@@ -1,28 +1,34 @@
 /*-------------------------------------------------------------------------
  *
  * file_cache_io.c
- *	  The file of the file cache.
+ *	  The files of the file cache.
  *
- * Where which page lies is file_cache.c's business.  The file is never
- * synced; each process has it open for itself.
+ * Where which page lies is file_cache.c's business.  There is a file for each
+ * gigabyte, because file systems lock a file for every buffered write.  They
+ * are named like the segments of a relation, and never synced.  Each process
+ * opens them for itself, so a running server empties them but removes none.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include <dirent.h>
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "common/file_utils.h"
 #include "crc_lanes.h"
 #include "file_cache_io.h"
+#include "guc.h"
 #include "storage/fd.h"
 #include "utils/wait_event.h"
 
 #define CACHE_FILE		"ogel_file_cache"
 
-static int	file = -1;			/* this process's descriptor */
+/* Sizes are rounded up by at most a sixteenth. */
+#define MAX_FILES		(LARGEST_FILE_CACHE_MB / 1024 / 16 * 17)
+
+static File files[MAX_FILES];	/* 0 until this process opens it */
 static uint32 wait_read = 0;
 static uint32 wait_write = 0;
 
@@ -36,75 +42,124 @@ file_cache_io_prepare(void)
 	}
 }
 
+/* Returns the name and the first offset of the next cache file, or NULL. */
+static const char *
+next_file(DIR *directory, off_t *begin)
+{
+	struct dirent *found;
+
+	while ((found = readdir(directory)) != NULL)
+	{
+		unsigned int number = 0;
+
+		if (strcmp(found->d_name, CACHE_FILE) == 0 || sscanf(found->d_name, CACHE_FILE ".%5u", &number) == 1)
+		{
+			*begin = number * CACHE_FILE_BYTES;
+			return found->d_name;
+		}
+	}
+	return NULL;
+}
+
 void
 file_cache_io_remove(void)
 {
-	if (unlink(CACHE_FILE) != 0 && errno != ENOENT)
-		ereport(FATAL,
-				(errcode_for_file_access(),
-				 errmsg("could not remove file \"%s\": %m", CACHE_FILE),
-				 errdetail("The file contains stale pages from an earlier server run.")));
+	DIR		   *directory = opendir(".");
+	const char *name;
+	off_t		begin;
+
+	if (directory == NULL)
+		ereport(FATAL, (errcode_for_file_access(), errmsg("could not open the data directory: %m")));
+	while ((name = next_file(directory, &begin)) != NULL)
+		if (unlink(name) != 0)
+			ereport(FATAL,
+					(errcode_for_file_access(),
+					 errmsg("could not remove file \"%s\": %m", name),
+					 errdetail("The file contains stale pages from an earlier server run.")));
+	closedir(directory);
 }
 
-static bool
-is_open(void)
+/* The file that holds the offset; negative if it cannot be opened */
+static File
+file_at(off_t offset)
 {
-	if (file < 0)
+	int			number = offset / CACHE_FILE_BYTES;
+
+	Assert(number < MAX_FILES);
+	if (files[number] <= 0)
 	{
-		/*
-		 * programs that a session starts have no business with other
-		 * databases' pages
-		 */
-		file = BasicOpenFile(CACHE_FILE, O_RDWR | O_CREAT | O_CLOEXEC | PG_BINARY);
-		if (file >= 0)
-			ReserveExternalFD();
+		char		name[32] = CACHE_FILE;
+
+		if (number > 0)
+			snprintf(name, sizeof(name), CACHE_FILE ".%d", number);
+
+		/* Programs that a session starts must not inherit the pages. */
+		files[number] = PathNameOpenFile(name, O_RDWR | O_CREAT | O_CLOEXEC | PG_BINARY);
 	}
-	return file >= 0;
+	return files[number];
 }
 
 int
 file_cache_io_read(off_t offset, struct iovec *pages, int npages)
 {
-	ssize_t		nread;
+	File		file = file_at(offset);
+	ssize_t		nread = file < 0 ? -1 : FileReadV(file, pages, npages, offset % CACHE_FILE_BYTES, wait_read);
 
-	if (!is_open())
-		return 0;
-	pgstat_report_wait_start(wait_read);
-	nread = pg_preadv(file, pages, npages, offset);
-	pgstat_report_wait_end();
 	return nread < 0 ? 0 : nread / BLCKSZ;
 }
 
 int
 file_cache_io_write(off_t offset, struct iovec *pages, int npages)
 {
-	ssize_t		nwritten;
+	File		file = file_at(offset);
+	ssize_t		nwritten = file < 0 ? -1 : FileWriteV(file, pages, npages, offset % CACHE_FILE_BYTES, wait_write);
 
-	if (!is_open())
-		return 0;
-	pgstat_report_wait_start(wait_write);
-	nwritten = pg_pwritev(file, pages, npages, offset);
-	pgstat_report_wait_end();
 	return nwritten < 0 ? 0 : nwritten / BLCKSZ;
 }
 
+void
+file_cache_io_prefetch(off_t offset, off_t length)
+{
+	File		file = length == 0 ? -1 : file_at(offset);
+
+	if (file >= 0)
+		(void) FilePrefetch(file, offset % CACHE_FILE_BYTES, length, wait_read);
+}
+
+/* By name, so that the postmaster opens no descriptor for all to share */
 bool
 file_cache_io_cut(off_t size)
 {
-	struct stat status;
+	DIR		   *directory = opendir(".");
+	bool		succeeded = true;
+	const char *name;
+	off_t		begin;
 
-	/* By name, so that the postmaster opens no descriptor for all to share */
-	if (stat(CACHE_FILE, &status) != 0)
-		return errno == ENOENT;
-	return status.st_size <= size || truncate(CACHE_FILE, size) == 0;
+	if (directory == NULL)
+		return false;
+	while ((name = next_file(directory, &begin)) != NULL)
+	{
+		off_t		length = Max(size - begin, 0);
+		struct stat status;
+
+		if (length < CACHE_FILE_BYTES &&
+			(stat(name, &status) != 0 || (status.st_size > length && truncate(name, length) != 0)))
+			succeeded = false;
+	}
+	closedir(directory);
+	return succeeded;
 }
 
 bool
 file_cache_io_erase(off_t offset, off_t length)
 {
-	return is_open() &&
-		(fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, length) == 0 ||
-		 pg_pwrite_zeros(file, length, offset) == length);
+	File		file = file_at(offset);
+
+	/* FileSize() reopens the kernel's descriptor if necessary. */
+	offset %= CACHE_FILE_BYTES;
+	return file >= 0 && FileSize(file) >= 0 &&
+		(fallocate(FileGetRawDesc(file), FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, length) == 0 ||
+		 FileZero(file, offset, length, wait_write) == 0);
 }
 
 pg_crc32c

@@ -19,20 +19,43 @@
 #define BLOCKS_PER_MB	(1024 * 1024 / BLCKSZ)
 #define MAX_FIRST_SEGMENT_MB	1024
 
+/* These hold 16 GB of pages, twice the largest ogel.hot_pages. */
+#define MAX_VISITED_GROUPS	8192
+
+/* A visit reads the unused groups of an adopted table only up to this size. */
+#define MAX_LOADED_GROUPS	1024
+
 static int	ogel_file_cache_size = 512; /* MB */
 
-/* Segments after the first */
+/* Settled when shared memory is requested */
+static uint32 base_sets = 0;
+
 static uint32
-doublings(void)
+sets_for(int size_mb)
 {
-	return pg_ceil_log2_32((ogel_file_cache_max_size + MAX_FIRST_SEGMENT_MB - 1) / MAX_FIRST_SEGMENT_MB);
+	return (uint32) size_mb * (BLOCKS_PER_MB / WAYS);
 }
 
-/* At the maximum size; rounded up, so that each segment has whole sets */
+/*
+ * A kept cache fits only a table with the same first segment.  So its size is
+ * inherited, unless it exceeds the maximum or is too small to matter.
+ */
+static uint32
+choose_base_sets(void)
+{
+	uint32		wanted = sets_for(ogel_file_cache_max_size);
+	uint32		doublings = pg_ceil_log2_32((ogel_file_cache_max_size + MAX_FIRST_SEGMENT_MB - 1) / MAX_FIRST_SEGMENT_MB);
+	uint32		own = TYPEALIGN(1 << doublings, wanted) >> doublings;
+	uint32		saved = cache_table_saved_base_sets();
+
+	return saved > 0 && saved >= own / WAYS && saved <= Min(wanted, sets_for(MAX_FIRST_SEGMENT_MB)) ? saved : own;
+}
+
+/* At the maximum size, in whole segments */
 static uint32
 set_count(void)
 {
-	return TYPEALIGN(1 << doublings(), (uint32) ogel_file_cache_max_size * (BLOCKS_PER_MB / WAYS));
+	return base_sets << pg_ceil_log2_32((sets_for(ogel_file_cache_max_size) + base_sets - 1) / base_sets);
 }
 
 static uint32
@@ -47,7 +70,7 @@ shmem_size(void)
 	if (ogel_file_cache_max_size == 0)
 		return 0;
 	return add_size(offsetof(CacheTable, sets),
-					mul_size(group_count(), SETS_PER_LOCK * sizeof(CacheSet) + sizeof(pg_atomic_uint32)));
+					mul_size(group_count(), SETS_PER_LOCK * sizeof(CacheSet) + sizeof(pg_atomic_uint32) + sizeof(SavedGroup)));
 }
 
 void
@@ -61,9 +84,11 @@ file_cache_shmem_request(void)
 		snprintf(text, sizeof(text), "%u", Min(pg_nextpower2_32(Max(2 * ogel_file_cache_size, 1024)), LARGEST_FILE_CACHE_MB));
 		SetConfigOption("ogel.file_cache_max_size", text, PGC_POSTMASTER, PGC_S_DYNAMIC_DEFAULT);
 	}
+	if (ogel_file_cache_max_size == 0)
+		return;
+	base_sets = choose_base_sets();
 	RequestAddinShmemSpace(shmem_size());
-	if (ogel_file_cache_max_size > 0)
-		RequestNamedLWLockTranche(TRANCHE_NAME, NLOCKS);
+	RequestNamedLWLockTranche(TRANCHE_NAME, NLOCKS);
 }
 
 /* Rounded up: a small cache is not none. */
@@ -101,8 +126,9 @@ create_table(void)
 	 * cache.
 	 */
 	cache_table->locks = GetNamedLWLockTranche(TRANCHE_NAME);
-	cache_table->base_sets = set_count() >> doublings();
+	cache_table->base_sets = base_sets;
 	cache_table->groups = (pg_atomic_uint32 *) &cache_table->sets[group_count() * SETS_PER_LOCK];
+	cache_table->saved_groups = (SavedGroup *) &cache_table->groups[group_count()];
 	(void) use_ways(ways_for(ogel_file_cache_size));
 }
 
@@ -148,7 +174,7 @@ file_cache_resize(int size_mb, void *extra)
 		return;
 	empty_ways(nways);
 	if (!file_cache_io_cut((off_t) blocks_before(nways) * BLCKSZ))
-		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
+		pg_atomic_fetch_add_u64(&own_counters()->io_errors, 1);
 }
 
 void
@@ -167,18 +193,39 @@ file_cache_capacity(void)
 	return cache_table == NULL ? 0 : blocks_before(pg_atomic_read_u32(&cache_table->nways));
 }
 
+uint64
+file_cache_used(void)
+{
+	return cache_table == NULL ? 0 : pg_atomic_read_u64(&cache_table->used);
+}
+
+static bool
+is_visited(uint32 group)
+{
+	uint32		state = pg_atomic_read_u32(&cache_table->groups[group]);
+
+	return state != GROUP_EMPTY && (state < GROUP_SAVED || groups_reached() <= MAX_LOADED_GROUPS);
+}
+
+/* Runs at every stop, so its time must not grow with the cache. */
 void
 file_cache_visit(FileCacheVisitor visit, void *context)
 {
+	uint32		ngroups = 0;
+	uint32		stride;
+
 	if (cache_table == NULL || pg_atomic_read_u64(&cache_table->used) == 0)
 		return;
-	for (uint32 number = 0; number < sets_reached(); number++)
+	for (uint32 group = 0; group < groups_reached(); group++)
+		ngroups += is_visited(group);
+	stride = Max((ngroups + MAX_VISITED_GROUPS - 1) / MAX_VISITED_GROUPS, 1);
+	for (uint32 group = 0, seen = 0; group < groups_reached(); group++)
 	{
-		CacheSet   *set = &cache_table->sets[number];
-
-		for (int way = 0; way < WAYS && group_populated(number); way++)
+		if (!is_visited(group) || seen++ % stride != 0 || !group_populated(group * SETS_PER_LOCK))
+			continue;
+		for (int i = 0; i < SETS_PER_LOCK * WAYS; i++)
 		{
-			CacheEntry	entry = set->entries[way];
+			CacheEntry	entry = cache_table->sets[group * SETS_PER_LOCK + i / WAYS].entries[i % WAYS];
 
 			if (entry.state == ENTRY_VALID && !entry.unrequested)
 				visit(&entry.key, entry.blocknum, entry.usage, context);
@@ -195,11 +242,14 @@ file_cache_stats(void)
 		return stats;
 	stats.size_bytes = file_cache_capacity() * BLCKSZ;
 	stats.used_bytes = pg_atomic_read_u64(&cache_table->used) * BLCKSZ;
-	stats.hits = pg_atomic_read_u64(&cache_table->hits);
-	stats.misses = pg_atomic_read_u64(&cache_table->misses);
-	stats.writes = pg_atomic_read_u64(&cache_table->writes);
-	stats.evictions = pg_atomic_read_u64(&cache_table->evictions);
-	stats.bad_checksums = pg_atomic_read_u64(&cache_table->bad_checksums);
-	stats.io_errors = pg_atomic_read_u64(&cache_table->io_errors);
+	for (CacheCounters *own = cache_table->counters; own < cache_table->counters + COUNTER_STRIPES; own++)
+	{
+		stats.hits += pg_atomic_read_u64(&own->hits);
+		stats.misses += pg_atomic_read_u64(&own->misses);
+		stats.writes += pg_atomic_read_u64(&own->writes);
+		stats.evictions += pg_atomic_read_u64(&own->evictions);
+		stats.bad_checksums += pg_atomic_read_u64(&own->bad_checksums);
+		stats.io_errors += pg_atomic_read_u64(&own->io_errors);
+	}
 	return stats;
 }

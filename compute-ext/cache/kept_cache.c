@@ -1,24 +1,27 @@
 /*-------------------------------------------------------------------------
  *
  * kept_cache.c
- *	  Saves the file cache's table at a suspension, and adopts it at a start.
+ *	  Saves the file cache's table at a clean stop, and adopts it at a start.
  *
- * The supervisor requests a save by creating an empty table file.  It puts
- * that file and the cache file into a later data directory only if their pages
- * are still current (compute/src/life/kept_cache.rs).  file_cache_table.c
- * reads and writes the table file.
+ * The supervisor requests a save by creating an empty checksum file, in which
+ * the checkpointer writes the table's checksum last.  It puts that file and the
+ * cache's files into a later data directory only if their pages are still
+ * current (compute/src/life/kept_cache.rs).  file_cache_table.c reads and
+ * writes the table file.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include <fcntl.h>
+#include <limits.h>
 #include <unistd.h>
 
 #include "access/xlog.h"
 #include "file_cache.h"
 #include "file_cache_io.h"
 #include "file_cache_table.h"
+#include "guc.h"
 #include "kept_cache.h"
 #include "local_pages.h"
 #include "miscadmin.h"
@@ -29,25 +32,37 @@
 #include "storage/ipc.h"
 #include "utils/timestamp.h"
 
-#define TABLE_FILE		"ogel_file_cache_table"
+#define CHECKSUM_FILE	"ogel_file_cache_checksum"
 
-/* A client that connects during the suspension waits for it. */
+/* A client that connects during the stop waits for it. */
 #define ADD_BUFFERS_MS	1000
+
+/* The table of a smaller cache is saved quickly enough at the stop. */
+#define SAVE_AHEAD_PAGES	((UINT64CONST(16) << 30) / BLCKSZ)
+
+/* A cache is idle if it has at most this many writes between two checks. */
+#define IDLE_WRITES		1000
+#define IDLE_CHECK_S	10
+
+#define SAVE_PAUSE_MS	10
 
 static bool is_adopted = false;
 
-/* Consumes the table file, and returns whether its table is now in use. */
+/* Consumes the checksum file, and returns whether the saved table is now in use. */
 static bool
 adopt_table(void)
 {
-	int			file = BasicOpenFile(TABLE_FILE, O_RDONLY | O_CLOEXEC | PG_BINARY);
+	int			file = BasicOpenFile(CHECKSUM_FILE, O_RDONLY | O_CLOEXEC | PG_BINARY);
+	pg_crc32c	checksum;
+	bool		is_complete;
 
 	if (file < 0)
 		return false;
-	if (unlink(TABLE_FILE) == 0 && file_cache_capacity() > 0 && cache_table_adopt(file))
-		return true;
-	ereport(LOG, (errmsg("discarding the kept file cache: it is damaged, or does not match the current settings")));
+	is_complete = read(file, &checksum, sizeof(checksum)) == sizeof(checksum);
 	close(file);
+	if (unlink(CHECKSUM_FILE) == 0 && is_complete && file_cache_capacity() > 0 && cache_table_adopt(checksum))
+		return true;
+	ereport(LOG, (errmsg("discarding the kept file cache: it is corrupt, or does not match the current settings")));
 	return false;
 }
 
@@ -56,9 +71,12 @@ kept_cache_adopt(void)
 {
 	is_adopted = adopt_table();
 	if (!is_adopted)
+	{
 		file_cache_io_remove();
+		(void) unlink(TABLE_FILE);
+	}
 	else if (!file_cache_io_cut((off_t) file_cache_capacity() * BLCKSZ))
-		pg_atomic_fetch_add_u64(&cache_table->io_errors, 1);
+		pg_atomic_fetch_add_u64(&own_counters()->io_errors, 1);
 }
 
 bool
@@ -92,54 +110,54 @@ add_buffers(void)
 	}
 }
 
-/* Is the entry free, but its last page still in the file?  Then forgets that page. */
-static bool
-take_freed(uint32 number, uint32 way)
-{
-	CacheEntry *entry = &cache_table->sets[number].entries[way % WAYS];
-
-	if (!group_populated(number) || entry->state != ENTRY_FREE || entry->key.relNumber == InvalidRelFileNumber)
-		return false;
-	entry->key.relNumber = InvalidRelFileNumber;
-	return true;
-}
-
-/* Otherwise the rows of a dropped table could stay on the disk indefinitely (hazard F7). */
-static bool
-erase_freed_pages(void)
-{
-	for (uint32 way = 0; way < pg_atomic_read_u32(&cache_table->nways); way++)
-	{
-		uint32		nsets = sets_in(way / WAYS);
-
-		for (uint32 begin = 0, end = 0; begin < nsets; begin = ++end)
-		{
-			while (end < nsets && take_freed(sets_before(way / WAYS) + end, way))
-				end++;
-			if (end > begin && !file_cache_io_erase((blocks_before(way) + begin) * BLCKSZ, (off_t) (end - begin) * BLCKSZ))
-				return false;
-		}
-	}
-	return true;
-}
-
 static void
 save(int code, Datum arg)
 {
 	int			file;
+	pg_crc32c	checksum;
 
 	if (code != 0 || !is_after_shutdown_checkpoint() || file_cache_capacity() == 0 ||
-		(file = BasicOpenFile(TABLE_FILE, O_WRONLY | O_TRUNC | PG_BINARY)) < 0)
+		(file = BasicOpenFile(CHECKSUM_FILE, O_WRONLY | O_TRUNC | PG_BINARY)) < 0)
 		return;
 	file_cache_drop_relations_now();
 	add_buffers();
-	errno = ENOSPC;				/* for a partial write */
-	if (!erase_freed_pages() || !cache_table_write(file))
-	{
+	if (!cache_table_save(&checksum) || write(file, &checksum, sizeof(checksum)) != sizeof(checksum))
 		ereport(LOG, (errcode_for_file_access(), errmsg("could not save the file cache: %m")));
-		unlink(TABLE_FILE);
-	}
 	close(file);
+}
+
+/*
+ * Saves the table of a large cache while it is idle, so that a stop has little
+ * left to write.  With a short ogel.state_save_interval, the size is ignored.
+ */
+long
+kept_cache_save_ahead(void)
+{
+	static uint32 next = 0;
+	static uint64 last_writes = 0;
+	static TimestampTz due = 0;
+	long		interval_ms = Min(ogel_state_save_interval, IDLE_CHECK_S) * 1000L;
+
+	if (cache_table == NULL || (file_cache_used() < SAVE_AHEAD_PAGES && ogel_state_save_interval >= IDLE_CHECK_S))
+		return LONG_MAX;
+	if (next == 0)
+	{
+		TimestampTz now = GetCurrentTimestamp();
+		uint64		writes_before = last_writes;
+
+		if (now < due)
+			return TimestampDifferenceMilliseconds(now, due);
+		due = TimestampTzPlusMilliseconds(now, interval_ms);
+		last_writes = file_cache_stats().writes;
+		if (last_writes - writes_before > IDLE_WRITES)
+			return interval_ms;
+	}
+	if (!cache_table_save_some(&next))
+	{
+		pg_atomic_fetch_add_u64(&own_counters()->io_errors, 1);
+		next = 0;
+	}
+	return next == 0 ? interval_ms : SAVE_PAUSE_MS;
 }
 
 void

@@ -613,6 +613,8 @@ readahead_advise(const RelFork *key, BlockNumber first, int nblocks)
 {
 	Stream	   *stream;
 
+	if (ogel_readahead > 0)
+		file_cache_prefetch(key, first, nblocks);
 	if (ogel_readahead == 0 || has_source(key))
 		return;
 	stream = find_stream(key);

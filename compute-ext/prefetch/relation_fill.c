@@ -165,9 +165,7 @@ replace_oldest(const RelFork *key)
 static bool
 has_room(void)
 {
-	FileCacheStats cache = file_cache_stats();
-
-	return cache.used_bytes < cache.size_bytes - cache.size_bytes / 8;
+	return file_cache_used() < file_cache_capacity() - file_cache_capacity() / 8;
 }
 
 /* Without a lock, because the answer only tunes other prefetching. */

@@ -26,6 +26,7 @@
 #include "fmgr.h"
 #include "guc.h"
 #include "hot_pages.h"
+#include "kept_cache.h"
 #include "lwlsn.h"
 #include "miscadmin.h"
 #include "page_address.h"
@@ -208,11 +209,12 @@ state_keeper_main(Datum arg)
 	while (!ShutdownRequestPending)
 	{
 		TimestampTz due = TimestampTzPlusSeconds(saved_at, ogel_state_save_interval);
+		long		cache_due_ms = kept_cache_save_ahead();
 
 		page_address_keep();
 		hot_pages_begin_if_due();
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-						 TimestampDifferenceMilliseconds(GetCurrentTimestamp(), due), wait_event);
+						 Min(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), due), cache_due_ms), wait_event);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 		if (ConfigReloadPending)

@@ -91,7 +91,7 @@ async fn postgres_starts_without_redo_and_keeps_wal_for_the_slot() -> anyhow::Re
     owner.write_file(&pgdata.join("pg_hba.conf"), settings::pg_hba_conf(Auth::Trust).as_bytes())?;
     owner.write_file(&pgdata.join("pg_ident.conf"), b"")?;
     let user = settings::parse_user_settings(&["shared_buffers=1MB".into()])?;
-    let file_cache = FileCache::new(1 << 30, 0);
+    let file_cache = FileCache::new(1 << 30, 0, 0);
     let machine =
         Machine { shared_memory_is_small: true, free_disk_bytes: 1 << 30, file_cache, shared_buffers_mb: 128 };
     let conf = settings::postgresql_conf(manifest.pg_version(), &user, "nowhere:1", machine);

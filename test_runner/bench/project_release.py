@@ -150,7 +150,7 @@ def many_projects(systems: list[Project], count: int, rounds: int) -> None:
             rates = list(
                 threads.map(partial(tps, script=9 * READ + WRITE, size_mb=5 * SHARE_MB, seconds=5), urls[system])
             )
-        files = (system.cluster.dir / "host").rglob("ogel_file_cache")
+        files = (system.cluster.dir / "host").rglob("ogel_file_cache*")
         peaks[system] = max(peaks[system], sum(file.stat().st_blocks for file in files) >> 11)
         return {f"tps of project {number}": rate for number, rate in enumerate(rates)} | {"tps of all": sum(rates)}
 

@@ -77,7 +77,7 @@ const PORT_TRIES: usize = 3;
 /// The host's token lives as long as the host.
 const TOKEN_S: u64 = 10 * 365 * 24 * 3600;
 /// A supervisor that takes longer is stopped without its cache.
-const KEEP_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+const KEEP_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is new with each life of a compute.
 #[derive(Debug)]
@@ -409,8 +409,12 @@ impl Host {
         };
         let entry = match present {
             Some(entry) if is_as_wanted(&entry) => entry,
-            Some(_) => {
-                self.end(id, StopOptions::default()).await?;
+            Some(entry) => {
+                let keep_cache = entry.spec.timeline == spec.timeline;
+                if keep_cache {
+                    self.request_kept_cache(&entry).await;
+                }
+                self.end(id, StopOptions { keep_cache }).await?;
                 self.add(id, spec, life, None)?
             }
             None => self.add(id, spec, life, None)?,
@@ -438,8 +442,9 @@ impl Host {
             never = helped => never,
         };
         if let Err(error) = ready {
-            // Nobody is told of a compute that did not start: it must not start later.
-            self.end(id, StopOptions::default()).await?;
+            // Nobody is told of a compute that did not start: it must not start later. The next attempt can still use a
+            // cache that this one has not adopted.
+            self.end(id, StopOptions { keep_cache: true }).await?;
             return Err(error);
         }
         self.kept_caches.clear(&entry).context("could not delete an obsolete file cache")?;
@@ -466,7 +471,7 @@ impl Host {
 
     /// Begins a shutdown that saves the file cache, if this compute keeps one.
     pub async fn request_kept_cache(&self, entry: &Entry) {
-        if self.kept_caches.directory(entry).is_some() {
+        if entry.phase() == Phase::Running && self.kept_caches.directory(entry).is_some() {
             entry.measure().await;
             let (http, request) = (self.http.within(KEEP_REQUEST_TIMEOUT), json!({ "keep_cache": true }));
             let _a_signal_follows = http.post::<Value>(&entry.address(), "/v1/stop", &request).await;
@@ -508,14 +513,14 @@ impl Host {
         self.computes.lock().remove(id);
     }
 
-    /// Stops all at once, and deletes what they leave as far as that is done soon. The next host deletes the rest.
+    /// Stops all at once, and deletes what they leave as far as that is done soon. The next host deletes the rest, and
+    /// inherits the file caches.
     /// Returns those whose stop has lost something.
     pub async fn stop_all(&self) -> Vec<String> {
-        let mut ids: Vec<String> = self.computes.lock().keys().cloned().collect();
-        ids.extend(self.kept_caches.list().into_iter().map(|cache| cache.id));
+        let ids: Vec<String> = self.computes.lock().keys().cloned().collect();
+        let stops = ids.iter().map(|id| self.stop(id, StopOptions { keep_cache: true }));
         let mut lossy = Vec::new();
-        for (id, stopped) in ids.iter().zip(join_all(ids.iter().map(|id| self.stop(id, StopOptions::default()))).await)
-        {
+        for (id, stopped) in ids.iter().zip(join_all(stops).await) {
             lossy.extend((!stopped.as_ref().is_ok_and(|stopped| !stopped.is_lossy)).then(|| id.clone()));
             if let Err(error) = stopped {
                 tracing::error!(error = format!("{error:#}"), "could not stop a compute");

@@ -66,7 +66,7 @@ pub struct Args {
     /// space and memory apply]
     #[arg(long, env = "OGEL_FILE_CACHE_BUDGET_MB", value_name = "MB")]
     pub file_cache_budget_mb: Option<u64>,
-    /// How long the file cache of a suspended compute is kept, unencrypted, for its next start; 0 keeps none
+    /// How long the file cache of a suspended or restarting compute is kept, unencrypted; 0 keeps none
     #[arg(long, env = "OGEL_KEEP_CACHE_S", value_name = "SECONDS", default_value_t = 86400)]
     pub keep_cache_s: u64,
     /// APT sources file (*.list or *.sources) from which `ogel extension add` downloads packages [default: the system's

@@ -6,7 +6,7 @@
 //!   lock, host.key, host.pub     made anew at each start: the host's own way into its computes
 //!   computes/ID/                 data folder of a compute
 //!   ended/                       those of computes that have ended, until they are deleted
-//!   caches/ID/                   the file cache of a suspended compute
+//!   caches/ID/                   the file cache of a suspended or restarting compute
 //!   tokens/ID                    what it shows to the storage
 //!   pageservers/ID               its pageserver, where it was given one
 //!   tls-copy*                    the last valid files for TLS between services
@@ -19,7 +19,7 @@
 //!   upgrades/                    folders of the major upgrades that are under way
 //! ```
 //!
-//! Nothing of that outlives the host on purpose. Its computes end with it, and the next host ends what is left before
+//! The file caches outlive the host on purpose. Its computes end with it, and the next host ends what is left before
 //! it starts any: so there are never two for one branch on this machine, and terms fence those on others (H18).
 //!
 //! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's
@@ -175,7 +175,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
 async fn clean_up_earlier_run(host: &Host, computes: &Path) -> anyhow::Result<()> {
     end_leftovers(computes, |_| true).await;
     host.ended.take_all(computes).context("could not remove the directories of an earlier host's computes")?;
-    host.kept_caches.remove_leftovers().context("could not remove the kept caches of an earlier host")?;
+    host.inherit_caches().await.context("could not check the kept caches of an earlier host")?;
     host.upgrades.remove_leftovers().await;
     Ok(())
 }

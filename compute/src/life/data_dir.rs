@@ -4,6 +4,7 @@
 //! DATA_DIR/
 //!   lock                 taken by the kernel while a supervisor works here
 //!   ogel-compute         marker: "1\n", the version of this layout
+//!   stop-progress        rewritten while a long stop makes progress
 //!   postgres.log[.1]     what Postgres says, across lives
 //!   lives/N/pgdata/      data directory of the Nth postmaster; belongs to the run-user
 //!   lives/N/wal/         WAL that the start needs, until the data directory is there
@@ -24,6 +25,7 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use ogel_process::stop_progress::STOP_PROGRESS_FILE;
 use ogel_service::{
     DataFolder,
     privacy::{self, Others},
@@ -129,6 +131,21 @@ impl DataDir {
     /// Tells the host that sessions can continue on the next compute.
     pub fn mark_clean_stop(&self) {
         let _otherwise_they_are_ended = File::create(self.path.join(CLEAN_STOP_FILE));
+    }
+
+    /// Tells the host to wait for a stop that is making progress.
+    pub fn mark_stop_progress(&self) {
+        let _otherwise_the_usual_limit_applies = fs::write(self.path.join(STOP_PROGRESS_FILE), "\n");
+    }
+
+    /// Deletes a directory of large files in the background, and counts them as soon free.
+    pub fn discard(&self, directory: &Path) -> io::Result<()> {
+        let place = self.path.join(format!("lives/{}-discarded", self.lives));
+        if fs::remove_dir(directory).is_err() {
+            fs::rename(directory, &place)?;
+            self.leftovers.delete(place.clone(), &[place]);
+        }
+        Ok(())
     }
 
     /// Waits until nothing of lives that have ended takes space.

@@ -17,7 +17,8 @@ pub struct Seen {
     pub commit_lsn: Lsn,
     /// End of the local WAL.
     pub flush_lsn: Lsn,
-    /// Read and written by the process that saves statistics, free space and sequences: its WAL may stay in buffers for long.
+    /// Read and written by the state keeper, whose WAL may stay in buffers for long, and by the checkpointer, which
+    /// writes dirty buffers and the file cache's table without any WAL.
     pub saver_bytes: u64,
 }
 
@@ -51,6 +52,11 @@ impl Headway {
     /// `limit` is how long it may stand still.
     pub fn new(limit: Duration, now: Instant, seen: Seen) -> Self {
         Self { limit, since: now, commit_lsn: seen.commit_lsn, saver_bytes: seen.saver_bytes }
+    }
+
+    /// When the stop last made progress, or else when it began.
+    pub fn since(&self) -> Instant {
+        self.since
     }
 
     /// `None` as long as it is worth waiting.

@@ -1,9 +1,10 @@
-//! Hands the file cache from a suspended primary to its next start (hazards F5 to F7).
+//! Hands the file cache from a primary that stops cleanly to its next start (hazards F5 to F7).
 //!
 //! In between, the files are in a private directory that the host owns and deletes. The extension writes and reads
 //! their contents (`compute-ext/cache/kept_cache.c`).
 
 use std::{
+    ffi::{OsStr, OsString},
     fs::{self, File},
     io,
     os::{
@@ -11,9 +12,10 @@ use std::{
         unix::fs::{MetadataExt, OpenOptionsExt},
     },
     path::Path,
+    time::Duration,
 };
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use ogel_ids::{Lsn, ObjectStoreId, TenantId, Term, TimelineId};
 use ogel_service::privacy::{self, Others};
 use quorum::Victory;
@@ -22,16 +24,22 @@ use wal_decoder::control_file::{ControlFile, DbState};
 
 use crate::{
     basebackup::Manifest,
-    postgres::{conf_file::CACHE_FILE, run_user::RunUser, tenant_file},
+    postgres::{cache_files, run_user::RunUser, tenant_file},
 };
 
 const TABLE_FILE: &str = "ogel_file_cache_table";
+/// Only in a data directory. An empty one requests a save, and a complete one an adoption.
+const CHECKSUM_FILE: &str = "ogel_file_cache_checksum";
 const MARKER_FILE: &str = "marker.json";
+const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 const CONTROL_FILE_BYTES: u64 = 8192;
 
-/// Identifies the contents of a timeline whose WAL ends with a shutdown checkpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Identifies a saved cache, and the contents of a timeline whose WAL ends with a shutdown checkpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Marker {
+    /// The files are not flushed, so only the kernel that wrote them is sure to return them.
+    boot_id: String,
+    table_checksum: u32,
     tenant: TenantId,
     timeline: TimelineId,
     /// The term that wrote the last record.
@@ -45,8 +53,15 @@ struct Marker {
 }
 
 impl Marker {
-    fn new(manifest: &Manifest, term: Option<Term>, end_lsn: Lsn, control: &ControlFile) -> Self {
-        Self {
+    fn new(
+        manifest: &Manifest,
+        (term, end_lsn): (Option<Term>, Lsn),
+        control: &ControlFile,
+        table_checksum: u32,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            boot_id: boot_id().with_context(|| format!("could not read {BOOT_ID_FILE}"))?,
+            table_checksum,
             tenant: manifest.tenant,
             timeline: manifest.timeline,
             term,
@@ -55,20 +70,50 @@ impl Marker {
             restore: manifest.provenance.restore,
             checkpoint_time_s: control.checkpoint_copy.time_s,
             next_xid: control.checkpoint_copy.next_xid,
-        }
+        })
     }
 }
 
-/// The disk space of the cache in `directory`, or `None` if no complete cache is there.
-pub fn size_bytes(directory: &Path) -> Option<u64> {
-    let size = |name| Some(fs::symlink_metadata(directory.join(name)).ok()?.blocks() * 512);
-    [MARKER_FILE, TABLE_FILE, CACHE_FILE].into_iter().map(size).sum()
+fn boot_id() -> io::Result<String> {
+    Ok(fs::read_to_string(BOOT_ID_FILE)?.trim().to_owned())
+}
+
+/// A complete cache that was saved since the machine booted.
+#[derive(Debug, Clone, Copy)]
+pub struct SavedCache {
+    /// The timeline whose pages it holds.
+    pub timeline: TimelineId,
+    /// The disk space that it occupies.
+    pub size_bytes: u64,
+    /// The time since it was saved.
+    pub age: Duration,
+}
+
+impl SavedCache {
+    /// `None` if no start could adopt what is in `directory`.
+    pub fn find(directory: &Path) -> Option<Self> {
+        let path = directory.join(MARKER_FILE);
+        let marker: Marker = serde_json::from_slice(&fs::read(&path).ok()?).ok()?;
+        let age = fs::metadata(path).ok()?.modified().ok()?.elapsed().unwrap_or_default();
+        let sizes = directory.read_dir().ok()?.map(|file| Some(file.ok()?.metadata().ok()?.blocks() * 512));
+        let size_bytes = sizes.sum::<Option<u64>>()?;
+        (marker.boot_id == boot_id().ok()?).then_some(Self { timeline: marker.timeline, size_bytes, age })
+    }
+}
+
+/// Whether the file holds the pages or the table of a cache.
+fn is_content(name: &OsStr) -> bool {
+    name == TABLE_FILE || cache_files::number(name).is_some()
+}
+
+fn contents(directory: &Path) -> io::Result<Vec<OsString>> {
+    let names = directory.read_dir()?.map(|file| Ok(file?.file_name()));
+    names.filter(|name| name.as_deref().map_or(true, is_content)).collect()
 }
 
 /// Whether `directory` holds nothing but files of a kept cache.
 pub fn is_cache_directory(directory: &Path) -> bool {
-    let is_ours =
-        |file: fs::DirEntry| [MARKER_FILE, TABLE_FILE, CACHE_FILE].iter().any(|name| file.file_name() == *name);
+    let is_ours = |file: fs::DirEntry| file.file_name() == MARKER_FILE || is_content(&file.file_name());
     !directory.is_symlink() && directory.read_dir().is_ok_and(|mut files| files.all(|file| file.is_ok_and(is_ours)))
 }
 
@@ -82,7 +127,7 @@ pub(super) struct KeptCache<'a> {
 impl KeptCache<'_> {
     /// Has PostgreSQL save the cache's table after its shutdown checkpoint.
     pub fn request(&self) -> io::Result<()> {
-        self.run_user.with_its_rights(|| RunUser::Same.write_file(&self.pgdata.join(TABLE_FILE), b""))
+        self.run_user.with_its_rights(|| RunUser::Same.write_file(&self.pgdata.join(CHECKSUM_FILE), b""))
     }
 
     /// Takes the files from a server that has exited. `manifest` is that of its start.
@@ -91,26 +136,25 @@ impl KeptCache<'_> {
         let open = || File::options().read(true).custom_flags(libc::O_DIRECTORY).open(self.pgdata);
         let handle = self.run_user.with_its_rights(open)?;
         let pgdata = Path::new("/proc/self/fd").join(handle.as_raw_fd().to_string());
-        let is_written = |name| fs::symlink_metadata(pgdata.join(name)).is_ok_and(|file| file.len() > 0);
-        if !is_written(TABLE_FILE) || !is_written(CACHE_FILE) {
-            return Ok(());
-        }
+        // An adopted table is outdated unless this server has saved it again.
+        let Ok(checksum) = tenant_file::read(&pgdata.join(CHECKSUM_FILE), 4)?.try_into() else { return Ok(()) };
         let control = ControlFile::parse(&tenant_file::read(&pgdata.join("global/pg_control"), CONTROL_FILE_BYTES)?)?;
         ensure!(
             control.state == DbState::Shutdowned && control.checkpoint < commit_lsn,
             "the shutdown checkpoint has not reached a quorum"
         );
+        let marker = Marker::new(manifest, (Some(term), commit_lsn), &control, u32::from_ne_bytes(checksum))?;
         privacy::create_folder(self.directory, Others::StayOut)?;
-        for name in [CACHE_FILE, TABLE_FILE] {
-            fs::rename(pgdata.join(name), self.directory.join(name))?;
-            let file = fs::symlink_metadata(self.directory.join(name))?;
+        for name in contents(&pgdata)? {
+            let path = self.directory.join(&name);
+            fs::rename(pgdata.join(&name), &path)?;
+            let file = fs::symlink_metadata(&path)?;
             let is_foreign = matches!(self.run_user, RunUser::Other { uid, .. } if uid != file.uid());
             if !file.is_file() || file.nlink() != 1 || is_foreign {
-                fs::remove_file(self.directory.join(name))?;
-                anyhow::bail!("{name} is a link, or belongs to another user");
+                fs::remove_file(&path)?;
+                anyhow::bail!("{} is a link, or belongs to another user", name.display());
             }
         }
-        let marker = Marker::new(manifest, Some(term), commit_lsn, &control);
         Ok(fs::write(self.directory.join(MARKER_FILE), serde_json::to_vec(&marker)?)?)
     }
 
@@ -123,18 +167,20 @@ impl KeptCache<'_> {
             text => text?,
         };
         fs::remove_file(path)?;
-        let term = victory.history.entries().iter().rfind(|entry| entry.start < victory.start_lsn).map(|e| e.term);
-        let current = Marker::new(manifest, term, victory.start_lsn, &ControlFile::parse(control)?);
         let saved: Marker = serde_json::from_slice(&text)?;
+        let term = victory.history.entries().iter().rfind(|entry| entry.start < victory.start_lsn).map(|e| e.term);
+        let control = ControlFile::parse(control)?;
+        let current = Marker::new(manifest, (term, victory.start_lsn), &control, saved.table_checksum)?;
         if saved != current {
-            tracing::info!(?saved, ?current, "discarding the kept file cache, because the branch has changed");
+            tracing::info!(?saved, ?current, "discarding the kept file cache, because it is outdated");
             return Ok(());
         }
-        // Without the table, the extension deletes the other file.
-        for name in [CACHE_FILE, TABLE_FILE] {
-            self.run_user.own(&self.directory.join(name))?;
-            fs::rename(self.directory.join(name), self.pgdata.join(name))?;
+        for name in contents(self.directory)? {
+            self.run_user.own(&self.directory.join(&name))?;
+            fs::rename(self.directory.join(&name), self.pgdata.join(&name))?;
         }
+        // Last, because the extension deletes the other files unless it finds this one.
+        self.run_user.write_file(&self.pgdata.join(CHECKSUM_FILE), &saved.table_checksum.to_ne_bytes())?;
         tracing::info!("adopted the kept file cache");
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! - [`fork`]: pauses the jobs that a new branch or a restored state has inherited.
 //! - [`redaction`]: removes credentials from a disposable compute.
 //! - `ignored_settings`: retries a start without the stored settings that prevent it.
-//! - [`kept_cache`]: hands the file cache from a suspension to the next start.
+//! - [`kept_cache`]: hands the file cache from a clean stop to the next start.
 //! - [`gate`]: when clients are let in.
 //! - [`suspension`]: whether a shutdown can save the state of an idle compute.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
@@ -31,6 +31,7 @@ pub mod local_wal;
 pub mod missing_extensions;
 pub mod preflight;
 pub mod redaction;
+mod savers;
 pub mod slot_limit;
 pub mod slots;
 pub mod start;

@@ -24,7 +24,7 @@ use crate::{
         first_connection,
         fork::Fork,
         gate::{ClientSocket, Gate},
-        kept_cache::KeptCache,
+        kept_cache::{KeptCache, is_cache_directory},
         local_wal::{self, LocalWal},
         missing_extensions, redaction,
         slot_limit::SlotLimit,
@@ -210,9 +210,7 @@ impl Starter<'_> {
             self.data_dir.tidy().await;
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
         }
-        if let Some(Err(error)) = self.kept_cache().map(|cache| cache.adopt(&manifest, victory, &control)) {
-            tracing::warn!(error = format!("{error:#}"), "could not adopt the kept file cache; starting without it");
-        }
+        self.adopt_cache(&manifest, victory, &control);
         if !plan.append.is_empty() {
             self.reign.append(manifest.lsn, plan.append.clone());
             local.write(manifest.lsn, &plan.append).context("could not write the startup checkpoint to pg_wal")?;
@@ -245,6 +243,18 @@ impl Starter<'_> {
     pub(super) fn kept_cache(&self) -> Option<KeptCache<'_>> {
         let directory = self.config.kept_cache_dir.as_ref()?;
         Some(KeptCache { directory, pgdata: &self.life.pgdata, run_user: self.run_user })
+    }
+
+    fn adopt_cache(&self, manifest: &Manifest, victory: &Victory, control: &[u8]) {
+        let Some(cache) = self.kept_cache() else { return };
+        if let Err(error) = cache.adopt(manifest, victory, control) {
+            tracing::warn!(error = format!("{error:#}"), "could not adopt the kept file cache; starting without it");
+        }
+        if is_cache_directory(cache.directory)
+            && let Err(error) = self.data_dir.discard(cache.directory)
+        {
+            tracing::warn!(%error, "could not delete the outdated file cache");
+        }
     }
 
     /// Copies the WAL in front of the last segment that the checkpoint and the slots need. Returns from where on the

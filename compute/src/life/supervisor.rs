@@ -18,6 +18,7 @@ use crate::{
         data_dir::DataDir,
         gate::{ClientSocket, Gate},
         headway::{Headway, Seen, Stuck},
+        savers::Savers,
         start::{StartOver, Starter},
         status_file::StatusFile,
         stop::{Stop, StopMode},
@@ -43,6 +44,8 @@ const LOG_CHECK: Duration = Duration::from_secs(1);
 const ORPHAN_CHECK: Duration = Duration::from_secs(30);
 /// Between two looks at whether a stop gets on.
 const STOP_CHECK: Duration = Duration::from_millis(50);
+/// Between two reports to the host that a stop is making progress.
+const PROGRESS_REPORT: Duration = Duration::from_secs(1);
 /// At the end, for deleting the last life's folder: who connects meanwhile waits, for the next compute needs the same folder.
 const TIDY_WITHIN: Duration = Duration::from_millis(500);
 /// So many of those that keep a stop waiting are named.
@@ -302,16 +305,14 @@ impl Supervisor {
         }
         postmaster.request_fast_shutdown();
         let pgdata = &postmaster.pgdata().to_owned();
-        let saver = processes::children(postmaster.pid())
-            .into_iter()
-            .find(|pid| processes::title(*pid).contains(postmaster::STATE_KEEPER));
+        let mut savers = Savers::of(postmaster.pid(), self.run_user);
         let look = |saver_bytes| Seen {
             commit_lsn: self.progress.commit_lsn(),
             flush_lsn: self.progress.flush_lsn(),
             saver_bytes,
         };
-        let saver_bytes = || saver.map_or(0, |pid| processes::file_bytes(pid, self.run_user));
-        let mut headway = Headway::new(self.config.stop_timeout, Instant::now(), look(saver_bytes()));
+        let mut headway = Headway::new(self.config.stop_timeout, Instant::now(), look(savers.bytes()));
+        let mut reported = headway.since();
         loop {
             tokio::select! {
                 ended = postmaster.wait() => {
@@ -327,7 +328,11 @@ impl Supervisor {
                 }
                 () = tokio::time::sleep(STOP_CHECK) => {}
             }
-            let Some(stuck) = headway.look(Instant::now(), look(saver_bytes())) else { continue };
+            if headway.since() > reported + PROGRESS_REPORT {
+                reported = headway.since();
+                self.data_dir.mark_stop_progress();
+            }
+            let Some(stuck) = headway.look(Instant::now(), look(savers.bytes())) else { continue };
             let Seen { commit_lsn, flush_lsn, .. } = look(0);
             let waited_s = self.config.stop_timeout.as_secs();
             match stuck {

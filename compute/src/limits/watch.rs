@@ -95,7 +95,7 @@ impl<'a> Watch<'a> {
         let measured = ogel_service::task::spawn_blocking(move || user.with_its_rights(|| Files::of(&pgdata)));
         let Ok(files) = measured.await else { return };
         self.pace.measured(Instant::now(), began.elapsed(), free);
-        if let Err(error) = self.conf_file.fit_file_cache(free + files.bytes, Some(self.postmaster)) {
+        if let Err(error) = self.conf_file.fit_file_cache(free, files.bytes, Some(self.postmaster)) {
             tracing::warn!(error = format!("{error:#}"), "could not resize the file cache");
         }
         let allowed = allowed_bytes(self.limits.disk_bytes, free, bytes(disk.blocks()));

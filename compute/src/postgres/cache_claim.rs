@@ -16,9 +16,9 @@ pub struct CacheClaim {
     pub tier_mb: u64,
     /// The largest size that the compute's limits allow.
     pub max_mb: u64,
-    /// The disk space that the file occupies.
+    /// The disk space that its files occupy.
     pub used_mb: u64,
-    /// The length of the file, which has holes.
+    /// The length of its files, which have holes.
     pub length_mb: u64,
     /// The size from the host's budget, once the host has set it.
     pub granted_mb: Option<u64>,

@@ -1,11 +1,6 @@
 //! `postgresql.conf` of the current life, and the settings that change while Postgres runs.
 
-use std::{
-    collections::BTreeMap,
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use anyhow::Context;
 use nix::{
@@ -22,6 +17,7 @@ use crate::{
     postgres::{
         buffer_budget::Reservation,
         cache_claim::{CacheClaim, next_size_mb},
+        cache_files::CacheFiles,
         cache_size::{FileCache, INITIAL_TIER_CACHE_MB, MAX_TIER_CACHE_MB, wanted_shared_buffers_mb},
         disk_space::{DiskSpace, Limits},
         processes,
@@ -37,8 +33,6 @@ const SMALL_SHARED_MEMORY_BYTES: u64 = 256 << 20;
 
 const FILE_CACHE_SIZE: &str = "ogel.file_cache_size";
 const FILE_CACHE_MAX_SIZE: &str = "ogel.file_cache_max_size";
-/// See `compute-ext/cache/file_cache_io.c`.
-pub(crate) const CACHE_FILE: &str = "ogel_file_cache";
 /// The extension writes the address there that it has put into shared memory
 /// (`compute-ext/page_client/page_address.c`).
 const PAGESERVER_RECEIPT: &str = "ogel_page_server";
@@ -75,7 +69,6 @@ impl Inner {
 struct LifeConf {
     pgdata: PathBuf,
     machine: Machine,
-    database_bytes: u64,
     max_tier_cache_mb: u64,
     /// The share of the host's budget, which replaces the tier's size.
     granted_cache_mb: Option<u64>,
@@ -84,7 +77,7 @@ struct LifeConf {
 
 impl LifeConf {
     fn scaled_mb(&self, tier_mb: u64) -> u64 {
-        tier_mb * self.machine.file_cache.tier_scale(self.database_bytes)
+        tier_mb * self.machine.file_cache.tier_scale()
     }
 
     /// Beyond its tier's size, a cache grows only as far as the compute's disk and memory limits allow.
@@ -158,7 +151,7 @@ impl ConfFile {
     pub fn begin(&self, pgdata: PathBuf, soon_free_bytes: u64, database_bytes: Option<u64>) -> anyhow::Result<()> {
         let mut inner = self.inner.lock();
         let free_bytes = disk_space::free_bytes(&pgdata).context("could not determine the free disk space")?;
-        let (adopted_mb, adopted_length_mb) = cache_file_mb(&pgdata);
+        let CacheFiles { used_mb: adopted_mb, length_mb: adopted_length_mb } = CacheFiles::of(&pgdata);
         let free_disk_bytes = self.within_disk_limit(free_bytes + soon_free_bytes + (adopted_mb << 20));
         let memory_bytes = self.host_memory_bytes.min(self.limits.memory_bytes.unwrap_or(u64::MAX));
         let database_bytes = database_bytes.unwrap_or(0);
@@ -169,21 +162,15 @@ impl ConfFile {
         let machine = Machine {
             shared_memory_is_small: shared_memory_is_small(),
             free_disk_bytes,
-            file_cache: FileCache::new(free_disk_bytes, memory_bytes),
+            file_cache: FileCache::new(free_disk_bytes, memory_bytes, database_bytes).holding(adopted_length_mb),
             shared_buffers_mb: buffers.size_mb(),
         };
-        let max_tier_cache_mb = machine.file_cache.max_tier_cache_mb(database_bytes);
+        let max_tier_cache_mb = machine.file_cache.max_tier_cache_mb();
         // The tier's size would truncate an adopted cache before the host has granted it more.
-        let tier_mb = inner.tier_cache_mb.unwrap_or(0) * machine.file_cache.tier_scale(database_bytes);
+        let tier_mb = inner.tier_cache_mb.unwrap_or(0) * machine.file_cache.tier_scale();
         let granted_cache_mb = (adopted_length_mb > 0).then(|| next_size_mb(adopted_length_mb - 1).max(tier_mb));
-        inner.life = Some(LifeConf {
-            pgdata,
-            machine,
-            database_bytes,
-            max_tier_cache_mb,
-            granted_cache_mb,
-            _shared_buffers: Arc::new(buffers),
-        });
+        inner.life =
+            Some(LifeConf { pgdata, machine, max_tier_cache_mb, granted_cache_mb, _shared_buffers: Arc::new(buffers) });
         inner.accepts_clients = !inner.clients_wait;
         self.write(&inner)
     }
@@ -225,7 +212,7 @@ impl ConfFile {
         let inner = self.inner.lock();
         let tier_mb = inner.tier_cache_mb.filter(|_| !inner.user.contains_key(FILE_CACHE_SIZE))?;
         let life = inner.life.as_ref()?;
-        let (used_mb, length_mb) = cache_file_mb(&life.pgdata);
+        let CacheFiles { used_mb, length_mb } = CacheFiles::of(&life.pgdata);
         let (tier_mb, max_mb) = (life.scaled_mb(tier_mb), life.cache_limit_mb(tier_mb));
         Some(CacheClaim { tier_mb, max_mb, used_mb, length_mb, granted_mb: life.granted_cache_mb })
     }
@@ -245,13 +232,16 @@ impl ConfFile {
         self.change(postmaster, grant)
     }
 
-    /// Adapts a file cache of default size to `disk_bytes`: the free space plus the compute's own files.
-    pub fn fit_file_cache(&self, disk_bytes: u64, postmaster: Option<i32>) -> anyhow::Result<()> {
-        let current = match &*self.inner.lock() {
-            Inner { life: Some(life), user, .. } if !user.contains_key(FILE_CACHE_SIZE) => life.machine.file_cache,
+    /// Adapts a file cache of default size to the free space, and to the size of all of the compute's files.
+    pub fn fit_file_cache(&self, free_bytes: u64, own_bytes: u64, postmaster: Option<i32>) -> anyhow::Result<()> {
+        let (current, files) = match &*self.inner.lock() {
+            Inner { life: Some(life), user, .. } if !user.contains_key(FILE_CACHE_SIZE) => {
+                (life.machine.file_cache, CacheFiles::of(&life.pgdata))
+            }
             _ => return Ok(()),
         };
-        let fitted = current.fitted(self.within_disk_limit(disk_bytes));
+        let other_bytes = own_bytes.saturating_sub(files.used_mb << 20);
+        let fitted = current.fitted(self.within_disk_limit(free_bytes + own_bytes), other_bytes);
         if fitted == current {
             return Ok(());
         }
@@ -355,12 +345,6 @@ impl ConfFile {
     }
 }
 
-/// The disk space and the length of the cache file, which the first write creates.
-fn cache_file_mb(pgdata: &Path) -> (u64, u64) {
-    let file = std::fs::symlink_metadata(pgdata.join(CACHE_FILE));
-    file.map_or((0, 0), |file| (file.blocks() >> 11, file.len().div_ceil(1 << 20)))
-}
-
 fn shared_memory_is_small() -> bool {
     nix::sys::statvfs::statvfs("/dev/shm")
         .map_or(true, |fs| fs.blocks() * fs.fragment_size() < SMALL_SHARED_MEMORY_BYTES)
@@ -381,7 +365,7 @@ mod tests {
             file.use_tier_cache();
             file.begin(pgdata.path().to_owned(), 88 << 30, Some(database_gb << 30)).expect("written");
             file.resize_tier_cache(1024, None).expect("written");
-            file.fit_file_cache(disk_gb << 30, None).expect("written");
+            file.fit_file_cache(disk_gb << 30, 0, None).expect("written");
             if let Some(size_mb) = explicit_mb {
                 file.resize_file_cache(size_mb, None).expect("written");
             }
@@ -393,8 +377,8 @@ mod tests {
         };
         assert_eq!(sizes(2, 88, None), [1, 16]);
         assert_eq!(sizes(5, 88, None), [3, 32]);
-        assert_eq!(sizes(1000, 88, None), [10, 32], "limited by the host");
-        assert_eq!(sizes(1000, 48, None), [5, 32], "the disk has filled");
-        assert_eq!(sizes(1000, 88, Some(2048)), [2, 32], "an explicit size is not scaled");
+        assert_eq!(sizes(1000, 88, None), [18, 64], "limited by the host");
+        assert_eq!(sizes(1000, 48, None), [9, 64], "the disk has filled");
+        assert_eq!(sizes(1000, 88, Some(2048)), [2, 64], "an explicit size is not scaled");
     }
 }

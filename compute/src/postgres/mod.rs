@@ -8,6 +8,7 @@ pub const SUPERVISOR: &str = "ogel supervisor";
 
 mod buffer_budget;
 pub mod cache_claim;
+pub(crate) mod cache_files;
 pub mod cache_size;
 pub mod conf_file;
 pub mod disk_space;

@@ -215,7 +215,7 @@ async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             true => Some(asked.locks.share_with_wakes(&of, drain).await?),
             false => None,
         };
-        asked.stopper.suspend(&of, &id).await?;
+        asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?;
         warning.iter().for_each(|_| asked.hosts.note_loss(&id));
         let warning = warning.or_else(|| asked.hosts.warn_of_loss(&id, began));
         // Clients now wait for the project's lock.

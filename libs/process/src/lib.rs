@@ -21,5 +21,6 @@ pub mod node;
 pub mod ports;
 pub mod priority;
 pub mod stat;
+pub mod stop_progress;
 pub mod tree;
 pub mod used;

@@ -24,7 +24,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{folder, launcher, log, tree};
+use crate::{folder, launcher, log, stop_progress, tree};
 
 /// First and longest pause before a process that died is started again.
 const RESTART_PAUSE: Backoff = Backoff::from_millis(200, 10_000);
@@ -63,7 +63,7 @@ pub struct Spec {
     pub data: PathBuf,
     /// Where its output goes.
     pub log: PathBuf,
-    /// How long a clean stop may take before it is killed.
+    /// How long a clean stop may take before it is killed, unless it reports progress.
     pub stop_timeout: Duration,
     /// Port of its HTTP.
     pub http_port: u16,
@@ -345,7 +345,14 @@ impl Task {
         if let Some(pid) = self.pid() {
             tree::signal(&[pid], Signal::SIGCONT);
             tree::signal(&[pid], Signal::SIGTERM);
-            let cut_short = timeout(limit, ended(&mut self.child)).await.is_err();
+            let began = Instant::now();
+            let cut_short = loop {
+                let is_late = timeout(limit, ended(&mut self.child)).await.is_err();
+                let may_go_on = began.elapsed() < stop_progress::LONGEST_STOP;
+                if !(is_late && may_go_on && stop_progress::is_recent(&self.spec.data, limit)) {
+                    break is_late;
+                }
+            };
             if cut_short {
                 eprintln!("ogel: {} did not stop within {limit:?}; killing it", self.spec.name);
             }

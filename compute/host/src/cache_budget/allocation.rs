@@ -5,14 +5,21 @@ use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 use compute::postgres::cache_claim::{CacheClaim, MIN_SIZE_MB, next_size_mb};
 use ogel_api::host::KeptCache;
 
-/// The index of a cache takes 0.5% of its size in shared memory, so all indexes take at most 4% of the memory.
+/// The index of a cache takes 0.46% to 0.9% of its size in shared memory, so all take at most 8% of the memory.
 const BUDGET_PER_MEMORY: u64 = 8;
+/// The same with a large cache: at most 15%.
+const LARGE_BUDGET_PER_MEMORY: u64 = 16;
+/// A cache that holds this much can raise the budget.
+const LARGE_CACHE_MB: u64 = 8 << 10;
 
-/// The budget for the disk space that is free or in caches. Twice as much stays free (hazard F4).
+/// The budget for the disk space that is free or in caches. Twice as much stays free, or as much if the largest cache
+/// needs the space (hazard F4).
 ///
 /// It ignores small changes of the free space, because each shrinking discards pages.
-pub fn disk_budget_mb(previous_mb: u64, disk_mb: u64, memory_mb: u64) -> u64 {
-    let limit = (disk_mb / 3).min(memory_mb * BUDGET_PER_MEMORY);
+pub fn disk_budget_mb(previous_mb: u64, disk_mb: u64, memory_mb: u64, largest_mb: u64) -> u64 {
+    let wanted_mb = if largest_mb >= LARGE_CACHE_MB { 2 * largest_mb } else { 0 };
+    let large = wanted_mb.min(disk_mb / 2).min(memory_mb * LARGE_BUDGET_PER_MEMORY);
+    let limit = (disk_mb / 3).min(memory_mb * BUDGET_PER_MEMORY).max(large);
     if (limit - limit / 8..=limit).contains(&previous_mb) { previous_mb } else { limit - limit / 16 }
 }
 
@@ -156,10 +163,26 @@ mod tests {
     fn the_budget_yields_disk_space_and_does_not_oscillate() {
         let mut budget = 0;
         let budgets = [4800, 4600, 5000, 2400, 0, 1 << 30].map(|disk_mb| {
-            budget = disk_budget_mb(budget, disk_mb, 2000);
+            budget = disk_budget_mb(budget, disk_mb, 2000, 1500);
             budget
         });
         assert_eq!(budgets, [1500, 1500, 1500, 750, 0, 15000]);
+    }
+
+    #[test]
+    fn a_large_database_raises_the_budget_and_leaves_small_ones_their_caches() {
+        let (disk_mb, data_mb) = (2400 << 10, 1000 << 10);
+        let mut computes = vec![compute(512, 400); 21];
+        computes[0] = compute(512 * 500, data_mb);
+        (computes[0].claim.max_mb, computes[0].claim.used_mb) = (1100 << 10, 970 << 10);
+        let mut budget = 0;
+        for _ in 0..110 {
+            budget = disk_budget_mb(budget, disk_mb, 128 << 10, computes[0].claim.used_mb);
+            simulate(budget, &mut computes, 1);
+        }
+        assert!(computes.iter().all(|one| one.claim.used_mb == one.data_mb), "{computes:?}");
+        assert!(budget <= disk_mb / 2);
+        assert!(disk_budget_mb(budget, disk_mb, 32 << 10, data_mb) <= 512 << 10, "limited by the memory");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The file caches of suspended computes. Supervisors fill and adopt the directories, and the host deletes them.
+//! The file caches of suspended and restarting computes. Supervisors fill and adopt the directories, and the host
+//! deletes them.
 
 use std::{
     collections::BTreeMap,
@@ -12,12 +13,11 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use compute::life::kept_cache;
+use compute::life::kept_cache::{self, SavedCache};
 use ogel_api::{
     copies::DISPOSABLE,
     host::{KEPT_CACHES_PATH, KeptCache, KeptCaches},
 };
-use ogel_ids::TimelineId;
 use ogel_service::{
     http::{
         ApiError,
@@ -29,11 +29,29 @@ use parking_lot::Mutex;
 
 use crate::{computes::Host, config::Config, entry::Entry, folders::EndedFolders};
 
+/// A cache is outside the budget for this long, because its compute may be restarting. It was on the disk before.
+const RESTART_GRACE: Duration = Duration::from_secs(30);
+
 struct Kept {
-    timeline: TimelineId,
-    size_mb: u64,
-    since: Instant,
-    has_direct_port: bool,
+    saved: SavedCache,
+    listed_at: Instant,
+}
+
+impl Kept {
+    fn describe(&self, id: &str) -> KeptCache {
+        KeptCache {
+            id: id.to_owned(),
+            timeline: self.saved.timeline,
+            size_mb: self.saved.size_bytes.div_ceil(1 << 20),
+            age_ms: (self.saved.age + self.listed_at.elapsed()).as_millis() as u64,
+        }
+    }
+
+    /// As [`Self::describe`], with the size that counts toward the budget.
+    fn budgeted(&self, id: &str, now: Instant) -> KeptCache {
+        let cache = self.describe(id);
+        KeptCache { size_mb: if now < self.listed_at + RESTART_GRACE { 0 } else { cache.size_mb }, ..cache }
+    }
 }
 
 pub struct CacheStore {
@@ -49,18 +67,6 @@ impl CacheStore {
         let root = config.data_dir.join("caches");
         privacy::create_folder(&root, Others::StayOut)?;
         Ok(Self { root, max_age: config.keep_cache_for, ended, caches: Mutex::default() })
-    }
-
-    /// Deletes the caches of an earlier host, whose machine may have lost power or missed a deletion (F6, F7).
-    /// Its supervisors must have exited, because one of them may still be saving a cache.
-    pub fn remove_leftovers(&self) -> io::Result<()> {
-        for entry in self.root.read_dir()? {
-            let directory = entry?.path();
-            if kept_cache::is_cache_directory(&directory) {
-                self.ended.take(&directory)?;
-            }
-        }
-        Ok(())
     }
 
     /// `None` for a compute whose cache is never kept.
@@ -80,16 +86,23 @@ impl CacheStore {
         self.ended.take(&self.root.join(&entry.id))
     }
 
-    /// Lists the cache of a suspended compute, if it has saved one.
+    /// Lists the cache of a stopped compute, if it has saved one.
     pub fn keep(&self, entry: &Entry) -> io::Result<()> {
-        let Some(bytes) = kept_cache::size_bytes(&self.root.join(&entry.id)) else { return self.clear(entry) };
-        let kept = Kept {
-            timeline: entry.spec.timeline,
-            size_mb: bytes.div_ceil(1 << 20),
-            since: Instant::now(),
-            has_direct_port: entry.direct.is_some(),
+        self.list_or_delete(&entry.id, Some(entry))
+    }
+
+    fn list_or_delete(&self, id: &str, entry: Option<&Entry>) -> io::Result<()> {
+        let is_usable = |saved: &SavedCache| {
+            saved.age < self.max_age && entry.is_none_or(|entry| entry.spec.timeline == saved.timeline)
         };
-        self.caches.lock().insert(entry.id.clone(), kept);
+        let mut caches = self.caches.lock();
+        match SavedCache::find(&self.root.join(id)).filter(is_usable) {
+            Some(saved) => drop(caches.insert(id.to_owned(), Kept { saved, listed_at: Instant::now() })),
+            None => {
+                self.ended.take(&self.root.join(id))?;
+                caches.remove(id);
+            }
+        }
         Ok(())
     }
 
@@ -104,23 +117,39 @@ impl CacheStore {
     }
 
     pub fn list(&self) -> Vec<KeptCache> {
-        let describe = |(id, kept): (&String, &Kept)| KeptCache {
-            id: id.clone(),
-            timeline: kept.timeline,
-            size_mb: kept.size_mb,
-            age_ms: kept.since.elapsed().as_millis() as u64,
-        };
-        self.caches.lock().iter().map(describe).collect()
+        self.caches.lock().iter().map(|(id, kept)| kept.describe(id)).collect()
     }
 
-    pub fn size_mb(&self) -> u64 {
-        self.caches.lock().values().map(|kept| kept.size_mb).sum()
+    pub fn budgeted_mb(&self, now: Instant) -> u64 {
+        self.caches.lock().iter().map(|(id, kept)| kept.budgeted(id, now).size_mb).sum()
     }
 
     /// Deletes the caches that have expired or do not fit, and returns the failures.
-    pub fn evict(&self, room_mb: u64) -> Vec<(String, String)> {
-        let evicted = super::allocation::evictions(self.list(), room_mb, self.max_age).into_iter();
+    pub fn evict(&self, room_mb: u64, now: Instant) -> Vec<(String, String)> {
+        let caches = self.caches.lock().iter().map(|(id, kept)| kept.budgeted(id, now)).collect();
+        let evicted = super::allocation::evictions(caches, room_mb, self.max_age).into_iter();
         evicted.filter_map(|id| self.delete(&id).err().map(|error| (id, error.to_string()))).collect()
+    }
+}
+
+impl Host {
+    /// Lists the caches of an earlier host, and deletes those that no start can adopt (F6). Its supervisors must have
+    /// exited, because one of them may still be saving a cache.
+    pub async fn inherit_caches(&self) -> io::Result<()> {
+        let store = &self.kept_caches;
+        for found in store.root.read_dir()? {
+            let found = found?;
+            let Ok(id) = found.file_name().into_string() else { continue };
+            // Computes with a direct port are starting meanwhile.
+            let _lock = self.lock(&id).await;
+            let entry = self.find(&id);
+            let is_adopting =
+                entry.as_ref().is_some_and(|one| one.phase().is_awake() && store.directory(one).is_some());
+            if !is_adopting && kept_cache::is_cache_directory(&found.path()) {
+                store.list_or_delete(&id, entry.as_deref())?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -134,7 +163,7 @@ pub fn routes() -> Routes<Arc<Host>> {
 /// Omits the computes with a direct port, whose changes this host cannot miss.
 async fn list(State(host): State<Arc<Host>>) -> Json<KeptCaches> {
     let mut caches = host.kept_caches.list();
-    caches.retain(|cache| host.kept_caches.caches.lock().get(&cache.id).is_some_and(|kept| !kept.has_direct_port));
+    caches.retain(|cache| host.find(&cache.id).is_none_or(|entry| entry.direct.is_none()));
     Json(KeptCaches { caches })
 }
 

@@ -1,5 +1,5 @@
 //! One disk budget for the file caches that follow a tier: collects the computes' claims, and grants each a size.
-//! The caches of suspended computes get what running ones do not need.
+//! The caches of stopped computes get what running ones do not need.
 
 mod allocation;
 pub mod kept;
@@ -64,12 +64,16 @@ impl Budget {
 
     async fn grant(&mut self, host: &Host, free_mb: u64) {
         let claims: Vec<_> = self.claims.values().copied().collect();
-        let reclaimable_mb = host.kept_caches.size_mb() + (host.ended.bytes() >> 20);
+        let now = Instant::now();
+        let reclaimable_mb = host.kept_caches.budgeted_mb(now) + (host.ended.bytes() >> 20);
         let disk_mb = free_mb + reclaimable_mb + claims.iter().map(|claim| claim.used_mb).sum::<u64>();
-        self.disk_budget_mb = allocation::disk_budget_mb(self.disk_budget_mb, disk_mb, memory::total_bytes() >> 20);
+        let sizes = host.kept_caches.list().into_iter().map(|cache| cache.size_mb);
+        let largest_mb = sizes.chain(claims.iter().map(|claim| claim.used_mb)).max().unwrap_or(0);
+        let memory_mb = memory::total_bytes() >> 20;
+        self.disk_budget_mb = allocation::disk_budget_mb(self.disk_budget_mb, disk_mb, memory_mb, largest_mb);
         let budget_mb = self.disk_budget_mb.min(host.config.file_cache_budget_mb.unwrap_or(u64::MAX));
-        let failures = host.kept_caches.evict(allocation::room_for_kept_mb(budget_mb, &claims));
-        let budget_mb = budget_mb.saturating_sub(host.kept_caches.size_mb());
+        let failures = host.kept_caches.evict(allocation::room_for_kept_mb(budget_mb, &claims), now);
+        let budget_mb = budget_mb.saturating_sub(host.kept_caches.budgeted_mb(now));
         let (http, mut requests) = (&host.http.within(REQUEST_TIMEOUT), Vec::new());
         for ((address, claim), size_mb) in self.claims.iter_mut().zip(allocation::allocate(budget_mb, &claims)) {
             if claim.granted_mb != Some(size_mb) {

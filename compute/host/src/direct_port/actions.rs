@@ -66,8 +66,10 @@ impl Host {
         match action {
             DoorAction::Kill | DoorAction::Forget => entry.node.kill(*action == DoorAction::Forget).await?,
             DoorAction::Freeze => return entry.node.freeze().await,
-            DoorAction::Sleep if entry.is_dormant() => return entry.shut_down().await,
-            DoorAction::Sleep if entry.phase() == Phase::Running => {
+            DoorAction::Sleep | DoorAction::SleepIfReconfigured if entry.is_dormant() => {
+                return entry.shut_down().await;
+            }
+            DoorAction::Sleep | DoorAction::SleepIfReconfigured if entry.phase() == Phase::Running => {
                 self.request_kept_cache(entry).await;
                 entry.shut_down().await?;
                 return Ok(self.kept_caches.keep(entry)?);

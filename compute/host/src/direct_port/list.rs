@@ -178,6 +178,9 @@ impl Host {
         let stops = self.all().into_iter().map(|entry| async move {
             entry.direct.as_ref()?.close(&entry.node).await;
             let _lock = self.lock(&entry.id).await;
+            if !immediate {
+                self.request_kept_cache(&entry).await;
+            }
             if let Err(error) = if immediate { entry.node.kill(false).await } else { entry.node.stop(true).await } {
                 tracing::error!(error = format!("{error:#}"), "could not stop a compute");
             }

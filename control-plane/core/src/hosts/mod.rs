@@ -330,8 +330,8 @@ impl Hosts {
     pub async fn make_start_point(&self, writer: &str, replica: &str) {
         let Ok((host, path)) = self.place(writer, "/start_point") else { return };
         if self.host_of(replica).is_ok_and(|other| other != host) {
-            let made = self.http.post::<IgnoredAny>(&host, &path, &());
-            let _it_may_be_older_or_busy = tokio::time::timeout(ANSWER_TIMEOUT, made).await;
+            // The host limits the wait according to the amount of WAL.
+            let _it_may_be_older_or_busy = self.answer(&host, self.http.post::<IgnoredAny>(&host, &path, &())).await;
         }
     }
 
