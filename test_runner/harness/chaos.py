@@ -11,7 +11,7 @@ import psycopg
 
 from harness.bank import Bank
 from harness.cluster import Cluster, wait_until
-from harness.kept_caches import KEPT_CACHES, suspend_main
+from harness.kept_caches import KEPT_CACHES, stop_keeping_cache
 
 SAFEKEEPERS = ["safekeeper-1", "safekeeper-2", "safekeeper-3"]
 COMPUTE = "compute-main"
@@ -43,7 +43,7 @@ class Chaos:
         self.done = []
         if KEPT_CACHES:
             # The clients wake it, so the first fault can interrupt the adoption.
-            suspend_main(self.cluster)
+            stop_keeping_cache(self.cluster, self.dice.randrange(4))
             self._dwell()
         for _ in range(self.dice.randint(1, 4)):
             name = self.dice.choice(list(self._possible()))

@@ -22,7 +22,7 @@ from typing import Any, Callable, Iterator
 import psycopg
 
 from harness.cluster import RELEASE, Cluster, lsn, pg_bin, pg_manifest, pgbench, wait_until
-from harness.kept_caches import KEPT_CACHES, assert_adopted, suspend_main
+from harness.kept_caches import KEPT_CACHES, assert_adopted, stop_keeping_cache
 from harness.levels import DEEP_TREE, check_levels
 from harness.postgres_user import run_user, unprivileged
 
@@ -238,10 +238,10 @@ def regression(cluster: Cluster) -> None:
 def bench(cluster: Cluster) -> None:
     """TPC-B with an update-heavy table and a vacuum."""
     pgbench(cluster, "-i", "-s", "5", "-q")
-    for _ in range(5):
+    for number in range(5):
         pgbench(cluster, "-n", "-c", "4", "-j", "2", "-T", "4")
         if KEPT_CACHES:
-            suspend_main(cluster)
+            stop_keeping_cache(cluster, number)
     if KEPT_CACHES:
         assert_adopted(cluster)
     subprocess.run([pg_bin("psql"), "-q", "-c", "VACUUM", cluster.url()], check=True)

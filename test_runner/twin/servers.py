@@ -13,7 +13,7 @@ from pathlib import Path
 from harness.api import Api
 from harness.attribute_versions import remove_versions
 from harness.cluster import PG_MAJOR, Cluster, OgelError, pg_manifest, wait_until
-from harness.kept_caches import KEPT_CACHES, assert_adopted, suspend_main
+from harness.kept_caches import KEPT_CACHES, assert_adopted, stop_keeping_cache
 from harness.levels import check_levels
 from harness.postgres_user import unprivileged
 
@@ -52,7 +52,9 @@ class Ours:
     name = "ours"
 
     def __init__(self, major: int = PG_MAJOR, limits: dict[str, str] | None = None) -> None:
-        self.cluster = Cluster({**SETTINGS, **OURS}, limits)
+        # The short interval makes the compute save its cache's table while it runs.
+        saving = {"ogel.state_save_interval": "1s"} if KEPT_CACHES else {}
+        self.cluster, self.restarts = Cluster({**SETTINGS, **OURS, **saving}, limits), 0
         self.cluster.up("--pg-version", str(major))
 
     def conninfo(self, database: str, branch: str = "main") -> str:
@@ -61,7 +63,8 @@ class Ours:
 
     def stop(self, how: str) -> None:
         if how == "restart" and KEPT_CACHES:
-            suspend_main(self.cluster)
+            self.restarts += 1
+            stop_keeping_cache(self.cluster, self.restarts)
             return
         self.cluster.ogel("compute", {"kill": "kill", "restart": "stop"}[how], "main")
 
