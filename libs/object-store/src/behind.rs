@@ -30,7 +30,7 @@ const GONE: &str = "behind/gone";
 const VERSION: u32 = 1;
 const MAX_LIST_BYTES: u64 = 1 << 30;
 /// Objects under way at once.
-const PARALLEL: usize = 4;
+const PARALLEL: usize = 16;
 
 pub(crate) struct Behind {
     /// The copy.
@@ -243,6 +243,6 @@ impl ObjectStore {
             return Ok(());
         }
         let puts: Vec<_> = marks.iter().map(|mark| self.put_new(mark, &b"gone\n"[..])).collect();
-        stream::iter(puts).buffer_unordered(4 * PARALLEL).try_collect().await
+        stream::iter(puts).buffer_unordered(PARALLEL).try_collect().await
     }
 }

@@ -1,6 +1,8 @@
 //! What a store in a local folder needs beside `object_store`'s own code: it may have been left in the middle of a write by a process that was
 //! killed.
 
+mod unfinished;
+
 use std::{
     fs,
     io::{self, Write},
@@ -17,8 +19,10 @@ use ogel_service::{
     large_file::{MAX_WAITING_FILES, Removal, WriteBehind},
 };
 
+pub(crate) use unfinished::Unfinished;
+
 /// Unfinished files that nobody has written to for so long have no writer any more.
-const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
+pub(crate) const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
 /// A piece of a copy stays in the processor's cache between read and write.
 const COPY_BYTES: u64 = 256 << 10;
 
@@ -72,6 +76,12 @@ impl Folder {
         ogel_service::task::spawn_blocking(create).await?
     }
 
+    /// Begins an object that is written in parallel parts.
+    pub(crate) async fn begin(&self, key: &str) -> io::Result<Arc<Unfinished>> {
+        let object = self.0.join(key);
+        ogel_service::task::spawn_blocking(move || Unfinished::create(object).map(Arc::new)).await?
+    }
+
     /// Call this before the objects are deleted, and drop the result afterwards.
     pub(crate) async fn prepare_removals(&self, keys: impl Iterator<Item = &str>) -> Vec<Removal> {
         let paths: Vec<PathBuf> = keys.map(|key| self.0.join(key)).collect();
@@ -90,19 +100,27 @@ impl Folder {
     pub(crate) fn remove_abandoned(&self, now: SystemTime) -> io::Result<usize> {
         let (mut removed, mut folders) = (0, vec![self.0.clone()]);
         while let Some(folder) = folders.pop() {
-            for entry in fs::read_dir(&folder)? {
+            for entry in ignore_unusable(fs::read_dir(&folder))?.into_iter().flatten() {
                 let entry = entry?;
                 if entry.file_type()?.is_dir() {
                     folders.push(entry.path());
                 } else if entry.file_name().to_str().is_some_and(is_unfinished)
-                    && entry.metadata()?.modified()? + ABANDONED_AFTER < now
+                    // Its writer may have finished it meanwhile.
+                    && entry.metadata().and_then(|file| file.modified()).is_ok_and(|at| at + ABANDONED_AFTER < now)
                 {
-                    fs::remove_file(entry.path())?;
-                    removed += 1;
+                    removed += usize::from(ignore_unusable(fs::remove_file(entry.path()))?.is_some());
                 }
             }
         }
         Ok(removed)
+    }
+}
+
+/// Another process may have removed the file, and a volume has directories such as `lost+found`.
+fn ignore_unusable<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -36,7 +36,7 @@ mod rush;
 mod second;
 mod settings;
 mod store;
-mod transfer;
+pub mod transfer;
 
 pub use args::RemoteArgs;
 pub use behind::BEHIND_VARIABLE;

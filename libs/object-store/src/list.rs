@@ -8,10 +8,15 @@ use object_store::{
     list::{PaginatedListOptions, PaginatedListStore},
 };
 
-use crate::{ObjectInfo, ObjectStore, StoreError, behind, error::Failure};
+use crate::{ObjectInfo, ObjectStore, StoreError, behind, error::Failure, store::in_time};
 
 /// Names that one step of a listing hands over at most.
 const PAGE: usize = 1000;
+/// A directory is listed in one step, which can take minutes. So the timeout applies to each name in it. The step as a
+/// whole may take this many timeouts.
+const DIRECTORY_TIMEOUTS: u32 = 1000;
+/// A directory yields nothing while it skips the names before the starting one. That may take this many timeouts.
+const SKIPPING_TIMEOUTS: u32 = 15;
 
 /// Where the next page of a listing begins.
 struct Position {
@@ -113,14 +118,21 @@ impl ObjectStore {
         after: Option<&object_store::path::Path>,
     ) -> Result<Vec<ObjectMeta>, StoreError> {
         let prefix = self.path(folder)?;
-        let limit = if self.inner.backend.sorted_lists { PAGE } else { usize::MAX };
-        self.attempts("list", folder, 0, || async {
+        let timeout = self.inner.timeout;
+        let (limit, time_limit) =
+            if self.inner.backend.sorted_lists { (PAGE, timeout) } else { (usize::MAX, DIRECTORY_TIMEOUTS * timeout) };
+        let silence = if after.is_some() { SKIPPING_TIMEOUTS * timeout } else { timeout };
+        self.attempts_within(time_limit, "list", folder, 0, || async {
             let store = &self.inner.backend.store;
             let list = match after {
                 Some(after) => store.list_with_offset(Some(&prefix), after),
                 None => store.list(Some(&prefix)),
             };
-            list.take(limit).map_err(Failure::from).try_collect().await
+            let (mut list, mut page) = (list.take(limit), Vec::new());
+            while let Some(meta) = in_time(silence, list.next()).await? {
+                page.push(meta.map_err(Failure::from)?);
+            }
+            Ok(page)
         })
         .await
         .map(|page: Vec<ObjectMeta>| self.without_late(page))

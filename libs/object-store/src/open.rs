@@ -99,6 +99,7 @@ impl ObjectStore {
             store: Arc::new(store.with_fsync(true)),
             multipart: None,
             checksums: None,
+            upload_list: None,
             folder: Some(Folder::new(folder)),
             sorted_lists: false,
             token_lists: None,

@@ -72,10 +72,12 @@ impl ObjectStore {
 #[derive(Clone)]
 pub(crate) struct Backend {
     pub(crate) store: Arc<dyn object_store::ObjectStore>,
-    /// Uploads in numbered parts; without it large objects go through the store's own writer.
+    /// Uploads in numbered parts; absent for a directory.
     pub(crate) multipart: Option<Arc<dyn MultipartStore>>,
     /// Present for S3 servers other than AWS.
     pub(crate) checksums: Option<Arc<Checksums>>,
+    /// Present if the store keeps incomplete multipart uploads indefinitely.
+    pub(crate) upload_list: Option<Arc<transfer::UploadList>>,
     /// Where a local store is.
     pub(crate) folder: Option<Folder>,
     /// Lists come in the order of names, and can be resumed after one.
@@ -98,6 +100,7 @@ impl Backend {
             store: store.clone(),
             multipart: Some(store),
             checksums: None,
+            upload_list: None,
             folder: None,
             sorted_lists: true,
             token_lists: None,
@@ -366,7 +369,7 @@ impl ObjectStore {
         self.attempts_within(limit, operation, key, size_bytes, run).await
     }
 
-    async fn attempts_within<T, F: Future<Output = Result<T, Failure>> + Send>(
+    pub(crate) async fn attempts_within<T, F: Future<Output = Result<T, Failure>> + Send>(
         &self,
         limit: Duration,
         operation: &'static str,
@@ -429,7 +432,7 @@ impl ObjectStore {
         }
     }
 
-    fn error(&self, operation: &'static str, key: &str, failure: Failure) -> StoreError {
+    pub(crate) fn error(&self, operation: &'static str, key: &str, failure: Failure) -> StoreError {
         let key = key.to_owned();
         match failure {
             Failure::NotFound => StoreError::NotFound { key },
@@ -444,7 +447,7 @@ impl ObjectStore {
     }
 }
 
-async fn in_time<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, Failure> {
+pub(crate) async fn in_time<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, Failure> {
     let answer = tokio::time::timeout(limit, answer).await;
     answer.map_err(|_| Failure::transient(format!("no response within {} s", limit.as_secs())))
 }
@@ -470,6 +473,7 @@ async fn collect(answer: GetResult, size: u64) -> Result<Bytes, Failure> {
         if content.is_empty() && piece.len() as u64 == size {
             return Ok(piece);
         }
+        content.reserve((size as usize).saturating_sub(content.len()));
         content.extend_from_slice(&piece);
         if content.len() as u64 > size {
             break;

@@ -4,3 +4,4 @@ mod behind;
 mod clouds;
 mod conformance;
 mod hostile_server;
+mod multipart;

@@ -10,7 +10,7 @@ use ogel_object_store::{ObjectStore, Opening, StoreError, StoreMetrics};
 use crate::hostile_server::{serve, status};
 
 #[derive(Debug, Clone, Copy)]
-enum Cloud {
+pub enum Cloud {
     S3,
     Google,
     Azure,
@@ -29,7 +29,10 @@ fn opening(cloud: Cloud, endpoint: &str) -> Opening {
     Opening(variables.iter().map(|(name, value)| (format!("OGEL_SECOND_{name}"), (*value).to_owned())).collect())
 }
 
-async fn store(cloud: Cloud, answer: impl Fn(&Parts, usize) -> Response<Body> + Send + Sync + 'static) -> ObjectStore {
+pub async fn store(
+    cloud: Cloud,
+    answer: impl Fn(&Parts, usize) -> Response<Body> + Send + Sync + 'static,
+) -> ObjectStore {
     opening(cloud, &serve(answer).await).open(StoreMetrics::default()).unwrap()
 }
 

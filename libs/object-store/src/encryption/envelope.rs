@@ -124,10 +124,40 @@ pub fn stored_range(range: &Range<u64>, content_bytes: u64) -> Result<Range<u64>
 
 /// Checks a whole object for accidental corruption, without its key.
 pub fn verify(stored: &[u8]) -> Result<KeyId, EnvelopeError> {
-    let id = key_of(stored)?;
-    content_bytes(stored.len() as u64)?;
-    let (body, checksum) = stored.split_at(stored.len() - CHECKSUM_BYTES as usize);
-    if crc32c::crc32c(body).to_be_bytes() == checksum { Ok(id) } else { Err(EnvelopeError::Checksum) }
+    let mut verifier = Verifier::new(stored, stored.len() as u64)?;
+    verifier.update(stored);
+    verifier.finish()
+}
+
+/// [`verify`] for an object that arrives in parts.
+pub struct Verifier {
+    id: KeyId,
+    /// The bytes before the stored checksum that have not arrived yet.
+    remaining_bytes: u64,
+    computed: u32,
+    stored: Vec<u8>,
+}
+
+impl Verifier {
+    /// `start` is the beginning of the object. It must be passed to [`Verifier::update`] too.
+    pub fn new(start: &[u8], stored_bytes: u64) -> Result<Self, EnvelopeError> {
+        let id = key_of(start)?;
+        content_bytes(stored_bytes)?;
+        Ok(Self { id, remaining_bytes: stored_bytes - CHECKSUM_BYTES, computed: 0, stored: Vec::new() })
+    }
+
+    /// Adds the next stored bytes.
+    pub fn update(&mut self, bytes: &[u8]) {
+        let (body, checksum) = bytes.split_at(self.remaining_bytes.min(bytes.len() as u64) as usize);
+        self.remaining_bytes -= body.len() as u64;
+        self.computed = crc32c::crc32c_append(self.computed, body);
+        self.stored.extend_from_slice(checksum);
+    }
+
+    /// Fails unless the whole object has arrived intact.
+    pub fn finish(&self) -> Result<KeyId, EnvelopeError> {
+        if self.stored == self.computed.to_be_bytes() { Ok(self.id) } else { Err(EnvelopeError::Checksum) }
+    }
 }
 
 /// The key of one object.

@@ -10,6 +10,7 @@
 //! | `erasure.rs` | keeps erased keys from being stored again |
 //! | `keyring.rs` | the keys that this process has unwrapped |
 //! | `objects.rs` | writes and reads objects with those keys |
+//! | `scan.rs` | decrypts a large object while it is downloaded |
 //!
 //! The other methods of [`crate::ObjectStore`] transfer the stored bytes, so backups and cleanup need no key.
 
@@ -20,6 +21,7 @@ mod names;
 mod objects;
 mod operator_key;
 mod rewrap;
+mod scan;
 mod stored_keys;
 #[cfg(test)]
 mod tests;

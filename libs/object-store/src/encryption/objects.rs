@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{ObjectInfo, ObjectStore, StoreError};
 
-fn undecryptable(name: &str, cause: impl ToString) -> StoreError {
+pub(super) fn undecryptable(name: &str, cause: impl ToString) -> StoreError {
     StoreError::Undecryptable { key: name.to_owned(), cause: cause.to_string() }
 }
 

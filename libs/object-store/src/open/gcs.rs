@@ -5,7 +5,11 @@ use std::sync::Arc;
 use object_store::gcp::GoogleCloudStorageBuilder;
 
 use super::bucket::{Bucket, client_options, no_retries, platform_variable};
-use crate::{Provider, StoreError, store::Backend};
+use crate::{
+    Provider, StoreError,
+    store::Backend,
+    transfer::{Signer, UploadList},
+};
 
 pub(super) fn backend(bucket: &Bucket<'_>, name: &str) -> Result<Backend, StoreError> {
     let endpoint = bucket.endpoint("OGEL_GCS_ENDPOINT", bucket.args.gcs_endpoint.as_deref())?;
@@ -34,5 +38,8 @@ pub(super) fn backend(bucket: &Bucket<'_>, name: &str) -> Result<Backend, StoreE
             })
         }
     };
-    Ok(Backend::of(Arc::new(store?), Some(Provider::Gcs), bucket.settings))
+    let (store, server) = (Arc::new(store?), endpoint.unwrap_or("https://storage.googleapis.com"));
+    let signer = Signer::Google(store.credentials().clone());
+    let upload_list = Some(UploadList::new(format!("{server}/{name}"), signer, client_options(endpoint)));
+    Ok(Backend { upload_list, ..Backend::of(store, Some(Provider::Gcs), bucket.settings) })
 }

@@ -9,6 +9,7 @@ use crate::{
     Provider, StoreError,
     checksums::{Checksums, with_checksums},
     store::Backend,
+    transfer::{Signer, UploadList},
 };
 
 /// The variables with which ECS and EKS describe a container's role. Without them, the EC2 instance's role is used.
@@ -61,7 +62,10 @@ pub(super) fn backend(bucket: &Bucket<'_>, name: &str) -> Result<Backend, StoreE
     let checksums = (!is_aws).then(|| Checksums::new(builder.clone()));
     let store = if is_aws { with_checksums(builder) } else { builder }.build();
     let store = Arc::new(store.map_err(|error| bucket.refused(error, "check the S3 settings"))?);
-    Ok(Backend { checksums, ..Backend::of(store, Some(Provider::S3), bucket.settings) })
+    let server = endpoint.map_or_else(|| format!("https://s3.{region}.amazonaws.com"), str::to_owned);
+    let signer = Signer::Aws(store.credentials().clone(), region.to_owned());
+    let upload_list = Some(UploadList::new(format!("{server}/{name}"), signer, client_options(endpoint)));
+    Ok(Backend { checksums, upload_list, ..Backend::of(store, Some(Provider::S3), bucket.settings) })
 }
 
 /// The labels of an S3 endpoint of AWS, from the one that names the service. Other servers can have names in
