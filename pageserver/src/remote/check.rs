@@ -2,6 +2,7 @@
 
 mod contents;
 mod continuation;
+mod deep;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,14 +11,14 @@ use std::{
 
 use ogel_ids::{Generation, TenantId, TimelineId};
 use ogel_object_store::{
-    ObjectInfo, ObjectStore, StoreError,
+    ObjectInfo, ObjectStore,
     item::{self, Item},
 };
 use ogel_storage_api::store::Contents;
 use serde::Serialize;
 
 use crate::{
-    layer::{desc::LayerDesc, file::examine},
+    layer::desc::LayerDesc,
     manifest::Manifest,
     remote::{
         AttachError,
@@ -222,6 +223,7 @@ impl Checker<'_> {
             self.problem(&folder, "missing", format!("its ancestor {} is not in the store", ancestor.timeline));
         }
         let (mut named, sound) = (BTreeSet::new(), self.report.problems.len());
+        let mut to_read = Vec::new();
         for item in [Item::ControlFile, Item::WalPrefix] {
             let key = item.of_timeline(tenant, timeline);
             let stored: Vec<&String> = objects.keys().filter(|name| Item::of(name) == Some(item)).collect();
@@ -230,16 +232,19 @@ impl Checker<'_> {
             }
             for name in stored {
                 if self.deep && item == Item::WalPrefix {
-                    self.read(name, objects[name].size_bytes).await?;
+                    to_read.push((name.clone(), objects[name].size_bytes, None));
                 }
                 named.insert(name.clone());
             }
         }
         for desc in manifest.layers.values() {
             let key = layout::layer(tenant, timeline, desc.name);
-            self.layer(manifest, desc, &key, &objects).await?;
+            if self.has_layer(desc, &key, &objects).await? && self.deep {
+                to_read.push((key.clone(), desc.size_bytes, Some(desc.header(tenant, timeline))));
+            }
             named.insert(key);
         }
+        self.read_all(to_read).await?;
         if self.report.problems.len() > sound {
             self.forget_replaced(sound, tenant, timeline).await?;
         }
@@ -289,13 +294,8 @@ impl Checker<'_> {
         Ok(())
     }
 
-    async fn layer(
-        &mut self,
-        manifest: &Manifest,
-        desc: &LayerDesc,
-        key: &str,
-        objects: &Objects,
-    ) -> anyhow::Result<()> {
+    /// Records a problem unless the layer exists with the right size.
+    async fn has_layer(&mut self, desc: &LayerDesc, key: &str, objects: &Objects) -> anyhow::Result<bool> {
         let found = match objects.get(key) {
             Some(object) => Some(object.size_bytes),
             // A listing may be late.
@@ -314,40 +314,9 @@ impl Checker<'_> {
                     format!("the object has {size} bytes, but the manifest specifies {}", desc.size_bytes),
                 );
             }
-            Some(size) if self.deep => {
-                self.say(key);
-                if let Some(bytes) = self.read(key, size).await? {
-                    self.content(manifest, desc, key, &bytes);
-                }
-            }
-            Some(_) => {}
+            Some(_) => return Ok(true),
         }
-        Ok(())
-    }
-
-    /// The decrypted content of an object; `None` after a problem has been recorded.
-    async fn read(&mut self, key: &str, size_bytes: u64) -> Result<Option<bytes::Bytes>, StoreError> {
-        let store = self.store;
-        match async { store.decrypt(key, store.get(key, size_bytes).await?).await }.await {
-            Ok(bytes) => return Ok(Some(bytes)),
-            Err(StoreError::NotFound { .. }) => self.problem(key, "missing", "the manifest references this object"),
-            Err(StoreError::Undecryptable { cause, .. }) => self.problem(key, "damaged", cause),
-            Err(error) => return Err(error),
-        }
-        Ok(None)
-    }
-
-    fn content(&mut self, manifest: &Manifest, desc: &LayerDesc, key: &str, bytes: &[u8]) {
-        self.report.layers_read += 1;
-        match examine(bytes, |_| {}) {
-            Ok(examined) => {
-                if examined.header != desc.header(manifest.tenant, manifest.timeline) {
-                    self.problem(key, "foreign", "the layer's header does not match the manifest");
-                }
-                examined.problems.into_iter().for_each(|what| self.problem(key, "damaged", what));
-            }
-            Err(what) => self.problem(key, "damaged", what),
-        }
+        Ok(false)
     }
 
     /// Old objects that nobody names. With `defers_deletion`, old layers routinely outlive the edit that removes them,

@@ -13,6 +13,7 @@
 //! - [`wal_floor`]: which archived WAL may go. Pure.
 //! - [`encryption`]: which objects are still to be encrypted.
 //! - `layer_upload`: verifies layer files when they are uploaded. `missing_layers`: local files without an object.
+//! - [`backup_holds`]: deletions wait for running backups.
 //! - `deletion`: retries of failed deletions.
 //! - `orphans`: layers that earlier generations left.
 //!
@@ -21,6 +22,7 @@
 
 pub mod archived_wal;
 pub mod at_rest;
+pub mod backup_holds;
 pub mod check;
 pub mod claim;
 mod deletion;

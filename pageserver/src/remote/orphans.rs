@@ -20,7 +20,10 @@ pub(super) async fn clear(tenant: &TenantStore, first_base: &Manifest) -> Result
         return Ok(());
     }
     tenant.confirm().await?;
-    tenant.store.delete_all(orphans.iter().map(|object| object.key.clone())).await?;
+    let keys: Vec<String> = orphans.iter().map(|object| object.key.clone()).collect();
+    if !tenant.delete_after_backups(first_base.timeline, &keys).await? {
+        return Ok(());
+    }
     let bytes: u64 = orphans.iter().map(|object| object.size_bytes).sum();
     let (timeline, layers) = (first_base.timeline, orphans.len());
     tracing::info!(tenant = %tenant.tenant, %timeline, layers, bytes, "deleted orphaned layers left by earlier processes");

@@ -34,6 +34,7 @@ pub struct TenantStore {
     pub tenant: TenantId,
     /// Ours.
     pub generation: Generation,
+    pub(super) backup_holds: tokio::sync::Mutex<super::backup_holds::KnownHolds>,
     claim: Claim,
     next_layer: AtomicU32,
     fenced: OnceLock<Fenced>,
@@ -162,6 +163,7 @@ impl TenantStore {
                 store: store.clone(),
                 tenant,
                 generation,
+                backup_holds: Default::default(),
                 claim,
                 next_layer: AtomicU32::new(0),
                 fenced: OnceLock::new(),

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use ogel_ids::{Lsn, TimelineId};
 use ogel_object_store::{ObjectStore, StoreError, item};
 use ogel_util::Backoff;
@@ -513,7 +513,10 @@ impl TimelineStore {
         }
         if let Some(base) = batch.iter().rev().find(|item| item.place.is_base()) {
             failpoints::reach(failpoints::MANIFEST_BASE_DURABLE);
-            self.clear_log(base.place).await;
+            let log = [layout::manifests(self.0.tenant.tenant, self.0.timeline)];
+            if matches!(self.0.tenant.is_held_by_backup(self.0.timeline, &log).await, Ok(false)) {
+                self.clear_log(base.place).await;
+            }
         }
     }
 
@@ -546,7 +549,7 @@ async fn delete_unread(tenant: Arc<TenantStore>, timeline: TimelineId, gone: Vec
     }
     let keys: Vec<_> = gone.iter().map(|gone| layout::layer(tenant.tenant, timeline, gone.name)).collect();
     failpoints::reach(failpoints::LAYERS_BEFORE_DELETION);
-    deletion::retry(&tenant, timeline, || tenant.store.delete_all(keys.clone())).await;
+    deletion::retry(&tenant, timeline, || tenant.delete_after_backups(timeline, &keys).map_ok(drop)).await;
     failpoints::reach(failpoints::LAYERS_DELETED);
 }
 

@@ -43,6 +43,7 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
         );
     }
     let store = ObjectStore::open(&args.remote, Path::new("."), StoreMetrics::default())?;
+    ogel_object_store::transfer::use_own_threads();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
     let progress = !args.json && io::stderr().is_terminal();

@@ -1,15 +1,17 @@
 //! A whole layer file looked through: every checksum, every bound, every order. For tools; readers check what they read.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use ogel_ids::Lsn;
+use ogel_object_store::transfer::Reader;
 use wal_decoder::key::PAGE_SIZE;
 
 use super::{
     FORMAT_VERSION, LayerHeader, LayerKind,
     block::{self, IndexEntry, RootEntry},
     chunk::Chunk,
-    format::{BlockRef, FOOTER_SIZE, Footer, FormatError, HEADER_SIZE, is_chunked},
+    examine_input::{Blocks, Streamed},
+    format::{BlockRef, FOOTER_SIZE, Footer, FormatError, HEADER_SIZE, is_chunked, take},
     locator::Locator,
 };
 use crate::{
@@ -19,6 +21,7 @@ use crate::{
 
 /// Findings that are told; a file with more is as useless.
 const MAX_PROBLEMS: usize = 50;
+const TOO_SHORT: &str = "the file is too short to be a layer file";
 
 /// What a file holds and what is wrong with it.
 #[derive(Debug, Clone, serde::Serialize)]
@@ -53,28 +56,61 @@ pub struct ExaminedVersion<'a> {
 }
 
 /// Looks through a file; `visit` is shown every version that the index still names. `Err`: nothing in it can be read, and why.
-pub fn examine(bytes: &[u8], mut visit: impl FnMut(ExaminedVersion<'_>)) -> Result<Examined, String> {
+pub fn examine(mut bytes: &[u8], mut visit: impl FnMut(ExaminedVersion<'_>)) -> Result<Examined, String> {
     let ends = (bytes.first_chunk::<HEADER_SIZE>(), bytes.last_chunk::<FOOTER_SIZE>());
     let (Some(head), Some(end), true) = (ends.0, ends.1, bytes.len() >= HEADER_SIZE + FOOTER_SIZE) else {
-        return Err("the file is too short to be a layer file".to_owned());
+        return Err(TOO_SHORT.to_owned());
     };
-    if ogel_object_store::encryption::envelope::is_encrypted(head) {
-        return Err("the file is encrypted; `pageserver check --deep` verifies it with OGEL_KEY".to_owned());
+    let ends = Ends::decode(head, end, bytes.len() as u64)?;
+    Ok(Examiner::run(&mut bytes, &ends, None, &mut visit))
+}
+
+/// The same checks while a file is downloaded, with only its index in memory. `visit` sees the versions of `wanted`, in
+/// any order.
+pub fn examine_stream(
+    reader: &mut Reader<'_>,
+    wanted: Option<Key>,
+    visit: &mut dyn FnMut(ExaminedVersion<'_>),
+) -> Result<Examined, String> {
+    let (size_bytes, failed) = (reader.size_bytes(), |error: std::io::Error| error.to_string());
+    if size_bytes < (HEADER_SIZE + FOOTER_SIZE) as u64 {
+        return Err(TOO_SHORT.to_owned());
     }
-    let header = LayerHeader::decode(head).map_err(told)?;
-    let footer = Footer::decode(end).map_err(told)?;
-    let (index_offset, tombstones) = (footer.index_offset, Vec::new());
-    let examined = Examined { header, versions: 0, data_blocks: 0, index_offset, tombstones, problems: Vec::new() };
-    let mut examiner = Examiner { bytes, examined, places: Vec::new(), data: HashMap::new() };
-    examiner.tombstones(&footer);
-    if is_chunked(head) {
-        examiner.chunks(&footer, &mut visit);
-    } else {
-        examiner.versions(&footer, &mut visit);
+    let end = reader.peek(size_bytes - FOOTER_SIZE as u64..size_bytes).map_err(failed)?;
+    let head = reader.read_range(0..HEADER_SIZE as u64).map_err(failed)?;
+    let ends = Ends::decode(&take(&head, 0), &take(&end, 0), size_bytes)?;
+    let mut blocks = Streamed::new(reader, end, ends.footer.index_offset).map_err(failed)?;
+    let deferred = Some(Deferred { wanted, blocks: BTreeMap::new() });
+    let examined = Examiner::run(&mut blocks, &ends, deferred, &mut |version| {
+        if Some(version.key) == wanted {
+            visit(version);
+        }
+    });
+    blocks.finish().map(|()| examined).map_err(failed)
+}
+
+struct Ends {
+    header: LayerHeader,
+    is_chunked: bool,
+    footer: Footer,
+    size_bytes: u64,
+}
+
+impl Ends {
+    fn decode(head: &[u8; HEADER_SIZE], end: &[u8; FOOTER_SIZE], size_bytes: u64) -> Result<Self, String> {
+        if ogel_object_store::encryption::envelope::is_encrypted(head) {
+            return Err("the file is encrypted; `pageserver check --deep` verifies it with OGEL_KEY".to_owned());
+        }
+        let (header, footer) = (LayerHeader::decode(head).map_err(told)?, Footer::decode(end).map_err(told)?);
+        Ok(Self { header, is_chunked: is_chunked(head), footer, size_bytes })
     }
-    examiner.count(&footer);
-    examiner.gaps();
-    Ok(examiner.examined)
+}
+
+/// Before format version 3, the index does not name the data blocks in file order. A stream reads them afterwards.
+struct Deferred {
+    wanted: Option<Key>,
+    /// By place: the entry that reaches furthest into the block, and the entries of `wanted`.
+    blocks: BTreeMap<(u64, u32), (IndexEntry, Vec<IndexEntry>)>,
 }
 
 fn told(error: FormatError) -> String {
@@ -87,7 +123,8 @@ fn told(error: FormatError) -> String {
 }
 
 struct Examiner<'a> {
-    bytes: &'a [u8],
+    blocks: &'a mut dyn Blocks,
+    deferred: Option<Deferred>,
     examined: Examined,
     /// Every block seen.
     places: Vec<BlockRef>,
@@ -96,6 +133,33 @@ struct Examiner<'a> {
 }
 
 impl Examiner<'_> {
+    fn run(
+        blocks: &mut dyn Blocks,
+        ends: &Ends,
+        deferred: Option<Deferred>,
+        mut visit: &mut dyn FnMut(ExaminedVersion<'_>),
+    ) -> Examined {
+        let Ends { header, footer, .. } = *ends;
+        let (index_offset, tombstones) = (footer.index_offset, Vec::new());
+        let examined = Examined { header, versions: 0, data_blocks: 0, index_offset, tombstones, problems: Vec::new() };
+        let mut examiner = Examiner { blocks, deferred, examined, places: Vec::new(), data: HashMap::new() };
+        examiner.tombstones(&footer);
+        if ends.is_chunked {
+            examiner.chunks(&footer, &mut visit);
+        } else {
+            examiner.versions(&footer, &mut visit);
+        }
+        for (furthest, wanted) in examiner.deferred.take().into_iter().flat_map(|all| all.blocks.into_values()) {
+            let block = examiner.block("data block", furthest.block);
+            examiner.examined.data_blocks += 1;
+            examiner.value(&furthest, block.as_deref(), &mut |_| {});
+            wanted.iter().for_each(|entry| examiner.value(entry, block.as_deref(), visit));
+        }
+        examiner.count(&footer);
+        examiner.gaps(ends.size_bytes);
+        examiner.examined
+    }
+
     fn problem(&mut self, what: impl Into<String>) {
         if self.examined.problems.len() < MAX_PROBLEMS {
             self.examined.problems.push(what.into());
@@ -104,9 +168,7 @@ impl Examiner<'_> {
 
     fn block(&mut self, what: &str, place: BlockRef) -> Option<Vec<u8>> {
         self.places.push(place);
-        let inside = place.offset >= HEADER_SIZE as u64 && place.end() <= (self.bytes.len() - FOOTER_SIZE) as u64;
-        let stored = inside.then(|| &self.bytes[place.offset as usize..place.end() as usize]);
-        match stored.ok_or("the block is outside the file").and_then(block::decode) {
+        match self.blocks.stored(place).as_deref().ok_or("the block is outside the file").and_then(block::decode) {
             Ok(raw) => Some(raw),
             Err(error) => {
                 self.problem(format!("{what} at {}: {error}", place.offset));
@@ -170,9 +232,9 @@ impl Examiner<'_> {
         for place in locator.chunks_in(KeyRange::ALL) {
             self.places.push(place.place);
             self.examined.data_blocks += 1;
-            let stored = self.bytes.get(place.place.offset as usize..place.place.end() as usize);
+            let stored = self.blocks.stored(place.place);
             let checked = stored.ok_or("the block is outside the file").and_then(|stored| {
-                let chunk = Chunk::decode(&stored.to_vec().into(), &place)?;
+                let chunk = Chunk::decode(&stored, &place)?;
                 let mut is_located = last.is_none_or(|(key, _)| key != place.key || place.continues(&key));
                 for entry in &chunk.entries {
                     self.examined.versions += 1;
@@ -220,6 +282,12 @@ impl Examiner<'_> {
     ) {
         self.position(entry, last);
         let place = (entry.block.offset, entry.block.len);
+        if let Some(deferred) = &mut self.deferred {
+            let reach = |entry: &IndexEntry| u64::from(entry.offset) + u64::from(entry.len);
+            let (furthest, wanted) = deferred.blocks.entry(place).or_insert((*entry, Vec::new()));
+            *furthest = std::cmp::max_by_key(*furthest, *entry, reach);
+            return wanted.extend(Some(*entry).filter(|entry| Some(entry.key) == deferred.wanted));
+        }
         let mut is_lone_page = false;
         if !self.data.contains_key(&place) {
             let block = self.block("data block", entry.block);
@@ -230,20 +298,24 @@ impl Examiner<'_> {
             }
             self.data.insert(place, block);
         }
+        let block = self.data.remove(&place).flatten();
+        self.value(entry, block.as_deref(), visit);
+        if !is_lone_page {
+            self.data.insert(place, block);
+        }
+    }
+
+    fn value(&mut self, entry: &IndexEntry, block: Option<&[u8]>, visit: &mut dyn FnMut(ExaminedVersion<'_>)) {
         let (start, len) = (entry.offset as usize, entry.len as usize);
-        let block = self.data.get(&place).and_then(Option::as_ref);
         let value = block.map(|block| start.checked_add(len).and_then(|end| block.get(start..end)));
         visit(ExaminedVersion { key: entry.key, lsn: entry.lsn, kind: entry.kind, value: value.flatten() });
         if value == Some(None) {
             self.problem(format!("{} at {}: its value is outside its block", entry.key.describe(), entry.lsn));
         }
-        if is_lone_page {
-            self.data.remove(&place);
-        }
     }
 
     /// Every byte between header and footer belongs to one block.
-    fn gaps(&mut self) {
+    fn gaps(&mut self, size_bytes: u64) {
         self.places.sort_unstable_by_key(|place| (place.offset, place.len));
         self.places.dedup();
         let mut at = HEADER_SIZE as u64;
@@ -254,7 +326,7 @@ impl Examiner<'_> {
             }
             at = place.end();
         }
-        if at != (self.bytes.len() - FOOTER_SIZE) as u64 {
+        if at != size_bytes - FOOTER_SIZE as u64 {
             wrong.get_or_insert(at);
         }
         if let Some(wrong) = wrong.filter(|_| self.examined.problems.is_empty()) {

@@ -71,7 +71,13 @@ impl Timeline {
         let listed = self.store.store().list_all(&layout::timeline(self.tenant, self.id)).await?;
         let margin = if self.is_retired() { Duration::ZERO } else { margin };
         let margin = Margin { length_s: margin.as_secs(), seen_s: self.leases_over_s(SystemTime::now()) };
-        let report = self.carry_out(needs.clone().plan((self.tenant, self.id), &listed, margin)).await?;
+        let plan = needs.clone().plan((self.tenant, self.id), &listed, margin);
+        let new_floor = plan.is_news.then(|| plan.floor.encode(self.tenant, self.id).0);
+        let changed: Vec<String> = plan.unneeded.iter().map(|object| object.key.clone()).chain(new_floor).collect();
+        if self.store.tenant().is_held_by_backup(self.id, &changed).await? {
+            return Ok(WalTrimReport::default());
+        }
+        let report = self.carry_out(plan).await?;
         *trimmed_for = Some(needs);
         Ok(report)
     }
