@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use ogel_object_store::{ObjectStore, StoreError, item::Item};
+use ogel_object_store::{
+    ObjectStore, StoreError,
+    item::Item,
+    transfer::{PARALLEL_OBJECTS, reserve_memory},
+};
 use parking_lot::Mutex;
 
 use super::{
     inventory::{Defects, Inventory, Objects},
     survey::SurveyError,
     variants::{self, Variants},
-    verify::{self, Content, Expected},
+    verify::{self, Body, Content, Expected, Extras, IfTaken},
 };
-
-/// Objects under way at once.
-const PARALLEL: usize = 4;
 
 /// What has been copied.
 #[derive(Debug, Clone, Copy, Default, serde::Serialize)]
@@ -31,7 +32,7 @@ pub struct Carrier {
     pub from: ObjectStore,
     pub to: ObjectStore,
     /// In a backup repository, objects are only ever created (H53).
-    is_backup: bool,
+    pub is_backup: bool,
     state: Mutex<State>,
 }
 
@@ -55,6 +56,9 @@ struct State {
     carried: Carried,
 }
 
+/// Manifest objects that were read before their layers are copied, by key.
+pub struct Captured(BTreeMap<String, Content>);
+
 /// What the repository has under a name.
 struct Occupant {
     exists: bool,
@@ -74,11 +78,18 @@ impl Carrier {
     ) -> Result<Self, StoreError> {
         let carrier = Self { from: from.clone(), to: to.clone(), is_backup: true, state: Mutex::default() };
         let Some(before) = before else { return Ok(carrier) };
-        let listed = to.list_all("").await?;
-        let listed: BTreeSet<(&str, u64)> =
-            listed.iter().map(|one| (verify::replaced_key(&one.key).unwrap_or(&one.key), one.size_bytes)).collect();
         carrier.rely_only_on(before);
-        carrier.state.lock().there.retain(|key, size| listed.contains(&(before.stored_name(key).as_str(), *size)));
+        // The repository has the objects of all backups, so only one page of its listing is held at a time.
+        let (mut unseen, mut pages) = (std::mem::take(&mut carrier.state.lock().there), std::pin::pin!(to.list("")));
+        while let Some(page) = pages.try_next().await? {
+            for object in page {
+                let name = verify::replaced_key(&object.key).unwrap_or(&object.key);
+                let key = variants::key_of(name);
+                if unseen.get(key) == Some(&object.size_bytes) && before.stored_name(key) == name {
+                    carrier.state.lock().there.extend(unseen.remove_entry(key));
+                }
+            }
+        }
         Ok(carrier)
     }
 
@@ -118,10 +129,11 @@ impl Carrier {
         objects.iter().all(|(key, size)| state.there.get(key) == Some(size))
     }
 
-    /// How much of these objects has still to be copied.
-    pub fn remaining_bytes(&self, objects: &Objects) -> u64 {
+    /// Those of these objects that have still to be copied.
+    pub fn due(&self, objects: &Objects) -> Objects {
         let state = self.state.lock();
-        objects.iter().filter(|(key, size)| state.there.get(*key) != Some(size)).map(|(_, size)| size).sum()
+        let due = objects.iter().filter(|(key, size)| state.there.get(*key) != Some(size));
+        due.map(|(key, size)| (key.clone(), *size)).collect()
     }
 
     /// Whether each object of `copy` is either in the previous inventory or was created after it.
@@ -132,7 +144,11 @@ impl Carrier {
 
     /// Enters the checksums, defects and variants of its objects into an inventory.
     pub fn annotate(&self, copy: &mut Inventory) {
-        let (state, named) = (self.state.lock(), copy.sizes());
+        let state = self.state.lock();
+        let is_annotated = |key: &String| {
+            state.checksums.contains_key(key) || state.corrupt.contains_key(key) || state.variants.contains_key(key)
+        };
+        let named = copy.sizes_of(is_annotated);
         (copy.checksums, copy.corrupt) = (state.checksums.clone(), state.corrupt.clone());
         copy.checksums.retain(|key, _| named.contains_key(key));
         copy.corrupt.retain(|key, _| named.contains_key(key));
@@ -151,69 +167,106 @@ impl Carrier {
             }
             found.map(drop)
         });
-        checks.buffer_unordered(PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
+        checks.buffer_unordered(PARALLEL_OBJECTS).collect::<Vec<_>>().await.into_iter().collect()
     }
 
     /// Forgets all objects but those of `copy`: what no copy names may be pruned at any moment (H53).
     pub fn rely_only_on(&self, copy: &Inventory) {
-        let (mut state, recorded) = (self.state.lock(), copy.sizes());
+        let mut state = self.state.lock();
+        // The old maps are freed first: for a busy database, each has millions of names.
+        *state = State { carried: state.carried, ..State::default() };
+        let recorded = copy.sizes();
         let (there, corrupt, checksums) = (recorded.clone(), copy.corrupt.clone(), copy.checksums.clone());
         let (variants, carried) = (copy.variants.clone(), state.carried);
         *state = State { there, corrupt, recorded, checksums, variants, carried, ..State::default() };
     }
 
-    /// Copies those that are missing. Logs come last and in their order, so that a manifest is never ahead of its
-    /// layers, nor a log has a gap (H54).
+    /// Copies those that are missing.
     pub async fn carry(&self, objects: &Objects) -> Result<(), SurveyError> {
-        let is_log = |key: &str| matches!(Item::of(key), Some(Item::Manifest | Item::Catalog | Item::Claim));
-        let (logs, others): (Objects, Objects) = objects.clone().into_iter().partition(|(key, _)| is_log(key));
-        for batch in std::iter::once(others).chain(logs.into_iter().map(|log| Objects::from([log]))) {
-            match self.carry_available(&batch).await?.pop_first() {
-                None => {}
-                Some((key, defect)) if Some(&defect) == Content::Missing.defect().as_ref() => {
-                    return Err(SurveyError::Gone(key));
-                }
-                Some((key, defect)) => return Err(SurveyError::Damaged(format!("{key} {defect}"))),
-            }
+        let mut due = self.due(objects);
+        let captured = self.capture(&mut due).await?;
+        self.carry_rest(due, captured).await
+    }
+
+    /// Secures the objects that a busy timeline replaces within seconds: copies its tails and WAL floors and removes
+    /// them from `due`, and reads its manifest.
+    pub async fn capture(&self, due: &mut Objects) -> Result<Captured, SurveyError> {
+        let short_lived = split_off(due, &[Item::Tail, Item::WalFloor]);
+        let manifests: Objects = due
+            .iter()
+            .filter(|(key, _)| Item::of(key) == Some(Item::Manifest))
+            .map(|(key, size)| (key.clone(), *size))
+            .collect();
+        let reads = stream::iter(manifests).map(|(key, size)| async move {
+            let extras = Extras { in_memory: true, ..Extras::DIGEST };
+            let (content, _) = self.expected(&key, size).read(&self.from, extras).await?;
+            Ok::<_, StoreError>((key, content))
+        });
+        let reads = reads.buffer_unordered(PARALLEL_OBJECTS).try_collect::<BTreeMap<_, _>>();
+        let (defects, read) = futures::try_join!(self.verify_and_repair(&short_lived), reads)?;
+        require_none(defects)?;
+        match read.iter().find(|(_, content)| matches!(content, Content::Missing)) {
+            Some((key, _)) => Err(SurveyError::Gone(key.clone())),
+            None => Ok(Captured(read)),
         }
-        Ok(())
+    }
+
+    /// Logs come last, so that a manifest is never ahead of its layers (H54).
+    pub async fn carry_rest(&self, mut due: Objects, Captured(mut read): Captured) -> Result<(), SurveyError> {
+        let logs = split_off(&mut due, &[Item::Manifest, Item::Catalog, Item::Claim]);
+        require_none(self.verify_and_repair(&due).await?)?;
+        require_none(self.transfer_all(&logs, &mut read).await?)
     }
 
     /// Copies in any order, and continues after a source object that is missing or has the wrong size. Returns those.
     pub async fn carry_available(&self, objects: &Objects) -> Result<Defects, StoreError> {
-        let mut due = objects.clone();
-        due.retain(|key, size| self.state.lock().there.get(key) != Some(size));
-        self.verify_and_repair(&due).await
+        self.verify_and_repair(&self.due(objects)).await
     }
 
     /// The same, but also reads the objects that are known to be there.
     pub async fn verify_and_repair(&self, objects: &Objects) -> Result<Defects, StoreError> {
-        let transfers = stream::iter(objects).map(|(key, size)| async move {
-            Ok(self.transfer(key, *size, None).await?.map(|defect| (key.clone(), defect)))
+        self.transfer_all(objects, &mut BTreeMap::new()).await
+    }
+
+    async fn transfer_all(
+        &self,
+        objects: &Objects,
+        read: &mut BTreeMap<String, Content>,
+    ) -> Result<Defects, StoreError> {
+        let transfers = stream::iter(objects).map(|(key, size)| {
+            let given = read.remove(key);
+            async move { Ok(self.transfer(key, *size, given).await?.map(|defect| (key.clone(), defect))) }
         });
-        transfers.buffer_unordered(PARALLEL).try_filter_map(async |failed| Ok(failed)).try_collect().await
+        transfers.buffer_unordered(PARALLEL_OBJECTS).try_filter_map(async |failed| Ok(failed)).try_collect().await
     }
 
     /// Stores an object that the source does not have in this form.
     pub async fn store(&self, key: &str, bytes: Bytes) -> Result<(), StoreError> {
-        self.transfer(key, bytes.len() as u64, Some(bytes)).await.map(drop)
+        let size_bytes = bytes.len() as u64;
+        let content = Expected { key, size_bytes, crc32c: None }.check(bytes.into(), Extras::DIGEST).await?;
+        self.transfer(key, size_bytes, Some(content)).await.map(drop)
     }
 
-    /// Returns the defect of the source object if `to` does not have the object afterwards.
-    async fn transfer(&self, key: &str, size_bytes: u64, given: Option<Bytes>) -> Result<Option<String>, StoreError> {
+    fn expected<'a>(&self, key: &'a str, size_bytes: u64) -> Expected<'a> {
+        let state = self.state.lock();
+        let crc32c = state.checksums.get(key).copied().filter(|_| state.recorded.get(key) == Some(&size_bytes));
+        Expected { key, size_bytes, crc32c }
+    }
+
+    /// Returns the defect of the source object if `to` does not have the object afterwards. `given` has its digest.
+    async fn transfer(&self, key: &str, size_bytes: u64, given: Option<Content>) -> Result<Option<String>, StoreError> {
         let is_recorded = self.state.lock().recorded.get(key) == Some(&size_bytes);
-        let crc32c = self.state.lock().checksums.get(key).copied().filter(|_| is_recorded);
-        let expected = Expected { key, size_bytes, crc32c };
-        let _memory = expected.reserve_memory().await;
+        let expected = self.expected(key, size_bytes);
+        let _memory = reserve_memory(size_bytes).await;
         // The name of a wrapped key identifies the key, whose bytes differ each time that it is wrapped.
         if self.is_backup && !is_recorded && Item::of(key) != Some(Item::Key) {
             return self.add(expected, given).await;
         }
         let stored_name = self.stored_name(key);
         let (source_name, target_name) = if self.is_backup { (key, &*stored_name) } else { (&*stored_name, key) };
-        let (existing, mut place) = expected.read_named(&self.to, target_name).await?;
-        if let Content::Intact(bytes) = &existing {
-            self.note_intact(key, bytes);
+        let (existing, mut place) = expected.read_named(&self.to, target_name, Extras::NONE).await?;
+        if let Content::Intact(body) = &existing {
+            self.note_intact(key, body);
             return Ok(None);
         }
         let (mut exists, defect) = (!matches!(existing, Content::Missing), existing.defect());
@@ -222,25 +275,27 @@ impl Carrier {
             self.to.delete(key).await?;
             (exists, place) = (false, key.to_owned());
         }
+        let extras = Extras { stage: Some((&self.to, &place)), ..Extras::NONE };
         let source = match given {
-            Some(bytes) => Content::Intact(bytes),
-            None => expected.read_named(&self.from, source_name).await?.0,
+            Some(content) => content,
+            None => expected.read_named(&self.from, source_name, extras).await?.0,
         };
-        match &source {
-            Content::Intact(bytes) => {
-                self.write(&place, bytes).await?;
-                self.note_intact(key, bytes);
+        let source_defect = source.defect();
+        match source {
+            Content::Intact(mut body) => {
+                self.write(expected, &place, &mut body).await?;
+                self.note_intact(key, &body);
                 let is_repair = defect.is_some() && (exists || is_recorded);
                 self.state.lock().repaired.extend(is_repair.then(|| key.to_owned()));
             }
-            Content::Corrupt(bytes, _) if !exists => {
-                self.write(&place, bytes).await?;
-                self.note(key, size_bytes, source.defect());
+            Content::Corrupt(mut body) if !exists => {
+                self.write(expected, &place, &mut body).await?;
+                self.note(key, size_bytes, source_defect);
             }
             _ if exists => self.note(key, size_bytes, defect),
             _ => {
                 self.state.lock().there.remove(key);
-                return Ok(source.defect());
+                return Ok(source_defect);
             }
         }
         self.state.lock().created.extend((!exists).then(|| key.to_owned()));
@@ -249,26 +304,29 @@ impl Carrier {
 
     /// Backs up an object that the previous inventory does not name. What the repository has under its key may belong
     /// to another history, so it is reused only if the source has the same bytes (H56).
-    async fn add(&self, expected: Expected<'_>, given: Option<Bytes>) -> Result<Option<String>, StoreError> {
+    async fn add(&self, expected: Expected<'_>, given: Option<Content>) -> Result<Option<String>, StoreError> {
         let key = expected.key;
         let occupant = self.occupant(expected, key).await?;
+        // With an occupant, the name depends on the digest, so the upload cannot begin before the end of the read.
+        let extras =
+            if occupant.exists { Extras::DIGEST } else { Extras { stage: Some((&self.to, key)), ..Extras::NONE } };
         let source = match given {
-            Some(bytes) => Content::Intact(bytes),
-            None => expected.read(&self.from).await?.0,
+            Some(content) => content,
+            None => expected.read(&self.from, extras).await?.0,
         };
-        let (Content::Intact(bytes) | Content::Corrupt(bytes, _)) = &source else {
+        let (defect, digest) = (source.defect(), source.digest().filter(|_| occupant.exists));
+        let (Content::Intact(mut body) | Content::Corrupt(mut body)) = source else {
             self.state.lock().there.remove(key);
-            return Ok(source.defect());
+            return Ok(defect);
         };
-        let digest = occupant.exists.then(|| variants::digest(bytes));
         let variant = digest.clone().filter(|digest| occupant.digest.as_ref() != Some(digest));
         let name = variants::stored_name(key, variant.as_ref());
         let occupant = if variant.is_some() { self.occupant(expected, &name).await? } else { occupant };
         // A variant that has become corrupt in the repository gets a replacement.
         let is_reused = occupant.exists && occupant.digest == digest;
-        let is_written = !is_reused && (!occupant.exists || source.defect().is_none() && !occupant.is_intact);
+        let is_written = !is_reused && (!occupant.exists || defect.is_none() && !occupant.is_intact);
         if is_written {
-            self.write(&occupant.place, bytes).await?;
+            self.write(expected, &occupant.place, &mut body).await?;
         }
         {
             let mut state = self.state.lock();
@@ -283,40 +341,30 @@ impl Carrier {
                 state.created.insert(key.to_owned());
             }
         }
-        match source.defect() {
-            None => self.note_intact(key, bytes),
+        match defect {
+            None => self.note_intact(key, &body),
             defect => self.note(key, expected.size_bytes, defect),
         }
         Ok(None)
     }
 
     async fn occupant(&self, expected: Expected<'_>, name: &str) -> Result<Occupant, StoreError> {
-        let (content, place) = expected.read_named(&self.to, name).await?;
-        let digest = match &content {
-            Content::Intact(bytes) | Content::Corrupt(bytes, _) => Some(variants::digest(bytes)),
-            Content::WrongSize(_) | Content::Missing => None,
-        };
+        let (content, place) = expected.read_named(&self.to, name, Extras::DIGEST).await?;
         let (exists, is_intact) = (!matches!(content, Content::Missing), matches!(content, Content::Intact(_)));
-        Ok(Occupant { exists, is_intact, digest, place })
+        Ok(Occupant { exists, is_intact, digest: content.digest(), place })
     }
 
-    async fn write(&self, place: &str, bytes: &Bytes) -> Result<(), StoreError> {
-        let size_bytes = bytes.len() as u64;
-        match self.to.upload_bytes(place, bytes.clone()).await {
-            // A lock may answer so when the object is there already, made by an attempt whose reply was lost.
-            Err(StoreError::Refused { .. })
-                if self.to.get(place, size_bytes).await.is_ok_and(|found| found == bytes) => {}
-            written => written?,
-        }
+    async fn write(&self, expected: Expected<'_>, place: &str, body: &mut Body) -> Result<(), StoreError> {
+        Box::pin(expected.write(body, (&self.to, place), IfTaken::Keep)).await?;
         let carried = &mut self.state.lock().carried;
-        *carried = Carried { objects: carried.objects + 1, bytes: carried.bytes + size_bytes };
+        *carried = Carried { objects: carried.objects + 1, bytes: carried.bytes + expected.size_bytes };
         Ok(())
     }
 
-    fn note_intact(&self, key: &str, bytes: &[u8]) {
-        self.note(key, bytes.len() as u64, None);
-        if verify::needs_recorded_checksum(key) {
-            self.state.lock().checksums.insert(key.to_owned(), crc32c::crc32c(bytes));
+    fn note_intact(&self, key: &str, body: &Body) {
+        self.note(key, body.source.size_bytes(), None);
+        if let Some(crc32c) = body.sums.crc32c.filter(|_| verify::needs_recorded_checksum(key)) {
+            self.state.lock().checksums.insert(key.to_owned(), crc32c);
         }
     }
 
@@ -328,4 +376,24 @@ impl Carrier {
             None => state.corrupt.remove(key),
         };
     }
+}
+
+/// Fails for the first of these source objects.
+fn require_none(mut defects: Defects) -> Result<(), SurveyError> {
+    match defects.pop_first() {
+        None => Ok(()),
+        Some((key, defect)) if Some(&defect) == Content::Missing.defect().as_ref() => Err(SurveyError::Gone(key)),
+        Some((key, defect)) => Err(SurveyError::Damaged(format!("{key} {defect}"))),
+    }
+}
+
+/// Removes and returns the objects of these kinds.
+fn split_off(objects: &mut Objects, kinds: &[Item]) -> Objects {
+    let mut removed = Objects::new();
+    objects.retain(|key, size| {
+        let is_removed = Item::of(key).is_some_and(|item| kinds.contains(&item));
+        removed.extend(is_removed.then(|| (key.clone(), *size)));
+        !is_removed
+    });
+    removed
 }

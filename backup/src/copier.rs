@@ -58,6 +58,8 @@ pub struct Copier<S> {
     pub rollbacks: Vec<Rollback>,
     /// Why the last backup could not update its marker.
     marker_failure: Option<String>,
+    /// Why the abandoned uploads in the repository could not be removed.
+    sweep_failure: Option<String>,
     /// Whether the second store has refused a deletion, or why that is not known. None: not tried yet.
     pub lock: Option<Result<bool, String>>,
     /// The deadline that safekeepers keep to, as the next copy tells its readers.
@@ -80,6 +82,7 @@ impl<S: Safekeepers> Copier<S> {
             newest: None,
             rollbacks: Vec::new(),
             marker_failure: None,
+            sweep_failure: None,
             lock: None,
             stops_after_s: None,
             verify_days: scrub::PERIOD_DAYS,
@@ -130,7 +133,11 @@ impl<S: Safekeepers> Copier<S> {
     }
 
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {
-        rollback::warning(&self.rollbacks, now).into_iter().chain(self.marker_failure.clone()).collect()
+        rollback::warning(&self.rollbacks, now)
+            .into_iter()
+            .chain(self.marker_failure.clone())
+            .chain(self.sweep_failure.clone())
+            .collect()
     }
 
     /// The rest of a copy, after [`Copier::prepare`].
@@ -171,6 +178,12 @@ impl<S: Safekeepers> Copier<S> {
         let numbered = Numbered::new(&copy.began_at, is_whole && copy.has_last_ends, self.stops_after_s);
         self.number = numbers::give(&self.second, self.number, &numbered).await?;
         self.listed.iter().for_each(|(carrier, _)| carrier.rely_only_on(&copy));
+        if depth == Depth::Everything || self.sweep_failure.is_some() {
+            let swept = self.second.remove_abandoned_uploads().await;
+            self.sweep_failure = swept
+                .err()
+                .map(|error| format!("could not remove abandoned uploads from the backup repository: {error}"));
+        }
         let made = Made {
             verified: Carried { objects: due.len() as u64, bytes: due.values().sum() },
             repaired,
@@ -207,12 +220,13 @@ impl<S: Safekeepers> Copier<S> {
 
     fn due_for_verification(&self, depth: Depth, now: Timestamp) -> Objects {
         let Some(newest) = &self.newest else { return Objects::new() };
-        let all = newest.sizes();
-        let mut due = scrub::due(&all, (newest.began_at.parse().unwrap_or(now), now), self.verify_days);
+        let (since, period_s) = (newest.began_at.parse().unwrap_or(now), i64::from(self.verify_days) * 86_400);
+        let mut due = newest.sizes_of(|key| {
+            self.verifies_all || newest.corrupt.contains_key(key) || scrub::is_due(key, (since, now), period_s)
+        });
         if depth == Depth::Everything && self.verify_days > 0 {
-            due.extend(scrub::sample(&all));
+            due.extend(scrub::sample(&newest.sizes()));
         }
-        due.extend(all.into_iter().filter(|(key, _)| self.verifies_all || newest.corrupt.contains_key(key)));
         due
     }
 
@@ -220,9 +234,9 @@ impl<S: Safekeepers> Copier<S> {
     async fn knows_newest(&self) -> Result<bool, StoreError> {
         let Some(newest) = &self.newest else { return Ok(false) };
         // A lifecycle rule or an operator may delete a whole kind of object. Each backup probes for that.
-        let sizes = newest.sizes();
-        let largest = sizes.iter().max_by_key(|(_, size)| **size).map(|(key, _)| key);
-        let arbitrary = sizes.keys().nth(Timestamp::now().0.unsigned_abs() as usize % sizes.len().max(1));
+        let largest = newest.objects().max_by_key(|(_, size)| **size).map(|(key, _)| key);
+        let position = Timestamp::now().0.unsigned_abs() as usize % newest.objects().count().max(1);
+        let arbitrary = newest.objects().nth(position).map(|(key, _)| key);
         for key in [Some(&newest.key()), largest, arbitrary].into_iter().flatten() {
             match self.second.head(&newest.stored_name(key)).await {
                 Err(StoreError::NotFound { .. }) => return Ok(false),

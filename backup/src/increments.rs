@@ -24,7 +24,7 @@ use super::{
     carrier::Carrier,
     inventory::Objects,
     survey::SurveyError,
-    verify::{Content, Expected, decompress_wal},
+    verify::{Content, Expected, Extras, decompress_wal},
 };
 
 /// A compressed tail or an increment.
@@ -38,6 +38,14 @@ struct Part<'a> {
     /// `None` for a tail.
     start: Option<u64>,
     end: u64,
+}
+
+fn tails(objects: &Objects) -> Objects {
+    objects
+        .iter()
+        .filter(|(key, _)| Item::of(key) == Some(Item::Tail))
+        .map(|(key, size)| (key.clone(), *size))
+        .collect()
 }
 
 fn parts(objects: &Objects) -> Vec<Part<'_>> {
@@ -65,7 +73,7 @@ fn chain<'a>(parts: &[Part<'a>], segment: &str) -> Vec<Part<'a>> {
 
 /// Replaces each tail in `objects` by parts of the previous backup and a new increment, where that saves space.
 pub async fn substitute(carrier: &Carrier, before: &Objects, objects: &mut Objects) -> Result<(), SurveyError> {
-    let (mut stored, listed) = (parts(before), objects.clone());
+    let (mut stored, listed) = (parts(before), tails(objects));
     stored.retain(|part| !carrier.is_corrupt(part.key));
     for tail in parts(&listed).into_iter().filter(|part| !before.contains_key(part.key)) {
         let mut chain = chain(&stored, tail.segment);
@@ -88,13 +96,15 @@ async fn extend(
     tail: Part<'_>,
 ) -> Result<Option<(String, u64)>, SurveyError> {
     let expected = Expected { key: tail.key, size_bytes: tail.size_bytes, crc32c: None };
-    let Content::Intact(object) = expected.read(&carrier.from).await?.0 else {
+    let Content::Intact(body) = expected.read(&carrier.from, Extras { in_memory: true, ..Extras::NONE }).await?.0
+    else {
         chain.clear();
         return Ok(None);
     };
     let failed = |error: String| {
         SurveyError::Damaged(format!("could not split {} for an incremental backup: {error}", tail.key))
     };
+    let object = body.source.read(0..tail.size_bytes).await?;
     let wal = decompress_wal(&object).map_err(|error| failed(error.to_string()))?;
     let segment_start = tail.end.saturating_sub(wal.len() as u64);
     let length = |part: &Part<'_>| part.end.saturating_sub(part.start.unwrap_or(0).max(segment_start));
@@ -110,7 +120,7 @@ async fn extend(
 
 /// Writes a tail for each chain of increments in a restored store, and enters it into `objects` in their place.
 pub async fn join(store: &ObjectStore, objects: &mut Objects) -> anyhow::Result<()> {
-    let listed = objects.clone();
+    let listed = tails(objects);
     let parts = parts(&listed);
     let segments: BTreeSet<&str> = parts.iter().filter(|part| part.start.is_some()).map(|part| part.segment).collect();
     for segment in segments {

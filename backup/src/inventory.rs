@@ -5,7 +5,10 @@
 //! copies/TIME.json.zst    an Inventory; TIME is its `began_at` with `-` for `:`
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{BufWriter, Write},
+};
 
 use anyhow::{Context, ensure};
 use ogel_ids::{Lsn, ObjectStoreId, TenantId, TimelineId};
@@ -30,7 +33,8 @@ pub const COPIES: &str = "copies";
 /// The object that makes a store a second one, and says of which.
 const COPY_OF: &str = "copy-of.json";
 const ENDING: &str = ".json.zst";
-const MAX_BYTES: u64 = 1 << 30;
+/// Of the compressed object. A bucket accepts no more in one request.
+const MAX_BYTES: u64 = 5 << 30;
 const LEVEL: i32 = 3;
 
 /// Sizes by key.
@@ -170,7 +174,11 @@ impl Inventory {
     }
 
     pub fn sizes(&self) -> Objects {
-        self.objects().map(|(key, size)| (key.clone(), *size)).collect()
+        self.sizes_of(|_| true)
+    }
+
+    pub fn sizes_of(&self, is_wanted: impl Fn(&String) -> bool) -> Objects {
+        self.objects().filter(|(key, _)| is_wanted(key)).map(|(key, size)| (key.clone(), *size)).collect()
     }
 
     pub fn set_variants(&mut self, variants: Variants) {
@@ -201,10 +209,14 @@ impl Inventory {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let text = serde_json::to_vec(self).expect("numbers and texts are always JSON");
         let mut packer = zstd::Encoder::new(Vec::new(), LEVEL).expect("the level is one of zstd's");
         packer.include_checksum(true).expect("zstd has checksums");
-        std::io::Write::write_all(&mut packer, &text).and_then(|()| packer.finish()).expect("memory is written to")
+        // The text is not held in memory, because it is many times as long as the object.
+        let mut text = BufWriter::new(&mut packer);
+        serde_json::to_writer(&mut text, self).expect("numbers and texts are always JSON");
+        let flushed = text.flush();
+        drop(text);
+        flushed.and_then(|()| packer.finish()).expect("memory is written to")
     }
 
     pub fn from_json(text: &[u8]) -> anyhow::Result<Self> {

@@ -6,7 +6,8 @@
 //! | `survey.rs`, `wal_names.rs` | which objects belong together in a store that is in use |
 //! | `safekeepers.rs` | has the ends of the logs stored first |
 //! | `carrier.rs` | objects into another store |
-//! | `verify.rs`, `scrub.rs` | checksums, replacements, and which stored objects are read again |
+//! | `holds.rs` | keeps the pageserver from deleting them meanwhile |
+//! | `verify.rs`, `formats.rs`, `scrub.rs` | checksums, replacements, and which stored objects are read again |
 //! | `rollback.rs`, `variants.rs` | detects a rollback of the primary store, and keeps its two histories apart |
 //! | `increments.rs` | the unfinished WAL segment, stored incrementally |
 //! | `keys.rs`, `encryption/` | the keys of a backup; `pageserver encryption …` |
@@ -20,12 +21,14 @@
 //! | `restore.rs`, `salvage.rs`, `mirror.rs` | a new first store |
 //!
 //! What must never be: a file in `copies/` that names an object which is not there; a write to the store that is read,
-//! except by the scrub and for a backup's marker.
+//! except by the scrub and for a backup's marker and holds.
 
 mod age;
 mod carrier;
 mod copier;
 mod encryption;
+mod formats;
+mod holds;
 mod increments;
 mod inventory;
 mod keys;
@@ -60,8 +63,9 @@ use std::{
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use ogel_ids::{NodeId, ObjectStoreId, TimelineId};
-use ogel_object_store::{ObjectStore, RemoteArgs, SecondArgs, StoreMetrics};
+use ogel_object_store::{ObjectStore, RemoteArgs, SecondArgs, StoreMetrics, transfer};
 use ogel_service::{
+    Shutdown,
     auth::TokenArgs,
     logging::{self, LogFormat},
 };
@@ -306,51 +310,68 @@ fn answer(is_json: bool, value: &Value, text: &str) -> io::Result<()> {
 
 pub fn run(command: &StoreCommand) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    transfer::use_own_threads();
     runtime.block_on(async {
-        match command {
-            StoreCommand::Copy { copy, verify, json } => return copy_once(copy, *verify, *json).await,
-            StoreCommand::Copier { copy, every_s, prune_every_s, retention, listen_http, log_format } => {
-                logging::init(*log_format);
-                let pruning = service::Pruning { every_s: *prune_every_s, keep_days: retention.keep_days };
-                service::run(copy, (listen_http, *every_s), pruning).await?;
+        let outcome = match command {
+            // The service handles signals itself.
+            StoreCommand::Copier { .. } => dispatch(command).await,
+            _ => {
+                let signals = Shutdown::on_signals().context("could not install signal handlers")?;
+                tokio::select! {
+                    outcome = dispatch(command) => outcome,
+                    () = signals.wait() => Err(anyhow::anyhow!("interrupted")),
+                }
             }
-            StoreCommand::Copies { second, json } => list(&open_existing(second)?, *json).await?,
-            StoreCommand::Newest { second, known, follower } => {
-                let newest = readers::newest(&open_existing(second)?, *known, follower.as_deref()).await?;
-                print_line(serde_json::to_string(&newest)?)?;
-            }
-            StoreCommand::Prune(args) => return prune_old(args).await,
-            StoreCommand::Scrub(args) => return args.run().await,
-            StoreCommand::BringOver(remote) => {
-                let store = open_first(remote)?;
-                // Below the mount point of a volume that is gone, an empty folder has borrowed nothing.
-                ensure!(store.identity().await?.is_some(), "{} is not this cluster's object store", store.url());
-                store.bring_over(restore::bring_verified, |left_bytes| _ = print_line(left_bytes)).await?;
-            }
-            StoreCommand::Restore(args) => {
-                let (from, into) = (&open_existing(&args.second)?, &open_first(&args.remote)?);
-                ensure!(
-                    into.identity().await? == Some(args.into),
-                    "the object store {} does not have the identity {}",
-                    into.url(),
-                    args.into
-                );
-                let wanted = restore::Wanted {
-                    from,
-                    into,
-                    at: args.at,
-                    owner: args.owner,
-                    shows_progress: true,
-                    mirror: args.mirror.as_deref(),
-                    work_dir: args.work_dir.as_deref(),
-                    borrows: args.borrow,
-                    without: &args.without,
-                };
-                print_line(serde_json::to_string(&restore::restore(&wanted).await?)?)?;
-            }
-        }
-        Ok(ExitCode::SUCCESS)
+        };
+        transfer::finish_aborts().await;
+        outcome
     })
+}
+
+async fn dispatch(command: &StoreCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        StoreCommand::Copy { copy, verify, json } => return copy_once(copy, *verify, *json).await,
+        StoreCommand::Copier { copy, every_s, prune_every_s, retention, listen_http, log_format } => {
+            logging::init(*log_format);
+            let pruning = service::Pruning { every_s: *prune_every_s, keep_days: retention.keep_days };
+            service::run(copy, (listen_http, *every_s), pruning).await?;
+        }
+        StoreCommand::Copies { second, json } => list(&open_existing(second)?, *json).await?,
+        StoreCommand::Newest { second, known, follower } => {
+            let newest = readers::newest(&open_existing(second)?, *known, follower.as_deref()).await?;
+            print_line(serde_json::to_string(&newest)?)?;
+        }
+        StoreCommand::Prune(args) => return prune_old(args).await,
+        StoreCommand::Scrub(args) => return args.run().await,
+        StoreCommand::BringOver(remote) => {
+            let store = open_first(remote)?;
+            // Below the mount point of a volume that is gone, an empty folder has borrowed nothing.
+            ensure!(store.identity().await?.is_some(), "{} is not this cluster's object store", store.url());
+            store.bring_over(restore::bring_verified, |left_bytes| _ = print_line(left_bytes)).await?;
+        }
+        StoreCommand::Restore(args) => {
+            let (from, into) = (&open_existing(&args.second)?, &open_first(&args.remote)?);
+            ensure!(
+                into.identity().await? == Some(args.into),
+                "the object store {} does not have the identity {}",
+                into.url(),
+                args.into
+            );
+            let wanted = restore::Wanted {
+                from,
+                into,
+                at: args.at,
+                owner: args.owner,
+                shows_progress: true,
+                mirror: args.mirror.as_deref(),
+                work_dir: args.work_dir.as_deref(),
+                borrows: args.borrow,
+                without: &args.without,
+            };
+            print_line(serde_json::to_string(&restore::restore(&wanted).await?)?)?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn copy_once(args: &CopyArgs, verifies_all: bool, is_json: bool) -> anyhow::Result<ExitCode> {

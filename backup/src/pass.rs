@@ -12,10 +12,11 @@ use futures::{StreamExt, TryStreamExt, stream};
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::StoreError;
 use ogel_object_store::item::{CONTROL, EXTENSIONS};
-use pageserver::keyspace::Timestamp;
+use pageserver::{keyspace::Timestamp, remote::backup_holds::Needs};
 
 use super::{
     carrier::Carrier,
+    holds::Holder,
     increments,
     inventory::{Entry, Inventory, Objects, Problem, Tenant},
     keys,
@@ -26,6 +27,8 @@ use super::{
 /// Looks at something that changes meanwhile. Those that leave less to copy than any before are not counted.
 const LOOKS: u32 = 8;
 const PARALLEL_TENANTS: usize = 4;
+/// This much is copied in about a second, so it is first tried without a hold.
+const UNHELD_BYTES: u64 = 64 << 20;
 
 pub struct Pass<'a, S> {
     pub carrier: &'a Carrier,
@@ -246,24 +249,45 @@ impl<S: Safekeepers> Pass<'_, S> {
         Ok(outcome)
     }
 
-    /// One that is damaged keeps nobody from the others.
-    async fn timeline(&self, subject: &Subject<'_>, outcome: &mut Outcome) -> Result<(), StoreError> {
-        let Subject { tenant: id, timeline, .. } = *subject;
-        let before = self.as_before(id, timeline);
-        let claims = &mut outcome.tenant.claims;
-        let copied = again_while_it_changes(async |remaining_bytes: &mut u64| {
-            let mut entry = subject.entry(claims, before, self.depth).await?;
-            if let Some(entry) = &mut entry {
+    /// A hold costs requests, so a timeline gets one only if much is to be copied, or after an object has disappeared.
+    async fn copy_timeline(
+        &self,
+        subject: &Subject<'_>,
+        claims: &mut Objects,
+        holder: &Holder<'_>,
+    ) -> Result<Option<Entry>, SurveyError> {
+        let (before, mut is_first) = (self.as_before(subject.tenant, subject.timeline), true);
+        again_while_it_changes(async |remaining_bytes: &mut u64| {
+            let mut may_hold = std::mem::take(&mut is_first);
+            if !may_hold {
+                holder.hold_everything().await;
+            }
+            loop {
+                let Some(mut entry) = subject.entry(claims, before, self.depth).await? else { return Ok(None) };
                 if let Some(before) = before {
                     increments::substitute(self.carrier, &before.objects, &mut entry.objects).await?;
                 }
-                *remaining_bytes = self.carrier.remaining_bytes(&entry.objects);
+                let mut due = self.carrier.due(&entry.objects);
+                *remaining_bytes = due.values().sum();
+                // A hold protects only what is found after its creation.
+                if std::mem::take(&mut may_hold) && *remaining_bytes > UNHELD_BYTES && holder.hold_everything().await {
+                    continue;
+                }
+                let captured = self.carrier.capture(&mut due).await?;
+                holder.narrow(Needs::of(due.keys())).await;
                 self.carrier.carry(claims).await?;
-                self.carrier.carry(&entry.objects).await?;
+                self.carrier.carry_rest(due, captured).await?;
+                return Ok(Some(entry));
             }
-            Ok(entry)
-        });
-        match copied.await {
+        })
+        .await
+    }
+
+    /// One that is damaged keeps nobody from the others.
+    async fn timeline(&self, subject: &Subject<'_>, outcome: &mut Outcome) -> Result<(), StoreError> {
+        let Subject { tenant: id, timeline, .. } = *subject;
+        let holder = Holder::new(self.carrier.is_backup.then_some(&self.carrier.from), id, timeline);
+        match holder.during(self.copy_timeline(subject, &mut outcome.tenant.claims, &holder)).await {
             Ok(Some(entry)) => {
                 if let (Some(told), None) = (subject.stored_lsn, entry.stored_lsn) {
                     let lack = format!("the primary object store lacks WAL of timeline {id}/{timeline} before {told}");
@@ -282,7 +306,8 @@ impl<S: Safekeepers> Pass<'_, S> {
             Err(error) => {
                 let what = self.fall_back(id, timeline, &mut outcome.tenant);
                 outcome.failed.push(timeline);
-                let message = format!("could not back up timeline {id}/{timeline} ({error}): {what}");
+                let hint = if matches!(error, SurveyError::Gone(_)) { holder.hint().await } else { String::new() };
+                let message = format!("could not back up timeline {id}/{timeline} ({error}): {what}{hint}");
                 outcome.problems.push((Some(timeline), message));
             }
         }

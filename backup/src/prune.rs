@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
+use futures::TryStreamExt;
 use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item::Item};
 use ogel_service::observed_time::ObservedTime;
 use ogel_storage_api::restore::numbered_key;
@@ -140,14 +141,15 @@ async fn prune_at(
     // What came since that one was begun may belong to a copy that is not finished yet. The copier's clock may be ahead
     // of the store's.
     let settled_s = oldest_file.modified_unix_s.min(readers::unix_s(*oldest_kept));
-    let mut unnamed = second.list_all("").await?;
-    unnamed.retain(|object| {
+    let is_unnamed = |object: &ObjectInfo| {
         let key = verify::replaced_key(&object.key).unwrap_or(&object.key);
         // Old probes show whether the lock holds for old objects (H55).
         Item::of(variants::key_of(key)).is_some_and(|item| item != Item::Probe)
             && !named.contains(key)
             && object.modified_unix_s < settled_s
-    });
+    };
+    let unnamed = second.list("").map_ok(|page| Vec::from_iter(page.into_iter().filter(is_unnamed)));
+    let unnamed = unnamed.try_concat().await?;
     let pruned = Pruned {
         copies: old.len(),
         objects: unnamed.len(),

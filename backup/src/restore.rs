@@ -10,11 +10,13 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
+use futures::{StreamExt, TryStreamExt, stream};
 use ogel_ids::{Generation, Lsn, NodeId, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectInfo, ObjectStore, StoreError,
     encryption::{KeyName, KeySettings, Scope},
     item::Item,
+    transfer::{PARALLEL_OBJECTS, Reader, reserve_memory},
 };
 use ogel_storage_api::{
     pageserver::TermStart,
@@ -22,7 +24,7 @@ use ogel_storage_api::{
 };
 use pageserver::{
     keyspace::{Key, RunningState, Timestamp},
-    layer::file::examine,
+    layer::file::examine_stream,
     manifest::Manifest,
     remote::{
         AttachError,
@@ -44,7 +46,7 @@ use super::{
     scrub, survey,
     survey::Depth,
     variants::Origin,
-    verify::{self, Content, Expected},
+    verify::{self, Content, Expected, Extras, IfTaken},
     wal_names, with_progress,
 };
 
@@ -195,9 +197,9 @@ async fn fetch_backup(wanted: &Wanted<'_>, mut inventory: Inventory) -> anyhow::
 /// Copies a borrowed object, for [`ObjectStore::bring_over`]. A corrupt one stays borrowed, so that it stays reported.
 pub async fn bring_verified(from: &ObjectStore, to: &ObjectStore, object: &ObjectInfo) -> Result<(), StoreError> {
     let expected = Expected { key: &object.key, size_bytes: object.size_bytes, crc32c: None };
-    let _memory = expected.reserve_memory().await;
-    match expected.read(from).await?.0 {
-        Content::Intact(bytes) => to.upload_bytes(&object.key, bytes).await,
+    let _memory = reserve_memory(object.size_bytes).await;
+    match expected.read(from, Extras { stage: Some((to, &object.key)), ..Extras::NONE }).await?.0 {
+        Content::Intact(mut body) => expected.write(&mut body, (to, &object.key), IfTaken::Keep).await,
         other => {
             let cause = format!("the object in {} {}", from.url(), other.defect().unwrap_or_default());
             Err(StoreError::Unavailable { operation: "copy", key: object.key.clone(), cause, retryable: false })
@@ -240,15 +242,15 @@ async fn choose_copy(from: &ObjectStore, at: Option<Timestamp>) -> anyhow::Resul
 /// others. Layers stay, and segments that are as they were.
 async fn forget_attempt(from: &ObjectStore, into: &ObjectStore) -> anyhow::Result<()> {
     into.stop_borrowing().await?;
-    let mut stale = Vec::new();
-    for object in into.list_all("").await? {
+    let judged = stream::iter(into.list_all("").await?).map(|object| async move {
         let stays = match Item::of(&object.key) {
             None | Some(Item::Identity | Item::Layer) => true,
             Some(Item::Segment) => from.head(&object.key).await.is_ok_and(|own| own.size_bytes == object.size_bytes),
             Some(_) => false,
         };
-        stale.extend((!stays).then_some(object.key));
-    }
+        (!stays).then_some(object.key)
+    });
+    let stale: Vec<String> = judged.buffer_unordered(PARALLEL_OBJECTS).filter_map(std::future::ready).collect().await;
     Ok(into.delete_all(stale).await?)
 }
 
@@ -395,25 +397,33 @@ async fn planned(store: &ObjectStore, manifest: &Manifest, entry: &Entry) -> any
 
 /// The records that end behind `after` and have a running state.
 async fn landmarks(store: &ObjectStore, manifest: &Manifest, after: Lsn) -> anyhow::Result<Vec<Landmark>> {
-    let (wanted, mut found) = (Key::checkpoint(), BTreeMap::new());
-    let has_some = |keys: &pageserver::keyspace::KeyRange| (keys.start..keys.end).contains(&wanted);
-    for desc in manifest.layers.values().filter(|desc| desc.lsns.end > after && has_some(&desc.keys)) {
+    let has_some = |keys: &pageserver::keyspace::KeyRange| (keys.start..keys.end).contains(&Key::checkpoint());
+    let layers = manifest.layers.values().filter(|desc| desc.lsns.end > after && has_some(&desc.keys));
+    let reads = stream::iter(layers).map(|desc| async move {
         let key = layout::layer(manifest.tenant, manifest.timeline, desc.name);
-        let examined = examine(&store.get_decrypted(&key, desc.size_bytes).await?, |version| {
-            if version.key == wanted
-                && version.lsn > after
-                && let Some(Ok(state)) = version.value.map(RunningState::decode)
-            {
-                let shutdown = state.clean_shutdown.then(|| state.checkpoint.encode());
-                found.insert(version.lsn, Landmark { start: state.prev_record_lsn, end: version.lsn, shutdown });
-            }
-        });
-        examined.map_err(|what| anyhow!("{key} is corrupt: {what}"))?;
-    }
+        let found = store.scan_decrypted(&key, desc.size_bytes, move |layer| landmarks_in(layer, after)).await?;
+        found.map_err(|what| anyhow!("{key} is corrupt: {what}"))
+    });
+    store.check_operator_key().await?;
+    let found: Vec<Landmark> = reads.buffered(PARALLEL_OBJECTS).try_concat().await?;
+    let found: BTreeMap<Lsn, Landmark> = found.into_iter().map(|landmark| (landmark.end, landmark)).collect();
     let end = manifest.disk_consistent_lsn;
     ensure!(
         found.contains_key(&end),
         "the timeline's layers lack its checkpoint state at {end}: run `pageserver check --deep` for details"
     );
     Ok(found.into_values().collect())
+}
+
+fn landmarks_in(layer: &mut Reader<'_>, after: Lsn) -> Result<Vec<Landmark>, String> {
+    let mut found = Vec::new();
+    examine_stream(layer, Some(Key::checkpoint()), &mut |version| {
+        if version.lsn > after
+            && let Some(Ok(state)) = version.value.map(RunningState::decode)
+        {
+            let shutdown = state.clean_shutdown.then(|| state.checkpoint.encode());
+            found.push(Landmark { start: state.prev_record_lsn, end: version.lsn, shutdown });
+        }
+    })?;
+    Ok(found)
 }

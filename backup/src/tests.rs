@@ -4,6 +4,8 @@ mod absorption;
 mod corruption;
 mod elsewhere;
 mod growth;
+mod holds;
+mod large;
 mod rollback;
 mod scrub;
 

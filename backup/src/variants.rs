@@ -12,7 +12,6 @@ use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path};
 use anyhow::Context;
 use ogel_object_store::{ObjectStore, item::Item};
 use ogel_service::durable_file;
-use ring::digest::SHA256;
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::Inventory;
@@ -20,13 +19,8 @@ use crate::inventory::Inventory;
 const VARIANTS: &str = "variants";
 const ORIGIN_FILE: &str = "origin.json";
 
-/// Digests by key.
+/// By key, [`crate::formats::Sums::digest`].
 pub type Variants = BTreeMap<String, String>;
-
-/// A CRC would not do: it is the same for all objects of one size whose parts end with their own CRC.
-pub fn digest(bytes: &[u8]) -> String {
-    hex::encode(&ring::digest::digest(&SHA256, bytes).as_ref()[..16])
-}
 
 /// The name of an object in the repository.
 pub fn stored_name(key: &str, digest: Option<&String>) -> String {

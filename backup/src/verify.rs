@@ -11,27 +11,15 @@
 use bytes::Bytes;
 use ogel_object_store::{
     ObjectStore, StoreError,
-    encryption::{envelope, split_key_number, verify_key_object},
+    encryption::split_key_number,
     item::Item,
+    transfer::{Parts, SINGLE_PUT_BYTES, Source, Upload},
 };
-use pageserver::{
-    layer::file::examine,
-    manifest::{Edit, codec::Base},
-    remote::{claim::Claim, layout, wal_floor::Floor},
-};
-use tokio::sync::{Semaphore, SemaphorePermit};
-use wal_decoder::{control_file::ControlFile, packed};
+use wal_decoder::packed;
+
+use crate::formats::{self, Sums};
 
 pub const REPLACEMENTS: &str = "replacements";
-/// Larger objects are read in ranges of this size, so that a failed request repeats little.
-const RANGE_BYTES: u64 = 16 << 20;
-/// Larger objects are verified on another thread.
-const INLINE_BYTES: usize = 64 << 10;
-/// The zstd frames of a catalog object follow the id of its writer.
-const CATALOG_WRITER_BYTES: usize = 16;
-/// An object is verified in memory. One that exceeds this budget is processed alone.
-const MEMORY_MIB: u32 = 128;
-static MEMORY: Semaphore = Semaphore::const_new(MEMORY_MIB as usize);
 
 /// What an inventory, a manifest or a listing says about an object.
 #[derive(Clone, Copy)]
@@ -42,12 +30,44 @@ pub struct Expected<'a> {
     pub crc32c: Option<u32>,
 }
 
+/// What a read does in addition to the verification.
+#[derive(Clone, Copy)]
+pub struct Extras<'a> {
+    /// Computes [`Sums::digest`].
+    pub digest: bool,
+    /// Keeps even a large object in memory.
+    pub in_memory: bool,
+    /// Uploads a large object to this store and name meanwhile. Only [`Expected::write`] completes that upload (H147).
+    pub stage: Option<(&'a ObjectStore, &'a str)>,
+}
+
+impl Extras<'_> {
+    pub const NONE: Self = Self { digest: false, in_memory: false, stage: None };
+    pub const DIGEST: Self = Self { digest: true, ..Self::NONE };
+}
+
+/// An object of the expected size that has been read to its end.
+pub struct Body {
+    pub source: Source,
+    pub sums: Sums,
+    corruption: Option<String>,
+    staged: Option<Box<Upload>>,
+}
+
 pub enum Content {
-    Intact(Bytes),
-    /// The object has the expected size, but fails verification for this reason.
-    Corrupt(Bytes, String),
+    Intact(Body),
+    /// The object has the expected size, but fails verification.
+    Corrupt(Body),
     WrongSize(u64),
     Missing,
+}
+
+/// What a write does if the name is taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum IfTaken {
+    /// It succeeds only if the object is the same.
+    Keep,
+    Overwrite,
 }
 
 impl Content {
@@ -55,9 +75,16 @@ impl Content {
     pub fn defect(&self) -> Option<String> {
         match self {
             Self::Intact(_) => None,
-            Self::Corrupt(_, reason) => Some(format!("is corrupt ({reason})")),
+            Self::Corrupt(body) => body.corruption.as_ref().map(|reason| format!("is corrupt ({reason})")),
             Self::WrongSize(found) => Some(format!("has the wrong size ({found} bytes)")),
             Self::Missing => Some("is missing".to_owned()),
+        }
+    }
+
+    pub fn digest(&self) -> Option<String> {
+        match self {
+            Self::Intact(body) | Self::Corrupt(body) => body.sums.digest.clone(),
+            Self::WrongSize(_) | Self::Missing => None,
         }
     }
 }
@@ -73,28 +100,27 @@ pub fn needs_recorded_checksum(key: &str) -> bool {
 }
 
 impl Expected<'_> {
-    /// Waits until the object fits into the memory budget.
-    pub async fn reserve_memory(&self) -> SemaphorePermit<'static> {
-        let mib = (self.size_bytes >> 20).min(MEMORY_MIB.into()) as u32;
-        MEMORY.acquire_many(mib).await.expect("the semaphore is never closed")
-    }
-
     /// Reads the object or its first intact replacement. If none is intact, returns the original, and the key under
     /// which intact content can be stored.
-    pub async fn read(&self, store: &ObjectStore) -> Result<(Content, String), StoreError> {
-        self.read_named(store, self.key).await
+    pub async fn read(&self, store: &ObjectStore, extras: Extras<'_>) -> Result<(Content, String), StoreError> {
+        self.read_named(store, self.key, extras).await
     }
 
     /// The same for an object that is stored under this name, which may be that of a variant.
-    pub async fn read_named(&self, store: &ObjectStore, name: &str) -> Result<(Content, String), StoreError> {
-        let original = self.read_at(store, name).await?;
+    pub async fn read_named(
+        &self,
+        store: &ObjectStore,
+        name: &str,
+        extras: Extras<'_>,
+    ) -> Result<(Content, String), StoreError> {
+        let original = self.read_at(store, name, extras).await?;
         if matches!(original, Content::Intact(_)) {
             return Ok((original, name.to_owned()));
         }
         let mut number = 1;
         loop {
             let place = format!("{REPLACEMENTS}/{name}.{number}");
-            match (self.read_at(store, &place).await?, &original) {
+            match (self.read_at(store, &place, extras).await?, &original) {
                 (intact @ Content::Intact(_), _) => return Ok((intact, place)),
                 (Content::Missing, Content::Missing) => return Ok((original, name.to_owned())),
                 (Content::Missing, _) => return Ok((original, place)),
@@ -104,86 +130,82 @@ impl Expected<'_> {
     }
 
     /// Reads the object that has the name `place`.
-    pub async fn read_at(&self, store: &ObjectStore, place: &str) -> Result<Content, StoreError> {
-        match self.download(store, place).await {
-            Ok(Ok(bytes)) => Ok(self.check(bytes).await),
-            Ok(Err(size_bytes)) => Ok(Content::WrongSize(size_bytes)),
+    pub async fn read_at(&self, store: &ObjectStore, place: &str, extras: Extras<'_>) -> Result<Content, StoreError> {
+        let load_bytes = if extras.in_memory { u64::MAX } else { SINGLE_PUT_BYTES };
+        let read = async { self.check(store.open_source(place, self.size_bytes, load_bytes).await?, extras).await };
+        match Box::pin(read).await {
             Err(StoreError::NotFound { .. }) => Ok(Content::Missing),
-            Err(error) => Err(error),
+            read => read,
         }
     }
 
     /// Verifies these bytes as the object's content.
-    pub async fn check(&self, bytes: Bytes) -> Content {
-        if bytes.len() as u64 != self.size_bytes {
-            return Content::WrongSize(bytes.len() as u64);
+    pub async fn check(&self, source: Source, extras: Extras<'_>) -> Result<Content, StoreError> {
+        if source.size_bytes() != self.size_bytes {
+            return Ok(Content::WrongSize(source.size_bytes()));
         }
-        let (key, recorded, content) = (self.key.to_owned(), self.crc32c, bytes.clone());
-        let check = move || match recorded {
-            Some(recorded) if recorded != crc32c::crc32c(&content) => Err("checksum mismatch".to_owned()),
-            _ => verify(&key, &content),
+        let mut staged = match extras.stage.filter(|_| source.in_memory().is_none()) {
+            Some((store, place)) => Some(Box::new(store.begin_upload(place, self.size_bytes).await?)),
+            None => None,
         };
-        let checked = match bytes.len() {
-            ..=INLINE_BYTES => check(),
-            _ => ogel_service::task::spawn_blocking(check).await.unwrap_or_else(|panic| Err(panic.to_string())),
-        };
-        match checked {
-            Ok(()) => Content::Intact(bytes),
-            Err(reason) => Content::Corrupt(bytes, reason),
+        let (key, wants_digest) = (self.key.to_owned(), extras.digest);
+        let wants_crc32c = self.crc32c.is_some() || needs_recorded_checksum(self.key);
+        let inspect = move |parts: &mut dyn Parts| formats::inspect(&key, parts, wants_crc32c, wants_digest);
+        let (mut corruption, sums) = source.scan(staged.as_deref_mut(), inspect).await?;
+        if self.crc32c.is_some() && self.crc32c != sums.crc32c {
+            corruption = Some("checksum mismatch".to_owned());
         }
+        let body = Body { source, sums, corruption, staged };
+        Ok(if body.corruption.is_some() { Content::Corrupt(body) } else { Content::Intact(body) })
     }
 
-    /// The inner error is the object's size, if that is not the expected one.
-    async fn download(&self, store: &ObjectStore, place: &str) -> Result<Result<Bytes, u64>, StoreError> {
-        if self.size_bytes <= RANGE_BYTES {
-            match store.get(place, self.size_bytes).await {
-                Ok(bytes) if bytes.len() as u64 == self.size_bytes => return Ok(Ok(bytes)),
-                // The object may be shorter or longer than expected.
-                Ok(_) | Err(StoreError::Refused { .. }) => {}
-                Err(error) => return Err(error),
+    /// Stores the bytes that were verified. If they are neither in memory nor staged there, they are read again, and
+    /// stored only if their verification has the same result.
+    pub async fn write(
+        &self,
+        body: &mut Body,
+        (store, place): (&ObjectStore, &str),
+        if_taken: IfTaken,
+    ) -> Result<(), StoreError> {
+        let upload = match (body.staged.take().filter(|upload| upload.key() == place), body.source.in_memory()) {
+            (Some(upload), _) => upload,
+            (None, Some(bytes)) if if_taken == IfTaken::Overwrite => {
+                return store.overwrite(place, bytes.clone()).await;
             }
+            (None, Some(bytes)) => return create(store, place, bytes).await,
+            (None, None) => {
+                let extras = Extras { digest: body.sums.digest.is_some(), stage: Some((store, place)), ..Extras::NONE };
+                match Box::pin(self.check(body.source.clone(), extras)).await? {
+                    Content::Intact(Body { staged: Some(upload), sums, corruption, .. })
+                    | Content::Corrupt(Body { staged: Some(upload), sums, corruption, .. })
+                        if sums == body.sums && corruption == body.corruption =>
+                    {
+                        upload
+                    }
+                    _ => {
+                        let (key, cause) = (self.key.to_owned(), "two reads returned different bytes".to_owned());
+                        return Err(StoreError::Unavailable { operation: "copy", key, cause, retryable: true });
+                    }
+                }
+            }
+        };
+        if if_taken == IfTaken::Overwrite { upload.overwrite().await } else { upload.complete().await }
+    }
+}
+
+async fn create(store: &ObjectStore, place: &str, bytes: &Bytes) -> Result<(), StoreError> {
+    match store.upload_bytes(place, bytes.clone()).await {
+        // A lock may answer so when the object is there already, made by an attempt whose reply was lost.
+        Err(StoreError::Refused { .. })
+            if store.get(place, bytes.len() as u64).await.is_ok_and(|found| found == bytes) =>
+        {
+            Ok(())
         }
-        let size_bytes = store.head(place).await?.size_bytes;
-        if size_bytes != self.size_bytes {
-            return Ok(Err(size_bytes));
-        }
-        let mut bytes = Vec::with_capacity(size_bytes as usize);
-        for start in (0..size_bytes).step_by(RANGE_BYTES as usize) {
-            bytes.extend_from_slice(&store.get_range(place, start..size_bytes.min(start + RANGE_BYTES)).await?);
-        }
-        Ok(Ok(bytes.into()))
+        written => written,
     }
 }
 
 /// The WAL in a compressed object.
 pub fn decompress_wal(object: &[u8]) -> Result<Bytes, packed::PackedError> {
     packed::unpack(object, packed::wal_bytes(object)?)
-}
-
-/// Checks everything that the format of the object allows to check.
-fn verify(key: &str, bytes: &[u8]) -> Result<(), String> {
-    fn outcome<T>(decoded: Result<T, impl ToString>) -> Result<(), String> {
-        decoded.map(drop).map_err(|error| error.to_string())
-    }
-    match Item::of(key) {
-        _ if envelope::is_encrypted(bytes) || split_key_number(key).1 > 0 => outcome(envelope::verify(bytes)),
-        Some(Item::Key) => verify_key_object(key, bytes),
-        Some(Item::Layer) => examine(bytes, |_| {})?.problems.into_iter().next().map_or(Ok(()), Err),
-        Some(Item::Manifest) => match key.rsplit('/').next().and_then(layout::LogPlace::parse) {
-            Some(place) if place.is_base() => outcome(Base::decode(bytes)),
-            _ => outcome(Edit::decode(bytes)),
-        },
-        Some(Item::Segment | Item::Tail) if key.ends_with(".zst") => outcome(decompress_wal(bytes)),
-        Some(Item::ControlFile) => outcome(ControlFile::parse(bytes)),
-        Some(Item::Claim) => outcome(Claim::decode(bytes)),
-        Some(Item::WalFloor) => outcome(Floor::decode(bytes)),
-        Some(Item::Catalog) if key.ends_with(".json") => outcome(serde_json::from_slice::<serde_json::Value>(bytes)),
-        Some(Item::Catalog) => {
-            outcome(zstd::stream::copy_decode(bytes.get(CATALOG_WRITER_BYTES..).unwrap_or_default(), std::io::sink()))
-        }
-        Some(Item::Extension) => outcome(zstd::stream::copy_decode(bytes, std::io::sink())),
-        // The records in uncompressed WAL are verified when they are decoded.
-        Some(Item::Segment | Item::Tail | Item::WalPrefix | Item::Identity | Item::Probe | Item::DamageReport)
-        | None => Ok(()),
-    }
 }

@@ -460,7 +460,7 @@ MUTATIONS = [
         "S16",
         "a backup stops at a missing layer",
         "backup/src/carrier.rs",
-        "self.transfer(key, *size, None).await?",
+        "self.transfer(key, *size, given).await?",
         "if $.is_some() { return Err(StoreError::AlreadyExists { key: key.clone() }) } None",
         "does_not_stop_the_transfer",
     ),

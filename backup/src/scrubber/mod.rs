@@ -21,18 +21,19 @@ mod survey;
 
 use std::{collections::BTreeSet, time::Instant};
 
-use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
 use ogel_object_store::{
     ObjectStore, StoreError,
     encryption::{KeyName, Scope},
     item::Item,
+    transfer::{PARALLEL_OBJECTS, reserve_memory},
 };
 use serde::Serialize;
 
 use crate::{
     carrier::Carried,
     inventory::{Defects, Objects},
-    verify::{Content, Expected},
+    verify::{Body, Content, Expected, Extras, IfTaken},
 };
 pub use command::ScrubArgs;
 pub use periodic::{PeriodicScrub, repair_reported};
@@ -40,6 +41,8 @@ pub use sources::{Source, Sources};
 
 /// A throttled scrub pauses this many times as long as it has worked.
 const PAUSE_FACTOR: u32 = 3;
+/// The objects that it reads concurrently between two pauses.
+const THROTTLED_OBJECTS: usize = 4;
 
 #[derive(Debug, Serialize)]
 pub struct Repair {
@@ -76,6 +79,16 @@ pub enum Selection<'a> {
     Unlisted(&'a Objects),
     /// Those with a greater name; all for the empty string.
     After(&'a str),
+}
+
+impl Selection<'_> {
+    fn has(self, key: &str, size_bytes: u64) -> bool {
+        match self {
+            Self::ReportedOnly => false,
+            Self::Unlisted(listed) => Item::of(key) == Some(Item::Layer) && listed.get(key) != Some(&size_bytes),
+            Self::After(last) => key > last,
+        }
+    }
 }
 
 /// Is told the name of an object when that one and all before it are intact.
@@ -130,27 +143,20 @@ impl<'a> Scrubber<'a> {
     ) -> anyhow::Result<Defects> {
         let (mut intact, mut attempted) = (BTreeSet::new(), BTreeSet::new());
         loop {
-            let survey::Found { objects, absent: mut defects } = survey::of(self.store, scope).await?;
-            for (key, size_bytes) in objects {
-                let is_selected = match selection {
-                    Selection::ReportedOnly => false,
-                    Selection::Unlisted(listed) => {
-                        Item::of(&key) == Some(Item::Layer) && listed.get(&key) != Some(&size_bytes)
+            let survey::Found { mut objects, absent: mut defects } = survey::of(self.store, scope).await?;
+            objects.retain(|key, size| {
+                !intact.contains(key) && (selection.has(key, *size) || self.reported.contains(key))
+            });
+            self.read_all(objects, |key, size_bytes, defect| match defect {
+                Some(defect) => _ = defects.insert(key, defect),
+                None => {
+                    if selection.has(&key, size_bytes) && defects.is_empty() {
+                        progress(&key);
                     }
-                    Selection::After(last) => key.as_str() > last,
-                };
-                if intact.contains(&key) || !(is_selected || self.reported.contains(&key)) {
-                    continue;
+                    intact.insert(key);
                 }
-                if let Some(defect) = self.read(&key, size_bytes).await? {
-                    defects.insert(key, defect);
-                    continue;
-                }
-                if is_selected && defects.is_empty() {
-                    progress(&key);
-                }
-                intact.insert(key);
-            }
+            })
+            .await?;
             if defects.is_empty() {
                 return Ok(defects);
             }
@@ -171,28 +177,39 @@ impl<'a> Scrubber<'a> {
         }
     }
 
-    /// Returns the defect of an object.
-    async fn read(&mut self, key: &str, size_bytes: u64) -> Result<Option<String>, StoreError> {
-        let (began, expected) = (Instant::now(), Expected { key, size_bytes, crc32c: None });
-        let defect = match expected.read_at(self.store, key).await? {
-            // Only layers are known from a manifest. Any other object was listed, and has been deleted since.
-            Content::Missing if Item::of(key) != Some(Item::Layer) => return Ok(None),
-            content => content.defect(),
-        };
-        if defect.is_none() {
-            let verified = &mut self.outcome.verified;
-            *verified = Carried { objects: verified.objects + 1, bytes: verified.bytes + size_bytes };
+    /// Reads objects concurrently, and passes each to `report` with its defect, in the order of their names.
+    async fn read_all(
+        &mut self,
+        objects: Objects,
+        mut report: impl FnMut(String, u64, Option<String>),
+    ) -> Result<(), StoreError> {
+        let (store, mut objects) = (self.store, objects.into_iter());
+        while objects.len() > 0 {
+            let (began, count) = (Instant::now(), if self.is_throttled { THROTTLED_OBJECTS } else { usize::MAX });
+            let reads =
+                stream::iter(objects.by_ref().take(count)).map(|(key, size_bytes)| read(store, key, size_bytes));
+            let mut reads = reads.buffered(PARALLEL_OBJECTS).boxed();
+            while let Some((key, size_bytes, defect)) = reads.try_next().await? {
+                // Only layers are known from a manifest. Any other object was listed, and has been deleted since.
+                let is_deleted = defect == Content::Missing.defect() && Item::of(&key) != Some(Item::Layer);
+                if defect.is_none() {
+                    let verified = &mut self.outcome.verified;
+                    *verified = Carried { objects: verified.objects + 1, bytes: verified.bytes + size_bytes };
+                }
+                report(key, size_bytes, defect.filter(|_| !is_deleted));
+            }
+            if self.is_throttled {
+                tokio::time::sleep(PAUSE_FACTOR * began.elapsed()).await;
+            }
         }
-        if self.is_throttled {
-            tokio::time::sleep(PAUSE_FACTOR * began.elapsed()).await;
-        }
-        Ok(defect)
+        Ok(())
     }
 
     /// `size_bytes` is `None` for an entry of [`survey::Found::absent`].
     async fn repair(&mut self, key: &str, size_bytes: Option<u64>) -> anyhow::Result<()> {
-        for (object, bytes, source) in self.sources.copies(self.store, key, size_bytes).await? {
-            if self.store_copy(&object, bytes).await? {
+        let _memory = reserve_memory(size_bytes.unwrap_or(0)).await;
+        for (object, body, source) in self.sources.copies(self.store, key, size_bytes).await? {
+            if self.store_copy(&object, body).await? {
                 self.outcome.repaired.push(Repair { object, source });
             }
         }
@@ -200,19 +217,26 @@ impl<'a> Scrubber<'a> {
     }
 
     /// Returns `false` if the store has these bytes already.
-    async fn store_copy(&self, key: &str, bytes: Bytes) -> anyhow::Result<bool> {
-        let expected = Expected { key, size_bytes: bytes.len() as u64, crc32c: Some(crc32c::crc32c(&bytes)) };
-        if expected.read_at(self.store, key).await?.defect().is_none() {
+    async fn store_copy(&self, key: &str, mut body: Body) -> anyhow::Result<bool> {
+        let expected = Expected { key, size_bytes: body.source.size_bytes(), crc32c: None };
+        if expected.read_at(self.store, key, Extras::DIGEST).await?.digest() == body.sums.digest {
             return Ok(false);
         }
-        let put = self.store.overwrite(key, bytes);
+        let put = expected.write(&mut body, (self.store, key), IfTaken::Overwrite);
         match KeyName::parse(key) {
             Some(name) => self.store.put_unless_erased(name, put).await?,
             None => put.await?,
         }
-        match expected.read_at(self.store, key).await?.defect() {
-            Some(defect) => anyhow::bail!("after its upload, {key} {defect}"),
-            None => Ok(true),
-        }
+        let stored = expected.read_at(self.store, key, Extras::DIGEST).await?;
+        let defect = stored.defect().unwrap_or_else(|| "has other content".to_owned());
+        anyhow::ensure!(stored.digest() == body.sums.digest, "after its upload, {key} {defect}");
+        Ok(true)
     }
+}
+
+/// Returns the object with its defect.
+async fn read(store: &ObjectStore, key: String, size_bytes: u64) -> Result<(String, u64, Option<String>), StoreError> {
+    let _memory = reserve_memory(size_bytes).await;
+    let defect = Expected { key: &key, size_bytes, crc32c: None }.read_at(store, &key, Extras::NONE).await?.defect();
+    Ok((key, size_bytes, defect))
 }

@@ -29,7 +29,9 @@ const LISTINGS_PER_PERIOD: i64 = 30;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// A repair by another process is noticed after this time.
 const DAMAGE_INTERVAL: Duration = Duration::from_secs(10);
-/// A restart repeats the work of at most this time, and of one object.
+/// Uploads count as abandoned after a day.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(86_400);
+/// A restart repeats the work of at most this time, and of a few objects.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The progress of the scrub. If its file is lost, the schedule continues from the current time.
@@ -50,6 +52,8 @@ pub struct PeriodicScrub {
     period: Duration,
     schedule: Schedule,
     rechecked_at: Option<Instant>,
+    /// When abandoned uploads were last removed.
+    swept_at: Option<Instant>,
     /// The tenants whose listing is due. After a restart, they wait for the next one.
     to_list: BTreeSet<TenantId>,
 }
@@ -60,7 +64,16 @@ impl PeriodicScrub {
         let stored = fs::read(data_dir.join(FILE)).ok().and_then(|text| serde_json::from_slice::<Schedule>(&text).ok());
         let new = || Schedule { version: VERSION, scheduled_until_us: Timestamp::now().0, pending: BTreeMap::new() };
         let schedule = stored.filter(|stored| stored.version == VERSION).unwrap_or_else(new);
-        Self { store, node_id, data_dir, period, schedule, rechecked_at: None, to_list: BTreeSet::new() }
+        Self {
+            store,
+            node_id,
+            data_dir,
+            period,
+            schedule,
+            rechecked_at: None,
+            swept_at: None,
+            to_list: BTreeSet::new(),
+        }
     }
 
     /// The pause before each pass.
@@ -116,6 +129,12 @@ impl PeriodicScrub {
             };
             if !is_ours || scrubber.scrub(scope, Selection::After(&last), &mut progress).await {
                 self.schedule.pending.remove(&directory);
+            }
+        }
+        if self.swept_at.is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL) {
+            match store.remove_abandoned_uploads().await {
+                Ok(_) => self.swept_at = Some(Instant::now()),
+                Err(error) => scrubber.outcome.failures.push(format!("could not remove abandoned uploads: {error}")),
             }
         }
         let (finished, saved) = (finish(&store, scrubber.outcome).await, save(&self.schedule));

@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
-use bytes::Bytes;
-use ogel_object_store::{ObjectStore, item::Item};
+use ogel_object_store::{ObjectStore, item::Item, transfer};
 use serde::Serialize;
 
 use crate::{
     inventory::{self, Inventory},
     numbers, rollback,
-    verify::{Content, Expected},
+    verify::{Body, Content, Expected, Extras},
 };
 
 /// Where a copy came from.
@@ -35,40 +34,41 @@ impl Sources {
         Self { data_dir, repository, newest: None }
     }
 
-    /// The copies of the object `key` of `store`, with their names. Without a size, `key` is the start of those names.
+    /// The copies of the object `key` of `store`, with their names and digests. Without a size, `key` is the start of
+    /// those names.
     pub(super) async fn copies(
         &mut self,
         store: &ObjectStore,
         key: &str,
         size_bytes: Option<u64>,
-    ) -> anyhow::Result<Vec<(String, Bytes, Source)>> {
+    ) -> anyhow::Result<Vec<(String, Body, Source)>> {
         // The manifest gives the size of a layer. A listing gives any other, which may be that of a truncated object.
         let layer_bytes = size_bytes.filter(|_| Item::of(key) == Some(Item::Layer));
         if let Some(size_bytes) = layer_bytes
-            && let Some(bytes) = self.read_local(Expected { key, size_bytes, crc32c: None }).await
+            && let Some(body) = self.read_local(Expected { key, size_bytes, crc32c: None }).await
         {
-            return Ok(vec![(key.to_owned(), bytes, Source::Disk)]);
+            return Ok(vec![(key.to_owned(), body, Source::Disk)]);
         }
         let Some((repository, newest)) = self.backup(store).await? else { return Ok(Vec::new()) };
         // An object that the inventory does not name may belong to another history (H56).
-        let mut candidates = newest.sizes();
-        candidates.retain(|name, _| name == key || size_bytes.is_none() && name.starts_with(key));
+        let mut candidates = newest.sizes_of(|name| name == key || size_bytes.is_none() && name.starts_with(key));
         candidates.retain(|_, size| layer_bytes.is_none_or(|expected| expected == *size));
         let mut copies = Vec::new();
         for (name, size_bytes) in candidates {
             let expected = Expected { key: &name, size_bytes, crc32c: newest.checksums.get(&name).copied() };
-            if let (Content::Intact(bytes), _) = expected.read_named(repository, &newest.stored_name(&name)).await? {
-                copies.push((name, bytes, Source::Backup));
+            if let (Content::Intact(body), _) =
+                expected.read_named(repository, &newest.stored_name(&name), Extras::DIGEST).await?
+            {
+                copies.push((name, body, Source::Backup));
             }
         }
         Ok(copies)
     }
 
-    async fn read_local(&self, expected: Expected<'_>) -> Option<Bytes> {
+    async fn read_local(&self, expected: Expected<'_>) -> Option<Body> {
         let path = self.data_dir.as_ref()?.join(expected.key);
-        let bytes = ogel_service::task::spawn_blocking(move || std::fs::read(path)).await.ok()?.ok()?;
-        match expected.check(bytes.into()).await {
-            Content::Intact(bytes) => Some(bytes),
+        match expected.check(transfer::Source::open(&path).await.ok()?, Extras::DIGEST).await.ok()? {
+            Content::Intact(body) => Some(body),
             _ => None,
         }
     }
