@@ -38,14 +38,16 @@ def layers_of(project: Project) -> Path:
 
 
 def replace_layers(project: Project) -> Path:
-    """Inserts a row and compacts all layers. Returns the newest object."""
+    """Inserts a row and compacts all layers. Returns the newest of the replaced objects."""
     cluster, path = project.cluster, project.timeline_path()
     project.sql("INSERT INTO t VALUES (1)")
     written = lsn(project.sql("SELECT pg_current_wal_flush_lsn()")[0][0])
     wait_until(lambda: lsn(cluster.http("pageserver", path)["last_record_lsn"]) >= written, "the row is ingested")
-    for work in ("checkpoint", "compact?full=true", "checkpoint"):
-        cluster.http("pageserver", f"{path}/{work}", "POST")
-    return max(layers_of(project).glob("*.layer"), key=lambda layer: layer.name.split("-")[1:])
+    cluster.http("pageserver", f"{path}/checkpoint", "POST")
+    wait_until(lambda: lsn(cluster.http("pageserver", path)["remote_consistent_lsn"]) >= written, "the row is stored")
+    flushed = max(layers_of(project).glob("*.layer"), key=lambda layer: layer.name.split("-")[1:])
+    cluster.http("pageserver", f"{path}/compact?full=true", "POST")
+    return flushed
 
 
 def test_a_backup_that_is_slower_than_compaction_completes(
@@ -64,9 +66,9 @@ def test_a_backup_that_is_slower_than_compaction_completes(
     try:
         while wait_until(lambda: gate.exists() or backup.poll() is not None, "the backup reads") and gate.exists():
             before = set(layers_of(shop).glob("*.layer"))
+            replace_layers(shop)
             # No backup needs this layer, and it is replaced after all those that the backup has found.
             newer = replace_layers(shop)
-            replace_layers(shop)
             wait_until(lambda newer=newer: not newer.exists(), "a layer that is newer than the backup is deleted")
             held |= {layer for layer in before if layer.exists()}
             gate.unlink()
