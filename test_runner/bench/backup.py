@@ -20,6 +20,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from harness.cluster import RELEASE, Cluster, lsn, wait_until
@@ -73,7 +74,7 @@ class Bench:
             lambda: lsn(cluster.http("pageserver", path)["last_record_lsn"]) >= end, "WAL is ingested", TIMEOUT_S
         )
         for work in ("checkpoint", "compact"):
-            wait_until(lambda work=work: self.has_finished(work), f"the {work} has finished", TIMEOUT_S)
+            wait_until(partial(self.has_finished, work), f"the {work} has finished", TIMEOUT_S)
 
     def has_finished(self, work: str) -> bool:
         try:
@@ -100,7 +101,7 @@ class Bench:
 
     def backup(self, programs: Path) -> Sample:
         shutil.rmtree(self.stores / "repository", ignore_errors=True)
-        command = [programs / "ogel", "--dir", self.cluster.dir, "backup", "create"]
+        command = [str(programs / "ogel"), "--dir", str(self.cluster.dir), "backup", "create"]
         return self.run(command, self.backup_mb, OGEL_SECOND_REMOTE=self.url("repository"))
 
     def restore(self, programs: Path) -> Sample:
@@ -108,7 +109,7 @@ class Bench:
         target, identity = self.stores / "restored", os.urandom(16).hex()
         target.mkdir()
         (target / "identity.json").write_text(json.dumps({"version": 1, "id": identity}))
-        command = [programs / "pageserver", "store", "restore", "--owner=1", f"--into={identity}"]
+        command = [str(programs / "pageserver"), "store", "restore", "--owner=1", f"--into={identity}"]
         stores = {"OGEL_REMOTE": self.url("restored"), "OGEL_SECOND_REMOTE": self.url("repository")}
         sample = self.run(command, self.backup_mb, **stores)
         shutil.rmtree(target)

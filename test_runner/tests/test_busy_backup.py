@@ -37,6 +37,10 @@ def layers_of(project: Project) -> Path:
     return directory
 
 
+def wait_for_deletion(layers: set[Path]) -> None:
+    wait_until(lambda: not any(layer.exists() for layer in layers), f"the pageserver deletes {layers}")
+
+
 def replace_layers(project: Project) -> Path:
     """Inserts a row and compacts all layers. Returns the newest of the replaced objects."""
     cluster, path = project.cluster, project.timeline_path()
@@ -60,7 +64,7 @@ def test_a_backup_that_is_slower_than_compaction_completes(
     shop.sql("CREATE TABLE t AS SELECT generate_series(1, 1000) AS a")
     head = f'#define _GNU_SOURCE\n#define LAYERS "{layers_of(shop)}/"\n#define GATE "{gate}"\n'
     slow = {"LD_PRELOAD": str(compile_library(tmp_path, head + SLOW_READS)), "OGEL_SECOND_REMOTE": repository}
-    command = [cluster.programs / "ogel", "--dir", cluster.dir, "--json", "backup", "create"]
+    command = [str(cluster.programs / "ogel"), "--dir", str(cluster.dir), "--json", "backup", "create"]
     backup = subprocess.Popen(command, env=os.environ | cluster.environment | slow, stdout=subprocess.PIPE)
     held: set[Path] = set()
     try:
@@ -69,7 +73,7 @@ def test_a_backup_that_is_slower_than_compaction_completes(
             replace_layers(shop)
             # No backup needs this layer, and it is replaced after all those that the backup has found.
             newer = replace_layers(shop)
-            wait_until(lambda newer=newer: not newer.exists(), "a layer that is newer than the backup is deleted")
+            wait_for_deletion({newer})
             held |= {layer for layer in before if layer.exists()}
             gate.unlink()
     finally:
@@ -77,7 +81,7 @@ def test_a_backup_that_is_slower_than_compaction_completes(
         report, _ = backup.communicate()
     assert (json.loads(report)["problems"], backup.returncode) == ([], 0)
     assert held
-    wait_until(lambda: not any(layer.exists() for layer in held), "the held layers are deleted")
+    wait_for_deletion(held)
 
     cluster.ogel("down", "--immediate")
     restored, key = make_cluster(), str(cluster.dir / "passwords.key")
