@@ -201,7 +201,7 @@ fn new_conf_file(config: &Config, run_user: RunUser) -> ConfFile {
         config.pageserver.clone(),
         run_user,
         config.limits,
-        host::memory::total_bytes(),
+        ogel_service::memory::total_bytes(),
     );
     if config.has_tier_cache {
         conf_file.use_tier_cache();

@@ -4,7 +4,9 @@ use std::ffi::OsString;
 
 use compute::limits::Limits;
 
-use super::{control_group::ControlGroups, memory};
+use ogel_service::memory;
+
+use super::control_group::ControlGroups;
 
 /// Where nobody has set a limit, a compute may have this part of the host's memory.
 const PART_OF_MEMORY: u64 = 2;

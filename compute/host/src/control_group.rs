@@ -7,11 +7,8 @@ use std::{
 };
 
 use ogel_process::priority::FULL_PERCENT;
+use ogel_service::memory;
 
-/// Where version 2 lies: alone, and beside version 1.
-const UNIFIED: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
-/// Where version 1 has its groups for memory.
-const MEMORY: &str = "/sys/fs/cgroup/memory";
 /// The host's own processes: a group whose children are bounded has none itself.
 const OWN: &str = "ogel-host";
 const CONTROLLERS: &str = "+memory +cpu";
@@ -21,31 +18,6 @@ const NEXT: &str = "run the host as a systemd unit with Delegate=yes, or give it
 /// Names the control group that a compute enters when it starts.
 pub const ENTERS: &str = "OGEL_CONTROL_GROUP";
 
-/// Folders of the groups that bound this process's memory, from its own up to the root, and whether they are of version 2.
-pub fn above_us() -> Vec<(PathBuf, bool)> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let unified = UNIFIED.map(Path::new).into_iter().find(|root| root.join("cgroup.controllers").exists());
-    lineage(&groups, unified, Path::new(MEMORY))
-}
-
-/// `groups` has a line `NUMBER:CONTROLLERS:PATH` for each hierarchy; version 2 names no controllers. A container may see a path that only the machine
-/// has: its own group is the root then.
-fn lineage(groups: &str, unified: Option<&Path>, memory: &Path) -> Vec<(PathBuf, bool)> {
-    let mut all = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let (root, is_unified) = match (controllers, unified) {
-            ("", Some(root)) => (root, true),
-            (some, _) if some.split(',').any(|name| name == "memory") => (memory, false),
-            _ => continue,
-        };
-        let path = Path::new(path.trim_start_matches('/'));
-        all.extend(path.ancestors().map(|part| (root.join(part), is_unified)));
-    }
-    all
-}
-
 /// Makes groups for computes.
 #[derive(Debug)]
 pub struct ControlGroups(PathBuf);
@@ -53,7 +25,7 @@ pub struct ControlGroups(PathBuf);
 impl ControlGroups {
     /// Prepares this process's own group for them. The error says why there can be none.
     pub fn prepare() -> Result<Self, String> {
-        let own = above_us().into_iter().find(|(_, is_unified)| *is_unified).map(|(path, _)| path);
+        let own = memory::control_groups().into_iter().find(|(_, is_unified)| *is_unified).map(|(path, _)| path);
         let own = own.ok_or("cgroup v2 is not available on this system")?;
         Self::below(&own, std::process::id())
     }
@@ -117,21 +89,6 @@ fn ignore(kind: io::ErrorKind) -> impl FnOnce(io::Error) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn paths(groups: &str, unified: Option<&str>) -> Vec<String> {
-        let all = lineage(groups, unified.map(Path::new), Path::new("/m"));
-        all.into_iter()
-            .map(|(path, is_unified)| format!("{}{}", path.display(), if is_unified { " 2" } else { "" }))
-            .collect()
-    }
-
-    #[test]
-    fn a_unit_is_bounded_by_all_above_it() {
-        let unit = "0::/system.slice/ogel.service\n";
-        assert_eq!(paths(unit, Some("/c")), ["/c/system.slice/ogel.service 2", "/c/system.slice 2", "/c/ 2"]);
-        let older = "5:cpu,cpuacct:/\n4:hugetlb,memory:/docker/7\n0::/x\n";
-        assert_eq!(paths(older, None), ["/m/docker/7", "/m/docker", "/m/"]);
-    }
 
     #[test]
     fn a_group_is_divided_where_it_can_be() {

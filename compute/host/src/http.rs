@@ -27,13 +27,14 @@ use ogel_service::{
         described::{Routes, get, post, put},
         uninterrupted,
     },
+    memory,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
     computes::{Host, Life},
-    dump, memory, metrics, pageserver_http, start_point,
+    dump, metrics, pageserver_http, start_point,
 };
 
 type Server = State<Arc<Host>>;

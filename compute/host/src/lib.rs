@@ -48,7 +48,6 @@ pub mod installations;
 mod isolation;
 mod launch;
 mod masking_source;
-pub mod memory;
 mod memory_guard;
 mod metrics;
 mod own_address;
@@ -87,7 +86,7 @@ use ogel_service::{
     auth::{self, Access},
     health::Job,
     http::{Readiness, base_routes, serve},
-    listen,
+    listen, memory,
     metrics::registry::Registry,
 };
 

@@ -14,9 +14,10 @@ use compute::limits::{
 };
 use nix::sys::signal::Signal;
 use ogel_process::tree;
+use ogel_service::memory;
 use tokio::time::{sleep, timeout};
 
-use crate::{computes::Host, memory};
+use crate::computes::Host;
 
 /// Statements are canceled while less than a quarter of the limit is free, or less than this.
 const MAX_RESERVE_BYTES: u64 = 512 << 20;

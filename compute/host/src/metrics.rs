@@ -18,13 +18,14 @@ use ogel_service::{
         ApiError, asked,
         described::{Answers, Operation},
     },
+    memory,
     metrics::{collector::Collector, encoding::DescriptorEncoder, metrics::MetricType},
 };
 use serde::Deserialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{computes::Host, memory};
+use super::computes::Host;
 
 const TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, ffi::OsString, path::Path, process::Stdio, time
 use anyhow::{bail, ensure};
 use compute::postgres::{not_started, settings, versioned_settings};
 use ogel_api::postgres::{DESCRIBE, PgMajor, meant_settings};
+use ogel_service::memory;
 use tokio::{process::Command, time::timeout};
 
-use super::{memory, shared_memory};
+use super::shared_memory;
 
 /// For a program that reads its arguments and prints a line.
 const LONGEST: Duration = Duration::from_secs(10);

@@ -14,6 +14,7 @@
 //! - [`RunAsArgs`]: giving up root.
 //! - [`privacy`]: who may read its files.
 //! - [`disk_space`]: how much is free.
+//! - [`memory`]: how much the machine or container has.
 //! - [`observed_time`]: time for deadlines that destroy data.
 //! - [`open_files`]: as many as the system allows.
 //! - [`Background`]: threads that get out of the way.
@@ -45,6 +46,7 @@ mod keyed_lock;
 pub mod large_file;
 pub mod listen;
 pub mod logging;
+pub mod memory;
 pub mod names;
 pub mod observed_time;
 pub mod open_files;

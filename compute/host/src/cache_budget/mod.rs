@@ -12,9 +12,9 @@ use std::{
 
 use compute::postgres::cache_claim::{CLAIM_PATH, CacheClaim, CacheGrant};
 use futures::future::join_all;
-use ogel_service::{disk_space, health::Job};
+use ogel_service::{disk_space, health::Job, memory};
 
-use super::{computes::Host, memory};
+use super::computes::Host;
 
 pub const JOB: Job = Job::routine("cache_budget", "could not resize or evict the file caches");
 

@@ -1,7 +1,8 @@
 //! The memory that all transfers of a process share.
 
-use std::{fs, path::Path, sync::LazyLock};
+use std::sync::LazyLock;
 
+use ogel_service::memory;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{PART_BYTES, source::STREAM_PARTS};
@@ -11,23 +12,10 @@ const OBJECT_BYTES: u64 = (2 * STREAM_PARTS as u64 + 2) * PART_BYTES;
 
 /// One permit is 1 MiB.
 static BUDGET: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new((budget_bytes(usable_memory_bytes()) >> 20) as usize));
+    LazyLock::new(|| Semaphore::new((budget_bytes(memory::total_bytes()) >> 20) as usize));
 
 fn budget_bytes(memory_bytes: u64) -> u64 {
     (memory_bytes / 16).clamp(OBJECT_BYTES, 1 << 30)
-}
-
-/// The machine's memory, or the lowest limit of this process's control groups. 0 if that is not known.
-fn usable_memory_bytes() -> u64 {
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let (machine, groups) = (read("/proc/meminfo".as_ref()), read("/proc/self/cgroup".as_ref()));
-    let total_kib = machine.strip_prefix("MemTotal:").and_then(|rest| rest.split_whitespace().next()?.parse().ok());
-    let paths = groups.lines().filter_map(|line| Some(Path::new(line.split_once(":/")?.1))).flat_map(Path::ancestors);
-    let root = Path::new("/sys/fs/cgroup");
-    let files = paths.flat_map(|path| {
-        [root.join(path).join("memory.max"), root.join("memory").join(path).join("memory.limit_in_bytes")]
-    });
-    files.filter_map(|file| read(&file).trim().parse().ok()).fold(total_kib.unwrap_or(0_u64) << 10, u64::min)
 }
 
 /// Waits until there is memory to read, check and upload an object of this size. A caller that holds a reservation
@@ -49,6 +37,5 @@ mod tests {
     #[test]
     fn the_budget_follows_the_memory_and_always_admits_one_object() {
         assert_eq!([0, 1, 4, 256].map(|gib| budget_bytes(gib << 30) >> 20), [112, 112, 256, 1024]);
-        assert!(cfg!(not(target_os = "linux")) || usable_memory_bytes() > 0);
     }
 }

@@ -1,11 +1,41 @@
-//! Memory that is left for computes.
+//! The memory of the machine or container.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
-use super::control_group;
-
+/// Where version 2 lies: alone, and beside version 1.
+const UNIFIED: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+/// Where version 1 has its groups for memory.
+const MEMORY: &str = "/sys/fs/cgroup/memory";
 /// Limit and use, in version 1 of control groups and in version 2. Both have a `memory.stat`.
 const FILES: [(&str, &str); 2] = [("memory.limit_in_bytes", "memory.usage_in_bytes"), ("memory.max", "memory.current")];
+
+/// The directories of this process's control groups, from its own up to the root, and whether they are of version 2.
+pub fn control_groups() -> Vec<(PathBuf, bool)> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let unified = UNIFIED.map(Path::new).into_iter().find(|root| root.join("cgroup.controllers").exists());
+    lineage(&groups, unified, Path::new(MEMORY))
+}
+
+/// `groups` has a line `NUMBER:CONTROLLERS:PATH` for each hierarchy; version 2 names no controllers. A container may see
+/// a path that only the machine has: its own group is the root then.
+fn lineage(groups: &str, unified: Option<&Path>, memory: &Path) -> Vec<(PathBuf, bool)> {
+    let mut all = Vec::new();
+    for line in groups.lines() {
+        let mut parts = line.splitn(3, ':').skip(1);
+        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
+        let (root, is_unified) = match (controllers, unified) {
+            ("", Some(root)) => (root, true),
+            (some, _) if some.split(',').any(|name| name == "memory") => (memory, false),
+            _ => continue,
+        };
+        let path = Path::new(path.trim_start_matches('/'));
+        all.extend(path.ancestors().map(|part| (root.join(part), is_unified)));
+    }
+    all
+}
 
 /// A control group with a limit: a container, a systemd unit, or one that they are in.
 struct Bounded {
@@ -26,7 +56,7 @@ fn bounded(group: &Path, is_unified: bool) -> Option<Bounded> {
 }
 
 fn all_bounded() -> impl Iterator<Item = Bounded> {
-    control_group::above_us().into_iter().filter_map(|(group, is_unified)| bounded(&group, is_unified))
+    control_groups().into_iter().filter_map(|(group, is_unified)| bounded(&group, is_unified))
 }
 
 /// What the machine has free, or the tightest control group that this runs in.
@@ -65,6 +95,21 @@ fn field(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn paths(groups: &str, unified: Option<&str>) -> Vec<String> {
+        let all = lineage(groups, unified.map(Path::new), Path::new("/m"));
+        all.into_iter()
+            .map(|(path, is_unified)| format!("{}{}", path.display(), if is_unified { " 2" } else { "" }))
+            .collect()
+    }
+
+    #[test]
+    fn a_unit_is_bounded_by_all_above_it() {
+        let unit = "0::/system.slice/ogel.service\n";
+        assert_eq!(paths(unit, Some("/c")), ["/c/system.slice/ogel.service 2", "/c/system.slice 2", "/c/ 2"]);
+        let older = "5:cpu,cpuacct:/\n4:hugetlb,memory:/docker/7\n0::/x\n";
+        assert_eq!(paths(older, None), ["/m/docker/7", "/m/docker", "/m/"]);
+    }
 
     #[test]
     fn there_is_some_and_not_more_than_the_machine_has() {
