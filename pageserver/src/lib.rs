@@ -26,6 +26,7 @@ pub mod page_service;
 pub mod pageserver;
 pub mod remote;
 pub mod shared_folder;
+pub mod stages;
 pub mod stored_version;
 pub mod template;
 pub mod tenant_config;

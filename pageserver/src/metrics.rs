@@ -15,6 +15,8 @@ use ogel_service::metrics::{
 };
 use parking_lot::Mutex;
 
+use crate::stages::Stages;
+
 /// Tenants that get a label of their own; all others are `other`.
 const MAX_TENANT_LABELS: usize = 100;
 
@@ -82,6 +84,8 @@ pub struct Metrics {
     pub evicted_bytes: Counter,
     /// Layer bytes written by merges.
     pub compacted_bytes: Counter,
+    /// The time that ingest, flushes and root pushes cannot parallelize.
+    pub stages: Stages,
     /// Compaction jobs that have failed.
     pub compaction_failures: Counter,
     /// Sorted runs in the deepest root of the open timelines with levels.
@@ -127,6 +131,7 @@ impl Default for Metrics {
             flushed_bytes: Counter::default(),
             evicted_bytes: Counter::default(),
             compacted_bytes: Counter::default(),
+            stages: Stages::default(),
             compaction_failures: Counter::default(),
             root_depth: Gauge::default(),
             corrupt_uploads: Counter::default(),
@@ -153,7 +158,8 @@ impl Metrics {
     /// Makes them and puts them into a registry.
     pub fn registered() -> (Metrics, Registry) {
         let mut registry = Registry::with_prefix("pageserver");
-        let metrics = Metrics { object_store: StoreMetrics::register(&mut registry), ..Metrics::default() };
+        let (object_store, stages) = (StoreMetrics::register(&mut registry), Stages::register(&mut registry));
+        let metrics = Metrics { object_store, stages, ..Metrics::default() };
         let m = &metrics;
         registry.register("pages_served", "Pages served", m.pages_served.clone());
         registry.register("request_errors", "Requests answered with an error", m.request_errors.clone());

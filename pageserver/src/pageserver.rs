@@ -16,7 +16,7 @@ mod absorption;
 mod activity;
 mod attach;
 mod compaction_pool;
-mod compaction_throttle;
+pub(crate) mod compaction_throttle;
 mod compactor;
 mod encryption;
 mod eviction;

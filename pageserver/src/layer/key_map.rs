@@ -1,47 +1,92 @@
-//! A map that is asked for single keys all the time, and for ranges now and then.
+//! The index of a memory layer: a hash table that sorts the keys of relation pages only on request.
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::keyspace::{Key, KeyRange};
+use crate::keyspace::{KEY_SIZE, Key, KeyKind, KeyRange};
 
-/// Only a new key, and a range, take the way down the tree. Both maps have every key, with its place in `values`.
+/// The keys before this one are relation pages. They are by far the most, and only a flush needs their order.
+const FIRST_ORDERED: Key = {
+    let mut bytes = [0; KEY_SIZE];
+    bytes[0] = KeyKind::RelPage as u8 + 1;
+    Key::from_bytes(bytes)
+};
+/// Values are stored in segments, so that growth never copies more than one of them.
+const SEGMENT_VALUES: usize = 256;
+/// A smaller hash table grows within microseconds.
+const LARGE_TABLE_KEYS: usize = 2048;
+
+/// The position of each key's value.
+pub type Places = HashMap<Key, u32, ahash::RandomState>;
+
 #[derive(Default)]
 pub struct KeyMap<V> {
-    hashed: HashMap<Key, u32, ahash::RandomState>,
+    hashed: Places,
+    /// The keys from [`FIRST_ORDERED`] on.
     ordered: BTreeMap<Key, u32>,
-    values: Vec<V>,
+    segments: Vec<Vec<V>>,
 }
 
 impl<V: Default> KeyMap<V> {
     pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
+        self.hashed.is_empty()
     }
 
     pub fn get(&self, key: &Key) -> Option<&V> {
-        self.hashed.get(key).map(|place| &self.values[*place as usize])
+        self.hashed.get(key).map(|place| self.at(*place))
     }
 
-    /// Where the value of the key is, for [`KeyMap::at`]. A new key gets an empty one.
+    /// The position of the key's value. A new key gets an empty value.
     pub fn place(&mut self, key: &Key) -> u32 {
-        // Not `entry`, which takes a copy of the key: nearly all keys are there already.
-        self.hashed.get(key).copied().unwrap_or_else(|| {
-            let place = u32::try_from(self.values.len()).expect("a layer is frozen long before 4 billion keys");
-            self.values.push(V::default());
-            self.hashed.insert(*key, place);
-            self.ordered.insert(*key, place);
+        let next = self.hashed.len();
+        *self.hashed.entry(*key).or_insert_with(|| {
+            let place = u32::try_from(next).expect("a layer is frozen long before 4 billion keys");
+            if next.is_multiple_of(SEGMENT_VALUES) {
+                self.segments.push(Vec::with_capacity(next.min(SEGMENT_VALUES)));
+            }
+            self.segments[next / SEGMENT_VALUES].push(V::default());
+            if *key >= FIRST_ORDERED {
+                self.ordered.insert(*key, place);
+            }
             place
         })
     }
 
-    pub fn at(&mut self, place: u32) -> &mut V {
-        &mut self.values[place as usize]
+    #[inline]
+    pub fn at(&self, place: u32) -> &V {
+        &self.segments[place as usize / SEGMENT_VALUES][place as usize % SEGMENT_VALUES]
     }
 
-    pub fn range(&self, keys: KeyRange) -> impl Iterator<Item = (&Key, &V)> {
-        self.ordered.range(keys.start..keys.end).map(|(key, place)| (key, &self.values[*place as usize]))
+    #[inline]
+    pub fn at_mut(&mut self, place: u32) -> &mut V {
+        &mut self.segments[place as usize / SEGMENT_VALUES][place as usize % SEGMENT_VALUES]
     }
 
-    pub fn change_range(&mut self, keys: KeyRange, mut change: impl FnMut(&mut V)) {
-        self.ordered.range(keys.start..keys.end).for_each(|(_, place)| change(&mut self.values[*place as usize]));
+    /// The keys of a range in order, with their positions. If it can contain relation pages, this examines all keys.
+    pub fn sorted(&self, keys: KeyRange) -> Vec<(Key, u32)> {
+        let mut sorted = Vec::new();
+        if keys.start < FIRST_ORDERED {
+            let pages = KeyRange { end: keys.end.min(FIRST_ORDERED), ..keys };
+            sorted.extend(self.hashed.iter().filter(|(key, _)| pages.contains(key)).map(|(key, place)| (*key, *place)));
+            sorted.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        }
+        sorted.extend(self.ordered.range(keys.start..keys.end).map(|(key, place)| (*key, *place)));
+        sorted
+    }
+
+    /// A larger copy of the hash table, if that is large and would have to grow for `new_keys`. Readers can continue
+    /// while it is built.
+    pub fn grown_table(&self, new_keys: usize) -> Option<Places> {
+        let needed = self.hashed.len() + new_keys;
+        (self.hashed.len() >= LARGE_TABLE_KEYS && needed > self.hashed.capacity()).then(|| {
+            let mut table = Places::with_capacity_and_hasher(needed, self.hashed.hasher().clone());
+            self.hashed.iter().for_each(|(key, place)| _ = table.insert(*key, *place));
+            table
+        })
+    }
+
+    /// Installs the result of [`KeyMap::grown_table`], and returns the old table.
+    pub fn replace_table(&mut self, table: Places) -> Places {
+        assert_eq!(table.len(), self.hashed.len(), "no key is added while the table is copied");
+        std::mem::replace(&mut self.hashed, table)
     }
 }

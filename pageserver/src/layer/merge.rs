@@ -12,7 +12,11 @@
 //!
 //! A tombstone at T hides versions below T only: what its record put at T lies on top of it.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, BinaryHeap, binary_heap::PeekMut},
+    ops::Range,
+};
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
@@ -20,12 +24,13 @@ use ogel_ids::Lsn;
 use super::{
     VersionKind,
     desc::LayerDesc,
+    file::PackedPage,
     tombstone::{Tombstone, TombstoneSet},
 };
 use crate::keyspace::{Key, KeyRange};
 
 /// A version of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Version {
     /// Whose.
     pub key: Key,
@@ -35,6 +40,15 @@ pub struct Version {
     pub kind: VersionKind,
     /// What is stored.
     pub value: Bytes,
+    /// The frame from which a page image was decompressed. A writer copies it instead of compressing the page again.
+    pub frame: Option<Box<PackedPage>>,
+}
+
+/// Ignores how a version was stored.
+impl PartialEq for Version {
+    fn eq(&self, other: &Self) -> bool {
+        (self.key, self.lsn, self.kind, &self.value) == (other.key, other.lsn, other.kind, &other.value)
+    }
 }
 
 /// What is to be kept.
@@ -74,7 +88,7 @@ pub trait MergeContext {
     /// The key's value below the merged layers.
     fn older(&mut self, key: &Key) -> Result<Older, Self::Error>;
     /// Takes the next version, in the order of (key, LSN).
-    fn put(&mut self, version: Version) -> Result<(), Self::Error>;
+    fn put(&mut self, version: &Version) -> Result<(), Self::Error>;
 }
 
 /// Whether no reader sees a version that was written at the start of `lsns`, and replaced or erased at its end.
@@ -107,7 +121,7 @@ impl MergeRule {
         };
         let mut kept: Vec<Tombstone> = all.into_iter().filter(|tombstone| !hides_nothing(tombstone)).collect();
         // Of several on the same keys for the same point, the newest hides all that the others hide.
-        kept.sort_unstable_by_key(|tombstone| (tombstone.range, std::cmp::Reverse(tombstone.lsn)));
+        kept.sort_unstable_by_key(|tombstone| (tombstone.range, Reverse(tombstone.lsn)));
         kept.dedup_by(|next, kept| {
             let point = self.point(kept.lsn);
             next.range == kept.range && (next.lsn == kept.lsn || (point.is_some() && point == self.point(next.lsn)))
@@ -129,21 +143,23 @@ where
     C: MergeContext<Error = E>,
     I: Iterator<Item = Result<Version, E>>,
 {
-    let mut layers: Vec<_> = layers.into_iter().map(|layer| Peeked { next: None, rest: layer }).collect();
-    loop {
-        let mut lowest: Option<Key> = None;
-        for layer in &mut layers {
-            lowest = [lowest, layer.key()?].into_iter().flatten().min();
+    // The next key of each layer. Among equal keys, the oldest layer comes first.
+    let (mut heads, mut inputs, mut chain) = (BinaryHeap::new(), Vec::new(), Vec::new());
+    for mut layer in layers {
+        if let Some(first) = layer.next().transpose()? {
+            heads.push(Reverse((first.key, inputs.len())));
+            inputs.push((Some(first), layer));
         }
-        let Some(key) = lowest else { return Ok(()) };
+    }
+    while let Some(&Reverse((key, _))) = heads.peek() {
         if !next_key(context, &key)? {
-            return Ok(());
+            break;
         }
         let mut erased = tombstones.all_on(&key).into_iter().peekable();
-        let mut merged = KeyMerge::new(key, rule, context);
-        for layer in &mut layers {
-            while layer.key()? == Some(key) {
-                let Some(version) = layer.next.take() else { break };
+        let mut merged = KeyMerge::new(key, rule, context, &mut chain);
+        while let Some(mut head) = heads.peek_mut().filter(|head| head.0.0 == key) {
+            let (next, layer) = &mut inputs[head.0.1];
+            while let Some(version) = next.take_if(|version| version.key == key) {
                 while let Some(lsn) = erased.next_if(|lsn| *lsn <= version.lsn) {
                     merged.erase(lsn)?;
                 }
@@ -151,25 +167,19 @@ where
                 if !erased.peek().is_some_and(|lsn| is_unreadable(version.lsn..*lsn, rule.cutoff, &rule.retained)) {
                     merged.version(version)?;
                 }
+                if let Some(version) = layer.next() {
+                    *next = Some(version?);
+                }
+            }
+            match next {
+                Some(version) => head.0.0 = version.key,
+                None => _ = PeekMut::pop(head),
             }
         }
         erased.try_for_each(|lsn| merged.erase(lsn))?;
         merged.finish()?;
     }
-}
-
-struct Peeked<I> {
-    next: Option<Version>,
-    rest: I,
-}
-
-impl<E, I: Iterator<Item = Result<Version, E>>> Peeked<I> {
-    fn key(&mut self) -> Result<Option<Key>, E> {
-        if self.next.is_none() {
-            self.next = self.rest.next().transpose()?;
-        }
-        Ok(self.next.as_ref().map(|version| version.key))
-    }
+    Ok(())
 }
 
 /// What deltas are applied to.
@@ -182,6 +192,7 @@ enum Base {
     Image {
         lsn: Lsn,
         value: Bytes,
+        frame: Option<Box<PackedPage>>,
         is_put: bool,
     },
 }
@@ -197,7 +208,7 @@ struct KeyMerge<'a, C> {
     /// The point for which the current state will be needed.
     pending: Option<Lsn>,
     base: Base,
-    chain: Vec<Version>,
+    chain: &'a mut Vec<Version>,
     /// How many of the chain are put.
     chain_put: usize,
     /// Of all that is put.
@@ -205,9 +216,10 @@ struct KeyMerge<'a, C> {
 }
 
 impl<'a, C: MergeContext> KeyMerge<'a, C> {
-    fn new(key: Key, rule: &'a MergeRule, context: &'a mut C) -> Self {
+    fn new(key: Key, rule: &'a MergeRule, context: &'a mut C, chain: &'a mut Vec<Version>) -> Self {
+        chain.clear();
         let base = if rule.complete { Base::Absent } else { Base::Below };
-        Self { key, rule, context, pending: None, base, chain: Vec::new(), chain_put: 0, put_bytes: 0 }
+        Self { key, rule, context, pending: None, base, chain, chain_put: 0, put_bytes: 0 }
     }
 
     /// The next event is at `lsn`: what readers below need of the state so far is put.
@@ -237,7 +249,8 @@ impl<'a, C: MergeContext> KeyMerge<'a, C> {
         let is_history = self.pending.is_none();
         match version.kind {
             VersionKind::Image => {
-                self.start_from(Base::Image { lsn: version.lsn, value: version.value, is_put: false });
+                let Version { lsn, value, frame, .. } = version;
+                self.start_from(Base::Image { lsn, value, frame, is_put: false });
                 return if is_history { self.put_base() } else { Ok(()) };
             }
             VersionKind::InitDelta => self.start_from(Base::Absent),
@@ -286,7 +299,7 @@ impl<'a, C: MergeContext> KeyMerge<'a, C> {
                 Older::Unknown => Base::Unknown,
                 Older::Absent => Base::Absent,
                 // It is at hand, and stays where it is.
-                Older::Value(value) => Base::Image { lsn: Lsn::INVALID, value, is_put: true },
+                Older::Value(value) => Base::Image { lsn: Lsn::INVALID, value, frame: None, is_put: true },
             };
         }
         let base = match &self.base {
@@ -295,18 +308,18 @@ impl<'a, C: MergeContext> KeyMerge<'a, C> {
             Base::Image { value, .. } => Some(value),
         };
         let Some(last) = self.chain.last() else { return Ok(false) };
-        let Some(value) = self.context.redo(&self.key, base, &self.chain) else { return Ok(false) };
-        self.start_from(Base::Image { lsn: last.lsn, value, is_put: false });
+        let Some(value) = self.context.redo(&self.key, base, self.chain) else { return Ok(false) };
+        self.start_from(Base::Image { lsn: last.lsn, value, frame: None, is_put: false });
         Ok(true)
     }
 
     fn put_base(&mut self) -> Result<(), C::Error> {
-        if let Base::Image { lsn, value, is_put } = &mut self.base
+        if let Base::Image { lsn, value, frame, is_put } = &mut self.base
             && !std::mem::replace(is_put, true)
         {
             let (key, kind) = (self.key, VersionKind::Image);
             self.put_bytes += value.len();
-            self.context.put(Version { key, lsn: *lsn, kind, value: value.clone() })?;
+            self.context.put(&Version { key, lsn: *lsn, kind, value: value.clone(), frame: frame.take() })?;
         }
         Ok(())
     }
@@ -316,7 +329,7 @@ impl<'a, C: MergeContext> KeyMerge<'a, C> {
         self.put_base()?;
         for version in &self.chain[self.chain_put..] {
             self.put_bytes += version.value.len();
-            self.context.put(version.clone())?;
+            self.context.put(version)?;
         }
         self.chain_put = self.chain.len();
         Ok(())
@@ -344,7 +357,7 @@ mod tests {
             panic!("an image is not worth a read")
         }
 
-        fn put(&mut self, version: Version) -> Result<(), Infallible> {
+        fn put(&mut self, version: &Version) -> Result<(), Infallible> {
             self.0.push((version.lsn.0, version.kind, version.value.len()));
             Ok(())
         }
@@ -353,7 +366,7 @@ mod tests {
     fn merged(versions: &[(u64, VersionKind, usize)]) -> Vec<(u64, VersionKind, usize)> {
         let key = Key::two_phase(1);
         let version = |(lsn, kind, len): &(u64, VersionKind, usize)| {
-            Ok(Version { key, lsn: Lsn(*lsn), kind: *kind, value: vec![0; *len].into() })
+            Ok(Version { key, lsn: Lsn(*lsn), kind: *kind, value: vec![0; *len].into(), frame: None })
         };
         let retained = BTreeSet::new();
         let rule = MergeRule { cutoff: Lsn(5), retained, complete: false, max_chain: 9, image_bytes: 4096 };

@@ -27,7 +27,7 @@ impl Tombstone {
 /// (dropped databases) are looked through.
 #[derive(Debug, Default)]
 pub struct TombstoneSet {
-    narrow: HashMap<[u8; PREFIX_SIZE], Vec<Tombstone>>,
+    narrow: HashMap<[u8; PREFIX_SIZE], Vec<Tombstone>, ahash::RandomState>,
     wide: Vec<Tombstone>,
     count: usize,
 }

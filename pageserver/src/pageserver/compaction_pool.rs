@@ -5,13 +5,17 @@
 //! ingest would stop without them; `compaction_throttle.rs` slows them down until that is a risk. Small timelines have
 //! their own thread: see `compactor.rs`.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use ogel_ids::{TenantId, TimelineId};
 use ogel_service::Shutdown;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::{Pageserver, compaction_throttle::Throttle};
+use super::Pageserver;
 use crate::timeline::Timeline;
 
 /// Local images and retries become due without a notification.
@@ -63,7 +67,7 @@ impl Pool {
 impl Pageserver {
     pub(super) async fn run_compaction_pool(&self) {
         let mut pool = Pool::new(self.compaction_workers, self.environment.merge_demand.pool_threads.clone());
-        let throttle = Throttle::new(self.metrics().pages_served.clone());
+        let throttle = &self.environment.merge_demand.throttle;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
@@ -76,9 +80,13 @@ impl Pageserver {
             self.metrics().root_depth.set(large.iter().map(|timeline| timeline.root_depth()).max().unwrap_or(0) as i64);
             // All timelines share the threads, so a slow job of one would delay an urgent job of another.
             throttle.set_urgent(large.iter().any(|timeline| timeline.is_compaction_urgent()));
+            large.iter().for_each(|timeline| timeline.observe_load(Instant::now()));
             for timeline in large.into_iter().filter(|timeline| timeline.is_compaction_due()) {
                 let (shutdown, throttle) = (self.shutdown.clone(), throttle.clone());
-                pool.start(timeline.tenant, timeline.id, move || run_job(&timeline, &shutdown, &throttle));
+                let pages_served = self.metrics().pages_served.clone();
+                pool.start(timeline.tenant, timeline.id, move || {
+                    run_job(&timeline, &shutdown, &throttle.for_job(&pages_served))
+                });
             }
         }
         while pool.lanes.join_next().await.is_some() {}
@@ -86,12 +94,11 @@ impl Pageserver {
 }
 
 /// Returns whether a job has run and succeeded. Blocks.
-fn run_job(timeline: &Timeline, shutdown: &Shutdown, throttle: &Throttle) -> bool {
+fn run_job(timeline: &Timeline, shutdown: &Shutdown, pause_if_due: &(dyn Fn() + Sync)) -> bool {
     // The output would only wait on the local disk.
     if timeline.store().tenant().standing().is_paused() || timeline.is_upload_queue_full() {
         return false;
     }
-    let pause_if_due = throttle.for_job();
     let stop = || {
         pause_if_due();
         shutdown.has_begun() || timeline.closing.has_begun()

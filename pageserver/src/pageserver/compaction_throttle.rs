@@ -40,42 +40,37 @@ fn pause(before: Sample, after: Sample, is_urgent: bool) -> Duration {
 }
 
 /// Clones share their state.
-#[derive(Clone)]
-pub(super) struct Throttle {
-    pages_served: Counter,
+#[derive(Clone, Default)]
+pub(crate) struct Throttle {
     is_urgent: Arc<AtomicBool>,
 }
 
 impl Throttle {
-    pub fn new(pages_served: Counter) -> Self {
-        Self { pages_served, is_urgent: Arc::default() }
-    }
-
     /// No job pauses while this is set.
     pub fn set_urgent(&self, is_urgent: bool) {
         self.is_urgent.store(is_urgent, Ordering::Relaxed);
     }
 
     /// Returns the function that the job on this thread must call often. Without scheduler statistics it never pauses.
-    pub fn for_job(&self) -> impl Fn() + Sync {
-        let slice = Mutex::new((Instant::now(), self.sample()));
+    pub fn for_job(&self, pages_served: &Counter) -> impl Fn() + Sync {
+        let slice = Mutex::new((Instant::now(), sample(pages_served)));
         move || {
             let (began, before) = &mut *slice.lock();
             if began.elapsed() < SLICE {
                 return;
             }
-            if let Some((before, after)) = before.zip(self.sample()) {
+            if let Some((before, after)) = before.zip(sample(pages_served)) {
                 std::thread::sleep(pause(before, after, self.is_urgent.load(Ordering::Relaxed)));
             }
-            (*began, *before) = (Instant::now(), self.sample());
+            (*began, *before) = (Instant::now(), sample(pages_served));
         }
     }
+}
 
-    fn sample(&self) -> Option<Sample> {
-        let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-        let mut times = statistics.split(' ').map(|field| field.parse().ok().map(Duration::from_nanos));
-        Some(Sample { ran: times.next()??, waited: times.next()??, pages_served: self.pages_served.get() })
-    }
+fn sample(pages_served: &Counter) -> Option<Sample> {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    let mut times = statistics.split(' ').map(|field| field.parse().ok().map(Duration::from_nanos));
+    Some(Sample { ran: times.next()??, waited: times.next()??, pages_served: pages_served.get() })
 }
 
 #[cfg(test)]

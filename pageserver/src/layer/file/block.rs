@@ -67,6 +67,14 @@ pub(super) fn encode(raw: &[u8], packing: Packing) -> Vec<u8> {
     seal(codec, raw.len(), stored)
 }
 
+/// Encodes a page image as a block of its own. `frame` is its compressed form, if that is known.
+pub(super) fn encode_page(page: &[u8], frame: Option<&PackedPage>, packing: Packing) -> Vec<u8> {
+    match frame.filter(|_| packing.zstd_level().is_some()) {
+        Some(frame) => seal(ZSTD, page.len(), frame.frame()),
+        None => encode(page, packing.of_pages()),
+    }
+}
+
 pub(super) fn encode_index(entries: &[IndexEntry], packing: Packing) -> Vec<u8> {
     let raw_len = entries.len() * IndexEntry::SIZE;
     if packing.has_differences() {

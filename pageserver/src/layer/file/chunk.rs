@@ -95,6 +95,9 @@ impl Chunk {
     }
 }
 
+/// A value to write, and the frame from which it was decompressed, if any.
+pub(super) type Input<'a> = (&'a [u8], Option<&'a PackedPage>);
+
 /// Groups ordered versions into chunks, and builds their locator.
 #[derive(Default)]
 pub(super) struct ChunkWriter {
@@ -129,7 +132,7 @@ impl ChunkWriter {
         self.pages.len() as u64
     }
 
-    pub fn add(&mut self, key: Key, lsn: Lsn, kind: VersionKind, value: &[u8], packing: Packing) {
+    pub fn add(&mut self, key: Key, lsn: Lsn, kind: VersionKind, (value, frame): Input<'_>, packing: Packing) {
         self.first_lsn.get_or_insert(lsn);
         self.present.add(&key);
         if kind != VersionKind::Delta {
@@ -137,7 +140,7 @@ impl ChunkWriter {
         }
         let mut entry = IndexEntry { key, lsn, kind, block: DATA_BLOCK, offset: 0, len: value.len() as u32 };
         if kind == VersionKind::Image && value.len() == PAGE_SIZE {
-            let encoded = block::encode(value, packing.of_pages());
+            let encoded = block::encode_page(value, frame, packing);
             entry.block = BlockRef { offset: self.pages.len() as u64, len: encoded.len() as u32 };
             self.pages.extend_from_slice(&encoded);
         } else {

@@ -37,7 +37,7 @@ pub(super) fn pack(entries: &[IndexEntry]) -> Vec<u8> {
         if entry.key != before.key {
             out[flags] |= NEW_KEY;
             let key = entry.key.as_bytes();
-            let shared = key.iter().zip(before.key.as_bytes()).take_while(|(new, old)| new == old).count();
+            let shared = shared_bytes(&entry.key, &before.key);
             out.push(shared as u8);
             out.extend_from_slice(&key[shared..]);
         }
@@ -54,6 +54,15 @@ pub(super) fn pack(entries: &[IndexEntry]) -> Vec<u8> {
         before = entry;
     }
     out
+}
+
+/// The length of the common prefix of two different keys.
+fn shared_bytes(a: &Key, b: &Key) -> usize {
+    let ([a @ .., a_next, _], [b @ .., b_next, _]) = (*a.as_bytes(), *b.as_bytes());
+    match u128::from_be_bytes(a) ^ u128::from_be_bytes(b) {
+        0 => a.len() + usize::from(a_next == b_next),
+        difference => difference.leading_zeros() as usize / 8,
+    }
 }
 
 /// The entries in their fixed size, `raw_len` bytes of them. `None` when these bytes are something else.

@@ -8,6 +8,8 @@ use crate::{
 
 /// Keys per file from which the overlap of files is estimated.
 const SAMPLE_KEYS: u64 = 24;
+/// Points per file from which the distribution of its bytes is estimated.
+const SIZE_SAMPLES: usize = 64;
 
 impl LayerFile {
     /// The approximate number of the file's bytes that belong to `keys`.
@@ -25,6 +27,13 @@ impl LayerFile {
         let before =
             |key: &Key| index.root.partition_point(|entry| entry.first[..KEY_SIZE] < key.as_bytes()[..]) as u64;
         Ok(self.size_bytes() / (index.root.len() as u64).max(1) * before(&keys.end).saturating_sub(before(&keys.start)))
+    }
+
+    /// Some keys, each with the number of bytes from there to the next. Empty if the file has no locator.
+    pub fn size_samples(&self, keys: KeyRange) -> Result<Vec<(Key, u64)>, LayerError> {
+        let chunks = self.index(Io::MayBlock)?.locator.as_ref().map_or_else(Vec::new, |it| it.chunks_in(keys));
+        let groups = chunks.chunks(chunks.len().div_ceil(SIZE_SAMPLES).max(1));
+        Ok(groups.map(|group| (group[0].key, group.iter().map(|chunk| u64::from(chunk.place.len)).sum())).collect())
     }
 
     /// Returns `false` only if the file has no version within `keys`.

@@ -84,11 +84,13 @@ impl Packing {
         if self.zstd_level().is_none() { Self::None } else { Self::Fast }
     }
 
-    /// zstd's. The negative one leaves literals as they are, which costs most of the time otherwise.
+    /// zstd's. The negative ones leave literals as they are, which costs most of the time otherwise.
     pub(super) fn zstd_level(self) -> Option<i32> {
         match self {
             Self::None | Self::NoneV3 => None,
-            Self::Fast | Self::FastV2 | Self::FastV3 | Self::FineV3 => Some(-1),
+            Self::Fast | Self::FastV2 => Some(-1),
+            // A large timeline rewrites its deltas on each level, before a seal stores them densely.
+            Self::FastV3 | Self::FineV3 => Some(-2),
             Self::Dense | Self::DenseV2 | Self::DenseV3 => Some(1),
         }
     }

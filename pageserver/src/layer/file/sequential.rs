@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     keyspace::{KEY_SIZE, Key, KeyRange},
-    layer::{Io, merge::Version},
+    layer::{Io, merge::Version, reconstruct::Value},
 };
 
 /// Bytes that [`LayerFile::copy_to`] reads at once.
@@ -131,7 +131,11 @@ impl ChunkedVersions {
                     continue;
                 }
                 let value = chunk.bytes(entry).map_err(|what| self.file.damaged(what))?;
-                return Ok(Some(Version { key: entry.key, lsn: entry.lsn, kind: entry.kind, value }));
+                let frame = match entry.may_be_lone_page().then(|| chunk.value(entry)) {
+                    Some(Value::Packed(page)) => Some(Box::new(page)),
+                    _ => None,
+                };
+                return Ok(Some(Version { key: entry.key, lsn: entry.lsn, kind: entry.kind, value, frame }));
             }
             let limit = self.unread.as_slice().last().map_or(0, |last| last.place.end());
             let Some(next) = self.unread.next() else { return Ok(None) };
@@ -173,7 +177,7 @@ impl IndexedVersions {
             }
             if is_wanted(&self.wanted, &entry.key) {
                 let value = self.value(&entry)?;
-                return Ok(Some(Version { key: entry.key, lsn: entry.lsn, kind: entry.kind, value }));
+                return Ok(Some(Version { key: entry.key, lsn: entry.lsn, kind: entry.kind, value, frame: None }));
             }
         }
     }

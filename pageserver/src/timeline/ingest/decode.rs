@@ -171,6 +171,9 @@ impl Decoder {
         };
         // The versions of a record that failed half-way lie above `last_record_lsn`, where nobody reads: it is completed, or ingest ends here.
         writer.finish();
+        if outcome.is_ok() {
+            self.timeline.end_long_chains(&mut self.batch, self.head.lsn);
+        }
         if self.head.lsn != before {
             self.last_record_at = Instant::now();
             self.timeline.advance(self.head.clone());

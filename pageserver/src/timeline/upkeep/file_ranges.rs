@@ -22,6 +22,24 @@ pub fn combine_small(mut sizes: Vec<(KeyRange, u64)>, small_bytes: u64) -> Vec<K
     sizes.into_iter().map(|(keys, _)| keys).collect()
 }
 
+/// Divides `keys` into ranges of similar size, close to `part_bytes`, and returns them with their sizes. `samples` are
+/// keys with the bytes that follow them.
+pub fn split_evenly(keys: KeyRange, mut samples: Vec<(Key, u64)>, part_bytes: u64) -> Vec<(KeyRange, u64)> {
+    samples.sort_unstable();
+    let total: u64 = samples.iter().map(|(_, bytes)| bytes).sum();
+    let even_bytes = total / ((total + part_bytes / 2) / part_bytes.max(1)).max(1);
+    let (mut parts, mut start, mut held) = (Vec::new(), keys.start, 0);
+    for (key, bytes) in samples {
+        if held >= even_bytes && start < key && key < keys.end {
+            parts.push((KeyRange { start, end: key }, held));
+            (start, held) = (key, 0);
+        }
+        held += bytes;
+    }
+    parts.push((KeyRange { start, ..keys }, held));
+    parts
+}
+
 /// The parts of `keys` outside `holes`, which must be sorted.
 pub fn without(keys: KeyRange, holes: &[KeyRange]) -> Vec<KeyRange> {
     let (mut parts, mut start) = (Vec::new(), keys.start);
@@ -62,6 +80,20 @@ mod tests {
     use wal_decoder::key::{Fork, Rel};
 
     use super::*;
+
+    #[test]
+    fn a_range_is_split_by_bytes_and_never_within_a_key() {
+        let keys = KeyRange { start: Key::origin(10), end: Key::origin(90) };
+        let split = |samples: &[(u16, u64)]| {
+            let parts = split_evenly(keys, samples.iter().map(|(at, bytes)| (Key::origin(*at), *bytes)).collect(), 100);
+            assert!(parts.windows(2).all(|pair| pair[0].0.end == pair[1].0.start));
+            assert_eq!(parts.last().map(|(part, _)| part.end), Some(keys.end));
+            parts.into_iter().map(|(part, _)| part.start).collect::<Vec<_>>()
+        };
+        assert_eq!(split(&[(70, 100), (11, 50), (12, 50), (13, 100)]), [10, 13, 70].map(Key::origin));
+        assert_eq!(split(&[(5, 100), (10, 100), (10, 100)]), [Key::origin(10)]);
+        assert_eq!(split(&[(20, 70), (30, 70)]), [Key::origin(10)]);
+    }
 
     #[test]
     fn a_bulk_range_has_no_page_of_the_flushes_before_and_after_it() {

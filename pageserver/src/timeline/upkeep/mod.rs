@@ -31,8 +31,8 @@ mod working_set;
 
 pub use checkpoint::CheckpointError;
 pub(in crate::timeline) use checkpoint::CheckpointRequest;
-pub(in crate::timeline) use compaction::Schedule;
 pub use compaction::{CompactionLimits, CompactionReport, LevelLimits, MergeDemand};
+pub(in crate::timeline) use compaction::{Schedule, stored_value};
 pub use flush::FlushHelper;
 pub(in crate::timeline) use flush::MAX_FROZEN;
 pub use gc::{GcReport, Retention};

@@ -79,3 +79,34 @@ fn an_uploaded_layer_is_not_built_from_a_local_image() {
     assert!(world.timelines[1].compact(&|| false).unwrap().merges > 0);
     assert_eq!(deltas_of(&world.timelines[1], 0), 3);
 }
+
+#[test]
+fn a_large_push_into_one_child_is_split_by_key_range() {
+    let mut world = World::with_levels(None, LevelLimits { file_bytes: 1000, stack_bytes: 24_000, ..ROOMY });
+    let timeline = world.timelines[0].clone();
+    world.record(0, (0..PAGES).map(|page| Operation::Image { page, seed: page as u8 }).collect());
+    let first = timeline.flush_all().unwrap();
+    world.write(0, (0..PAGES).map(|page| Operation::Image { page, seed: 1 + page as u8 }));
+    assert!(timeline.compact_once(&|| false).unwrap());
+    let tree = timeline.pin_tree();
+    let stack = &tree.partitions().get(&Key::MIN).1.stack;
+    let pushed = stack.iter().filter(|layer| layer.desc.lsns.start < first && first < layer.desc.lsns.end);
+    assert!(tree.partitions().count() == 1 && pushed.count() > 3, "{:?}", timeline.layer_summary());
+    assert_eq!(world.environment.metrics.stages.root_push.wal_bytes.get(), 16);
+    drop(tree);
+    world.check(0).unwrap();
+}
+
+#[test]
+fn overlapping_layers_are_merged_only_after_a_write_only_load() {
+    let mut world = World::with_levels(None, LevelLimits { file_bytes: 4, stack_bytes: 1 << 20, ..ROOMY });
+    let (timeline, began) = (world.timelines[0].clone(), std::time::Instant::now());
+    timeline.observe_load(began);
+    (0..3).for_each(|value| _ = world.write(0, delta(0, value)));
+    let depths = [0, 60].map(|seconds| {
+        timeline.observe_load(began + Duration::from_secs(seconds));
+        while timeline.compact_once(&|| false).unwrap() {}
+        timeline.root_depth()
+    });
+    assert_eq!(depths, [3, 1]);
+}

@@ -54,6 +54,23 @@ fn only_an_abandoned_job_deletes_its_uploads() {
 }
 
 #[test]
+fn a_file_is_uploaded_while_its_job_continues_and_deleted_if_that_fails() {
+    let (world, [layer]) = World::with_unlisted_layer();
+    let outcome = world.timelines[0].store().upload_during(&|| false, |upload| -> anyhow::Result<()> {
+        upload(&layer);
+        let deadline = std::time::Instant::now() + Duration::from_secs(20);
+        while layer.uploaded_early.get().is_none() && std::time::Instant::now() < deadline {
+            std::thread::yield_now();
+        }
+        anyhow::ensure!(!world.has_object(&layer), "the next file could not be written");
+        Ok(())
+    });
+    assert!(outcome.is_err(), "the upload has waited for the job");
+    drop(outcome);
+    world.wait_for_deletions(0);
+}
+
+#[test]
 fn a_job_whose_output_is_corrupted_fails_without_stopping_the_queue() {
     let (world, layers) = World::with_unlisted_layer();
     corruption::flip_bit(layers[0].file.path());

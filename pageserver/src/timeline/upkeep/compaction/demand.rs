@@ -7,6 +7,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 
+use crate::pageserver::compaction_throttle::Throttle;
+
 /// Pause after a flush when merging lags behind as far as it may.
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -17,6 +19,7 @@ pub struct MergeDemand {
     pub pool_work: Notify,
     /// One permit for each idle thread of the pool.
     pub pool_threads: Arc<Semaphore>,
+    pub(crate) throttle: Throttle,
     pause_begun: Notify,
     /// Each pause holds a receiver, so one that is cancelled stops counting too.
     pauses: watch::Sender<()>,
@@ -24,8 +27,8 @@ pub struct MergeDemand {
 
 impl MergeDemand {
     pub fn new(workers: usize) -> Self {
-        let (pool_work, pause_begun, pauses) = Default::default();
-        Self { pool_work, pool_threads: Arc::new(Semaphore::new(workers)), pause_begun, pauses }
+        let (pool_work, throttle, pause_begun, pauses) = Default::default();
+        Self { pool_work, pool_threads: Arc::new(Semaphore::new(workers)), throttle, pause_begun, pauses }
     }
 
     /// Waits for a `part` of the longest pause, which shrinks as merges end. So WAL is slowed down, but never refused.

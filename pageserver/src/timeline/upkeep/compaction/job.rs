@@ -126,11 +126,24 @@ impl<'a> Worker<'a> {
         reason: Reason,
         edit: &Edit,
         inputs: &[Layer],
-        mut files: NewFiles,
+        files: NewFiles,
     ) -> anyhow::Result<()> {
         let timeline = self.timeline;
         failpoints::reach(failpoints::MERGE_FILES_DONE);
         let early = stack.tree.has_levels().then(|| timeline.store.upload_early(&files.layers, self.stop));
+        self.publish(stack, reason, edit, inputs, (files, early))
+    }
+
+    /// Like [`Worker::commit`], after the early upload of the files.
+    pub fn publish(
+        &mut self,
+        stack: &Stack<'_>,
+        reason: Reason,
+        edit: &Edit,
+        inputs: &[Layer],
+        (mut files, early): (NewFiles, Option<EarlyUpload<'_>>),
+    ) -> anyhow::Result<()> {
+        let timeline = self.timeline;
         let early = early.map(EarlyUpload::unless_corrupt).transpose()?;
         timeline.publish(edit, &files.layers, None)?;
         if let Some(early) = early {

@@ -52,6 +52,11 @@ impl Default for CompactionLimits {
 }
 
 impl CompactionLimits {
+    /// A merge checks for cancellation once per this many keys: 64 by default, and fewer with smaller limits.
+    pub(super) fn keys_per_check(&self) -> u64 {
+        (self.target_bytes >> 20).clamp(1, 64)
+    }
+
     /// The defaults with all sizes divided, so that a small database gets the tree of one `divisor` times its size.
     pub const fn scaled(divisor: u64) -> Self {
         Self {

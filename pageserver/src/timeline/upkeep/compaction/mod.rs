@@ -6,6 +6,7 @@
 //! | `plan.rs`, `plan_levels.rs` | the next task for a node of a small or a large timeline; pure |
 //! | `stack.rs` | a node's layers as the planner sees them |
 //! | `schedule.rs` | which nodes to examine, and which have a job |
+//! | `load.rs` | whether merges for reads can wait; pure |
 //! | `retry.rs` | when failed jobs run again; pure |
 //! | `rewrite.rs` | passes over the whole tree: full compaction, and the removal of discarded data |
 //! | `run.rs` | entry points: chooses and dispatches jobs |
@@ -22,6 +23,7 @@ mod demand;
 mod image;
 mod job;
 mod limits;
+mod load;
 mod output;
 mod parallel;
 mod plan;
@@ -39,4 +41,5 @@ pub use demand::MergeDemand;
 pub use job::CompactionReport;
 pub use limits::{CompactionLimits, LevelLimits};
 pub(super) use output::NewFiles;
+pub(in crate::timeline) use output::stored_value;
 pub(in crate::timeline) use schedule::Schedule;

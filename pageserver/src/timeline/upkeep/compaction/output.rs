@@ -88,6 +88,7 @@ impl Recipe<'_> {
             .with_ancestor(timeline.ancestor()),
             piece_start: first.start,
             open: None,
+            unchecked_keys: 0,
             files: NewFiles::default(),
         };
         for (keys, layers) in &self.inputs {
@@ -99,7 +100,7 @@ impl Recipe<'_> {
             let oldest_first = layers.iter().rev().map(versions).collect::<Result<Vec<_>, LayerError>>()?;
             let mut is_stopped = false;
             merge(oldest_first, &tombstones, &self.rule, &mut output, |output, key| {
-                is_stopped = stop();
+                is_stopped = output.is_check_due() && stop();
                 output.start_key(key).map(|()| !is_stopped)
             })?;
             anyhow::ensure!(!is_stopped, Stopped);
@@ -116,6 +117,8 @@ struct Output<'a> {
     below: LayerMap,
     piece_start: Key,
     open: Option<OpenFile>,
+    /// The number of keys that may follow before the next check for cancellation.
+    unchecked_keys: u64,
     files: NewFiles,
 }
 
@@ -158,6 +161,13 @@ impl Drop for Output<'_> {
 }
 
 impl Output<'_> {
+    /// A check takes locks that all jobs share, and costs as much as merging a key.
+    fn is_check_due(&mut self) -> bool {
+        let left = self.unchecked_keys.checked_sub(1);
+        self.unchecked_keys = left.unwrap_or_else(|| self.timeline.environment.compaction.keys_per_check() - 1);
+        left.is_none()
+    }
+
     /// Files end only between keys.
     fn start_key(&mut self, key: &Key) -> Result<(), ReadError> {
         let Some(open) = &self.open else { return Ok(()) };
@@ -215,34 +225,37 @@ impl MergeContext for Output<'_> {
     }
 
     fn older(&mut self, key: &Key) -> Result<Older, ReadError> {
-        let (mut reads, io) =
-            ([Reconstruction::new(*key, self.recipe.lsns.start).for_compaction()], self.recipe.below_io);
-        match self.below.lineage().locate(&mut reads, io).and_then(|()| Ok(fetch(&mut reads, io)?)) {
-            // An evicted version is unknown, never absent. A base on top of absorbed layers starts in an expired epoch.
-            Err(
-                ReadError::AncestorBehind { .. } | ReadError::Layer(LayerError::WouldBlock | LayerError::Expired(_)),
-            ) => {
-                return Ok(Older::Unknown);
-            }
-            fetched => fetched?,
-        }
-        let [read] = reads;
-        if read.delta_count() == 0 {
-            return Ok(read.base().cloned().map_or(Older::Absent, Older::Value));
-        }
-        let deltas = read.deltas().map(|(lsn, value)| (lsn, &value[..]));
-        Ok(redo(key, read.base(), deltas).map_or(Older::Unknown, Older::Value))
+        self.unchecked_keys = 0; // the read may wait for the object store
+        stored_value(&self.below, key, self.recipe.lsns.start, self.recipe.below_io)
     }
 
-    fn put(&mut self, version: Version) -> Result<(), ReadError> {
+    fn put(&mut self, version: &Version) -> Result<(), ReadError> {
         let open = match &mut self.open {
             Some(open) => open,
             None => self.open.insert(self.create()?),
         };
-        open.history.add(&version, &self.recipe.rule);
-        let put = open.writer.content.version(version.key, version.lsn, version.kind, &version.value);
+        open.history.add(version, &self.recipe.rule);
+        let put = open.writer.content.copy(version);
         put.map_err(|source| LayerError::Io { path: open.writer.path().to_owned(), source }.into())
     }
+}
+
+/// Builds a page for a layer that will be uploaded, so it uses neither local images nor the page cache.
+pub fn stored_value(layers: &LayerMap, key: &Key, at: Lsn, io: Io) -> Result<Older, ReadError> {
+    let mut reads = [Reconstruction::new(*key, at).for_compaction()];
+    match layers.lineage().locate(&mut reads, io).and_then(|()| Ok(fetch(&mut reads, io)?)) {
+        // An evicted version is unknown, never absent. A base on top of absorbed layers starts in an expired epoch.
+        Err(ReadError::AncestorBehind { .. } | ReadError::Layer(LayerError::WouldBlock | LayerError::Expired(_))) => {
+            return Ok(Older::Unknown);
+        }
+        fetched => fetched?,
+    }
+    let [read] = reads;
+    if read.delta_count() == 0 {
+        return Ok(read.base().cloned().map_or(Older::Absent, Older::Value));
+    }
+    let deltas = read.deltas().map(|(lsn, value)| (lsn, &value[..]));
+    Ok(redo(key, read.base(), deltas).map_or(Older::Unknown, Older::Value))
 }
 
 /// Applies deltas, oldest first.

@@ -15,11 +15,12 @@ use super::job::Stop;
 /// Returns the results in the order of `parts`, or the first error, which cancels the other parts.
 ///
 /// Each further thread needs a permit from `borrow` for each part, so a waiting job gets the permit after one part.
-/// Only the calling thread calls `stop`.
-pub fn map<Part: Sync, Done: Send, Permit: Send>(
+/// Only the calling thread calls `stop`. Each further thread gets its own from `helper_stop`.
+pub fn map<Part: Sync, Done: Send, Permit: Send, HelperStop: Fn() -> bool + Sync>(
     parts: &[Part],
     stop: Stop<'_>,
     borrow: impl Fn() -> Option<Permit> + Sync,
+    helper_stop: impl Fn() -> HelperStop + Sync,
     work: impl Fn(&Part, Stop<'_>) -> anyhow::Result<Done> + Sync,
 ) -> anyhow::Result<Vec<Done>> {
     let (next, results, failure) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()), OnceLock::new());
@@ -34,7 +35,8 @@ pub fn map<Part: Sync, Done: Send, Permit: Send>(
         true
     };
     let assist = |mut permit: Option<Permit>| {
-        while permit.is_some_and(|_held| run_next(&has_failed)) {
+        let stop = helper_stop();
+        while permit.is_some_and(|_held| run_next(&|| has_failed() || stop())) {
             permit = borrow();
         }
     };
@@ -79,7 +81,7 @@ mod tests {
             }
             Ok(*part)
         };
-        assert_eq!(map(&[0, 1, 2, 3], &|| false, || idle.try_acquire().ok(), work).unwrap(), [0, 1, 2, 3]);
+        assert_eq!(map(&[0, 1, 2, 3], &|| false, || idle.try_acquire().ok(), || || false, work).unwrap(), [0, 1, 2, 3]);
         assert_eq!(idle.available_permits(), 1);
     }
 
@@ -95,7 +97,7 @@ mod tests {
             wait_until(stop);
             Err(Stopped.into())
         };
-        let error = map(&[0, 1, 2, 3], &|| false, || idle.try_acquire().ok(), work).unwrap_err();
+        let error = map(&[0, 1, 2, 3], &|| false, || idle.try_acquire().ok(), || || false, work).unwrap_err();
         assert!(!error.is::<Stopped>() && begun.into_inner() == 2, "{error}");
     }
 }

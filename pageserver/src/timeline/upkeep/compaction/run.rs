@@ -6,6 +6,7 @@ use anyhow::Context;
 
 use super::{
     job::{CompactionReport, Stop, Stopped, Worker},
+    load::Sample,
     plan::{self, Pace, Reason, Task},
     plan_levels::{self, NodeState, split_points},
     schedule::Reservation,
@@ -50,9 +51,20 @@ impl Timeline {
 
     /// Runs at most one job. Returns `false` if there was none that this thread could run.
     pub fn compact_once(&self, stop: Stop<'_>) -> anyhow::Result<bool> {
+        let pace = if self.schedule.load.lock().is_write_only() { Pace::Busy } else { Pace::Calm };
         let mut has_run = false;
-        Worker::run(self, stop, |worker| worker.step(Pace::Calm).map(|result| has_run = result))?;
+        Worker::run(self, stop, |worker| worker.step(pace).map(|result| has_run = result))?;
         Ok(has_run)
+    }
+
+    /// Decides whether [`Timeline::compact_once`] postpones the merges that only serve reads. Call it regularly.
+    pub fn observe_load(&self, at: Instant) {
+        let layers_visited = self.environment.metrics.layers_visited.get();
+        let sample = Sample { at, lsn: self.last_record_lsn(), layers_visited };
+        let has_ended = self.schedule.load.lock().observe(sample, 2 * self.environment.compaction.levels.file_bytes);
+        if has_ended {
+            self.schedule.request_sweep();
+        }
     }
 
     /// Whether the timeline has become large enough for levels, epochs and the version 3 formats.
@@ -142,7 +154,8 @@ impl<'a> Worker<'a> {
         let task = if tree.has_levels() {
             let state =
                 NodeState { start: stack.keys.start, is_partition: stack.level == 0, since: stack.since, layers };
-            plan_levels::plan(&state, cutoff, limits, |count| overlap(stack.layers_of(0..count)))?
+            let gain = |count| if pace == Pace::Busy { Ok(1.0) } else { overlap(stack.layers_of(0..count)) };
+            plan_levels::plan(&state, cutoff, limits, gain)?
         } else {
             plan::plan(layers, cutoff, limits, pace)
         };

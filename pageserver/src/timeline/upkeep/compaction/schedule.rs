@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::{retry::Retry, rewrite::RewritePass};
+use super::{load::Load, retry::Retry, rewrite::RewritePass};
 use crate::{
     keyspace::{Key, KeyRange},
     manifest::Manifest,
@@ -30,6 +30,7 @@ pub struct Schedule {
     state: Mutex<State>,
     released: Condvar,
     pub(super) retry: Mutex<Retry>,
+    pub(super) load: Mutex<Load>,
     /// The progress of removing discarded data. Locked during each of its jobs, before any other lock.
     pub(super) discard_pass: Mutex<Option<RewritePass>>,
     /// Whether a timeline without levels has changed since its last compaction.
