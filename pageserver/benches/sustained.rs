@@ -17,7 +17,10 @@ use std::{
 use clap::Parser;
 use ogel_ids::Lsn;
 use ogel_service::Shutdown;
-use pageserver::layer::{Io, file::LayerKind};
+use pageserver::{
+    layer::{Io, file::LayerKind},
+    stages::Stages,
+};
 use support::{
     FakeSafekeeper, Server, TENANT, TIMELINE, template,
     wal_writer::{WalWriter, rel},
@@ -131,6 +134,23 @@ fn report(server: &Server, minute: u32, (loaded, due): (Lsn, Lsn), before: [f64;
     );
 }
 
+/// For each stage: its serial wall time and CPU time in milliseconds, and its WAL in MB.
+fn stage_totals(server: &Server) -> [(&'static str, [f64; 3]); 3] {
+    let Stages { ingest, flush, root_push } = &server.pageserver.metrics().stages;
+    [("ingest", ingest), ("flush", flush), ("root_push", root_push)].map(|(name, stage)| {
+        (name, [stage.seconds.get() * 1e3, stage.cpu_seconds.get() * 1e3, stage.wal_bytes.get() as f64 / 1e6])
+    })
+}
+
+fn report_stages(server: &Server, before: [(&str, [f64; 3]); 3]) {
+    for ((name, after), (_, before)) in stage_totals(server).into_iter().zip(before) {
+        let [ms, cpu_ms, wal_mb] = [0, 1, 2].map(|index| after[index] - before[index]);
+        if wal_mb > 0.0 {
+            println!("{name}: serial_ms_per_wal_mb={:.2} serial_cpu_ms_per_wal_mb={:.2}", ms / wal_mb, cpu_ms / wal_mb);
+        }
+    }
+}
+
 #[tokio::main]
 async fn main() {
     let (options, template) = (Options::parse(), template().expect("PostgreSQL is built"));
@@ -153,6 +173,7 @@ async fn main() {
     timeline.checkpoint(Duration::from_secs(3600), &Shutdown::new()).await.unwrap();
     let (loaded, began) = (source.wal.at.end, Instant::now());
     let due = || Lsn(loaded.0 + (began.elapsed().as_secs_f64() * options.mb_per_s * 1e6) as u64);
+    let stages_before = stage_totals(&server);
     for minute in 1..=options.minutes {
         let before = totals(&server);
         while began.elapsed() < minute * Duration::from_secs(60) {
@@ -168,6 +189,7 @@ async fn main() {
         report(&server, minute, (loaded, due()), before);
     }
     server.wait_for(source.wal.at.end, 1).await;
+    report_stages(&server, stages_before);
     for (block, row) in &source.expected {
         let mut page = [0; PAGE_SIZE];
         timeline.read_page(rel(RELATION), *block, source.wal.at.end, &mut page, Io::MayBlock).unwrap();

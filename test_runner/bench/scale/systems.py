@@ -22,6 +22,7 @@ from harness.read_counts import read_counts
 
 MB = 1 << 20
 PAGESERVER_CACHES = {"page_cache": "OGEL_PAGE_CACHE_MB", "block_cache": "OGEL_BLOCK_CACHE_MB"}
+STAGES = ("ingest", "flush", "root_push")
 DEFAULT_PAGESERVER_CACHE_MB = 128
 STOP_TIMEOUT_S = 1800
 
@@ -153,6 +154,11 @@ class OgelBase:
             "flushed_bytes": sum(found["pageserver_layers_flushed_bytes_total"].values.values()),
             "uploaded_bytes": total("pageserver_object_store_moved_bytes_total", "put", "part"),
             "puts": total("pageserver_object_store_requests_total", "put", "part"),
+            **{
+                f"{stage}_{name}": total(f"pageserver_stage_{name}_total", stage)
+                for stage in STAGES
+                for name in ("seconds", "cpu_seconds", "wal_bytes")
+            },
         }
 
     def end_interval(self, connection: psycopg.Connection) -> dict[str, float]:

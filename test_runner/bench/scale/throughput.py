@@ -15,7 +15,7 @@ from typing import Any
 import psycopg
 
 from bench.commit import processor_us
-from bench.scale.systems import OgelBase, Stock, System, running
+from bench.scale.systems import STAGES, OgelBase, Stock, System, running
 from bench.scale.workloads import Workload
 from harness.cluster import pg_bin, row
 
@@ -52,6 +52,12 @@ class Sample:
             wal_bytes = max(totals["wal_bytes"], 1)
             figures["uploaded_per_wal_byte"] = totals.pop("uploaded_bytes") / wal_bytes
             figures["puts_per_wal_gb"] = totals.pop("puts") / wal_bytes * (1 << 30)
+            figures["pageserver_cpu_ms_per_wal_mb"] = totals.get("pageserver_cpu_ms", 0) / wal_bytes * 1e6
+            for stage in STAGES:
+                serial_s = {"ms": totals.pop(f"{stage}_seconds"), "cpu_ms": totals.pop(f"{stage}_cpu_seconds")}
+                if passed_bytes := totals.pop(f"{stage}_wal_bytes"):
+                    for name, value in serial_s.items():
+                        figures[f"{stage}_serial_{name}_per_wal_mb"] = value * 1e9 / passed_bytes
         return figures | {f"{name}_per_tx": value / max(transactions, 1) for name, value in totals.items()}
 
 
