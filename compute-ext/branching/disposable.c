@@ -8,6 +8,9 @@
  * servers refer to real systems: DROP SUBSCRIPTION would drop the slot that the
  * branch uses.  Foreign tables can still be read.
  *
+ * An isolated compute fills a masked project.  It may define foreign servers,
+ * but must not read them: a materialized view could fetch the source's rows.
+ *
  * libs/api/src/copies.rs has the settings that turn off background workers.
  *
  *-------------------------------------------------------------------------
@@ -28,6 +31,7 @@
 #include "utils/syscache.h"
 
 static bool is_disposable = false;
+static bool is_isolated = false;
 
 /* Only the supervisor acts on this setting. */
 static bool redact_credentials = false;
@@ -39,6 +43,11 @@ static object_access_hook_type next_access_hook = NULL;
 static void
 refuse(const char *operation)
 {
+	if (!is_disposable)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot execute %s while a masked project is filled", operation),
+				 errdetail("The operation could fetch values that are not masked.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
 			 errmsg("cannot execute %s on a temporary copy of a branch", operation),
@@ -69,10 +78,22 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 }
 
 static void
-check_write(Oid relation)
+check_access(Oid relation)
 {
 	if (get_rel_relkind(relation) == RELKIND_FOREIGN_TABLE)
-		refuse("a write to a foreign table");
+		refuse(is_disposable ? "a write to a foreign table" : "a query on a foreign table");
+}
+
+/* False for ONLY. */
+static bool
+reads_children(List *range_table, RTEPermissionInfo *permission)
+{
+	foreach_node(RangeTblEntry, entry, range_table)
+	{
+		if (entry->relid == permission->relid && entry->inh)
+			return true;
+	}
+	return false;
 }
 
 /* Also called for COPY.  The list does not contain partitions. */
@@ -81,13 +102,17 @@ check_permissions(List *range_table, List *permissions, bool report)
 {
 	foreach_node(RTEPermissionInfo, permission, permissions)
 	{
-		if ((permission->requiredPerms & (ACL_INSERT | ACL_UPDATE | ACL_DELETE)) != 0)
+		bool		writes = (permission->requiredPerms & (ACL_INSERT | ACL_UPDATE | ACL_DELETE)) != 0;
+
+		if (is_disposable ? writes : reads_children(range_table, permission))
 		{
 			List	   *relations = find_all_inheritors(permission->relid, AccessShareLock, NULL);
 
 			foreach_oid(relation, relations)
-				check_write(relation);
+				check_access(relation);
 		}
+		else if (is_isolated)
+			check_access(permission->relid);
 	}
 	return next_permissions_hook == NULL || next_permissions_hook(range_table, permissions, report);
 }
@@ -115,7 +140,7 @@ object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, voi
 	if (next_access_hook)
 		next_access_hook(access, classId, objectId, subId, arg);
 	if (access == OAT_TRUNCATE)
-		check_write(objectId);
+		check_access(objectId);
 	if (access == OAT_FUNCTION_EXECUTE && objectId >= FirstNormalObjectId && is_dblink_function(objectId))
 		refuse("a dblink function");
 }
@@ -127,6 +152,10 @@ disposable_define(void)
 							 "Refuses statements that could change other systems.",
 							 NULL,
 							 &is_disposable, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("ogel.isolated",
+							 "Refuses dblink and foreign tables while a masked project is filled.",
+							 NULL,
+							 &is_isolated, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("ogel.redact_credentials",
 							 "Removes credentials for other systems when a disposable compute starts.",
 							 NULL,
@@ -136,10 +165,13 @@ disposable_define(void)
 void
 disposable_install(void)
 {
-	if (!is_disposable)
+	if (!is_disposable && !is_isolated)
 		return;
-	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
-	ProcessUtility_hook = process_utility;
+	if (is_disposable)
+	{
+		next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+		ProcessUtility_hook = process_utility;
+	}
 	next_permissions_hook = ExecutorCheckPerms_hook;
 	ExecutorCheckPerms_hook = check_permissions;
 	next_access_hook = object_access_hook;

@@ -1,9 +1,10 @@
 //! Refuses rules that cannot satisfy the types and constraints of their columns (M3).
 
 use crate::{
-    plan::{DatabasePlan, Findings, Ruled, TablePlan, select_list},
+    plan::{DatabasePlan, Findings, Ruled, TablePlan},
     rules::Rule,
     schema::{Column, ForeignKey, Kind, UniqueKey},
+    select::{expression, select_list},
     transform::max_chars,
 };
 
@@ -31,7 +32,8 @@ pub fn misfit(column: &Column, rule: &Rule) -> Option<&'static str> {
         Rule::Email | Rule::Name | Rule::FirstName | Rule::LastName | Rule::Address | Rule::Text => kind.is_string(),
         Rule::Scramble => kind.is_string() || matches!(kind, Kind::Integer | Kind::Numeric | Kind::Inet),
         Rule::Uuid => kind.is_string() || kind == Kind::Uuid,
-        Rule::Shift(_) => kind == Kind::Date,
+        Rule::Shift(_) | Rule::ShiftAlone(_) => kind == Kind::Date,
+        Rule::Password(_) => kind.is_string() && kind != Kind::Citext,
         Rule::Round(_) => !column.is_array && matches!(kind, Kind::Integer | Kind::Numeric | Kind::Float),
         Rule::Json(_) => matches!(kind, Kind::Json | Kind::Text),
     };
@@ -50,19 +52,39 @@ pub fn check(plan: &mut DatabasePlan<'_>, problems: &mut Findings) {
     for table in plan.tables.iter_mut().filter(|table| table.has_rows) {
         check_columns(table, problems);
         for key in &table.table.unique_keys {
-            if !check_unique(table, key, problems) && !key.is_immediate {
+            let is_conditional = table.table.base_columns(&key.columns).iter().any(|one| table.is_conditional(one));
+            let is_certain = check_unique(table, key, problems) && !is_conditional;
+            // Another foreign key can reference a column that becomes null.
+            let is_nulled = |number| table.treatments.get(number).is_some_and(|one| one.null_when.is_some());
+            if !is_certain && !key.is_immediate || key.columns.iter().any(is_nulled) {
                 plan.unchecked_constraint = Some(key.name.clone());
             }
         }
     }
-    for table in plan.tables.iter().filter(|table| table.has_rows) {
-        for key in &table.table.foreign_keys {
-            let parent = positions.get(&key.table).map(|at| &plan.tables[*at]);
-            match check_foreign_key(table, key, parent) {
+    for at in 0..plan.tables.len() {
+        let table = plan.tables[at].table;
+        for key in table.foreign_keys.iter().filter(|_| plan.tables[at].has_rows).collect::<Vec<_>>() {
+            let parent = positions.get(&key.table).copied();
+            match check_foreign_key(&plan.tables[at], key, parent.map(|parent| &plan.tables[parent])) {
                 Ok(true) => {}
-                Ok(false) => plan.unchecked_constraint = Some(key.name.clone()),
-                Err(reason) => problems.add(reason, format!("{} on {}", key.name, table.label)),
+                Ok(false) => {
+                    plan.unchecked_constraint = Some(key.name.clone());
+                    let is_validated = !key.is_derived && !table.unvalidated.contains(&key.name);
+                    plan.tables[at].doubtful_keys.extend(parent.filter(|_| is_validated).map(|parent| (key, parent)));
+                }
+                Err(reason) => problems.add(reason, format!("{} on {}", key.name, plan.tables[at].label)),
             }
+        }
+    }
+    for link in plan.links.iter().filter(|link| link.is_declared) {
+        let (child, parent, (from, to)) = (&plan.tables[link.child], &plan.tables[link.parent], link.columns[0]);
+        if let (Some(own), Some(other)) = (child.rules.get(&from), parent.rules.get(&to))
+            && child.has_rows
+            && own != other
+            && !matches!(own, Rule::Null | Rule::Constant(_) | Rule::Sql(_))
+        {
+            problems
+                .add("the two sides of this reference have different rules", format!("{}.{}", child.label, link.name));
         }
     }
 }
@@ -81,7 +103,7 @@ fn check_columns(plan: &mut TablePlan<'_>, problems: &mut Findings) {
             let too_long = limit.map(|limit| (format!("length(v) > {limit}"), TOO_LONG));
             let is_null = column.is_not_null.then(|| ("num_nulls(v) = 1".to_owned(), NOT_NULL));
             for (condition, reason) in too_long.into_iter().chain(is_null) {
-                let values = select_list(&[(column, rule)]);
+                let values = select_list(&plan.fields(&[(column, rule)]));
                 let query = format!("SELECT FROM (SELECT {values} FROM {}) r (v) WHERE {condition}", plan.rows());
                 plan.probes.push(Probe { query, reason, object: object.clone() });
             }
@@ -97,14 +119,16 @@ fn ruled<'a>(plan: &TablePlan<'a>, numbers: &[i16]) -> Vec<Ruled<'a>> {
 fn check_unique(plan: &mut TablePlan<'_>, key: &UniqueKey, problems: &mut Findings) -> bool {
     let columns = ruled(plan, &key.columns);
     let is_distinct = |number: &i16| {
-        columns.iter().any(|(column, rule)| column.number == *number && column.is_not_null && rule.is_injective())
+        columns
+            .iter()
+            .any(|(column, rule)| column.number == *number && column.is_not_null && plan.stays_distinct((column, rule)))
     };
     let contains_key = plan.table.unique_keys.iter().any(|one| one.is_plain && one.columns.iter().all(is_distinct));
     if contains_key || key.are_nulls_distinct && columns.iter().any(|(_, rule)| **rule == Rule::Null) {
         return true;
     }
     let object = format!("{} on {}", key.name, plan.label);
-    let merges = |(_, rule): &Ruled<'_>| !rule.is_injective() && !matches!(rule, Rule::Sql(_) | Rule::Json(_));
+    let merges = |one: &Ruled<'_>| !plan.stays_distinct(*one) && !matches!(one.1, Rule::Sql(_) | Rule::Json(_));
     let erases = |(_, rule): &Ruled<'_>| matches!(rule, Rule::Null | Rule::Constant(_));
     if columns.iter().any(merges) || ruled(plan, &key.condition_columns).iter().any(erases) {
         problems.add(NOT_UNIQUE, object);
@@ -113,14 +137,14 @@ fn check_unique(plan: &mut TablePlan<'_>, key: &UniqueKey, problems: &mut Findin
         let query = format!(
             "SELECT FROM (SELECT {} FROM {}) r ({names}) WHERE num_nulls({names}) = 0 OR NOT {}
              GROUP BY {names} HAVING count(*) > 1",
-            select_list(&columns),
+            Vec::from_iter(columns.iter().copied().map(expression)).join(", "),
             plan.rows(),
             key.are_nulls_distinct
         );
         plan.probes.push(Probe { query, reason: NOT_UNIQUE, object });
     }
     let is_kept = columns.iter().chain(&ruled(plan, &key.condition_columns)).all(|(_, rule)| **rule == Rule::Keep);
-    is_kept || key.is_plain && columns.iter().all(|(_, rule)| rule.is_injective())
+    is_kept || key.is_plain && columns.iter().all(|one| plan.stays_distinct(*one))
 }
 
 /// Returns whether the key holds for any data. `parent` is absent if an extension fills that table.

@@ -5,9 +5,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use toml::Value;
 
-const DEFAULT_SHIFT_DAYS: u16 = 30;
-const SYNTAX: &str = "use keep, null, email, name, first_name, last_name, address, text, scramble, uuid, shift, json, \
-    { constant = VALUE }, { shift = DAYS }, { round = STEP }, { json = { PATH = RULE } } or { sql = EXPRESSION }";
+use crate::schema::{Database, Table};
+
+pub(crate) const DEFAULT_SHIFT_DAYS: u16 = 30;
+const SYNTAX: &str = "use keep, null, email, name, first_name, last_name, address, text, scramble, uuid, shift, \
+    shift_alone, json, { constant = VALUE }, { shift = DAYS }, { round = STEP }, { password = TEXT }, \
+    { json = { PATH = RULE } } or { sql = EXPRESSION }";
+/// bcrypt ignores the rest.
+const MAX_PASSWORD_BYTES: usize = 72;
 
 /// What replaces the values of a column, or of a path within JSON.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -26,7 +31,11 @@ pub enum Rule {
     Uuid,
     /// The maximum number of days.
     Shift(u16),
+    /// Like `Shift`, but independent of the other dates of the row.
+    ShiftAlone(u16),
     Round(f64),
+    /// The test password.
+    Password(String),
     Json(JsonRules),
     Sql(String),
 }
@@ -67,7 +76,8 @@ impl TryFrom<Value> for Rule {
         let entry = match value {
             Value::String(name) => {
                 let plain = [Keep, Null, Email, Name, FirstName, LastName, Address, Text, Scramble, Uuid];
-                let mut all = plain.into_iter().chain([Shift(DEFAULT_SHIFT_DAYS), Json(JsonRules::default())]);
+                let shifts = [Shift(DEFAULT_SHIFT_DAYS), ShiftAlone(DEFAULT_SHIFT_DAYS)];
+                let mut all = plain.into_iter().chain(shifts).chain([Json(JsonRules::default())]);
                 return all.find(|rule| rule.label() == name).ok_or(format!("unknown rule {name:?}; hint: {SYNTAX}"));
             }
             Value::Table(table) if table.len() == 1 => table.into_iter().next(),
@@ -81,6 +91,8 @@ impl TryFrom<Value> for Rule {
             ("constant", Value::Boolean(value)) => Constant(value.into()),
             ("constant", Value::Datetime(time)) => Constant(time.to_string().into()),
             ("shift", Value::Integer(days @ 1..=30_000)) => Shift(days as u16),
+            ("shift_alone", Value::Integer(days @ 1..=30_000)) => ShiftAlone(days as u16),
+            ("password", Value::String(text)) if (1..=MAX_PASSWORD_BYTES).contains(&text.len()) => Password(text),
             ("round", Value::Integer(step @ 1..)) => Round(step as f64),
             ("round", Value::Float(step)) if step > 0.0 && step.is_finite() => Round(step),
             ("json", Value::Table(paths)) => Json(JsonRules::parse(paths)?),
@@ -106,6 +118,8 @@ impl Rule {
             Self::Scramble => "scramble",
             Self::Uuid => "uuid",
             Self::Shift(_) => "shift",
+            Self::ShiftAlone(_) => "shift_alone",
+            Self::Password(_) => "password",
             Self::Round(_) => "round",
             Self::Json(_) => "json",
             Self::Sql(_) => "sql",
@@ -126,7 +140,7 @@ impl Rule {
     pub fn reveals(&self) -> bool {
         match self {
             Self::Json(paths) => !paths.children.is_empty(),
-            _ => matches!(self, Self::Keep | Self::Shift(_) | Self::Round(_) | Self::Sql(_)),
+            _ => matches!(self, Self::Keep | Self::Shift(_) | Self::ShiftAlone(_) | Self::Round(_) | Self::Sql(_)),
         }
     }
 }
@@ -144,6 +158,16 @@ pub struct TableRules {
     pub rows: Option<Rows>,
     pub keep: Vec<String>,
     pub mask: BTreeMap<String, Rule>,
+    /// Columns with the same name here share their mapping, also across databases.
+    pub domain: BTreeMap<String, String>,
+    /// The `SCHEMA.TABLE.COLUMN` that a column references without a foreign key.
+    pub references: BTreeMap<String, String>,
+    /// A condition for the rows that are not copied.
+    pub omit_where: Option<String>,
+    /// A condition for the rows that are copied without masking.
+    pub keep_where: Option<String>,
+    /// Accepts that a hypertable becomes an ordinary table.
+    pub as_plain_table: bool,
 }
 
 impl TableRules {
@@ -161,26 +185,44 @@ pub struct DatabaseRules {
     pub tables: BTreeMap<String, TableRules>,
 }
 
+impl DatabaseRules {
+    /// The entries of a table's ancestors from the top, followed by its own.
+    pub fn entries<'a>(&'a self, database: &'a Database, table: &'a Table) -> impl Iterator<Item = &'a TableRules> {
+        database.lineage(table).into_iter().filter_map(|one| self.tables.get(&one.name))
+    }
+}
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rules {
+    version: Option<u8>,
     /// The database of the top-level rules.
     database: Option<String>,
     large_objects: bool,
     tables: BTreeMap<String, TableRules>,
     /// The settings of roles and databases that are copied.
     pub settings: Vec<String>,
+    /// The extensions that the masked project does not get.
+    pub omit_extensions: Vec<String>,
     /// Includes the top-level rules after parsing.
     pub databases: BTreeMap<String, DatabaseRules>,
 }
 
 impl Rules {
+    /// Whether only the columns that must stay equal share a mapping (M12).
+    pub fn has_own_mappings(&self) -> bool {
+        self.version == Some(2)
+    }
+
     /// The top-level rules apply to `first_database`, unless the file names another one.
     pub fn parse(text: &str, first_database: &str) -> Result<Self, String> {
         let mut rules: Self = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             format!("line {} of the rules: {}", before.matches('\n').count() + 1, error.message())
         })?;
+        if let Some(version) = rules.version.filter(|version| !(1..=2).contains(version)) {
+            return Err(format!("version {version} of the rules is not supported; hint: write version = 2"));
+        }
         let name = rules.database.take().unwrap_or_else(|| first_database.to_owned());
         let (large_objects, tables) = (rules.large_objects, std::mem::take(&mut rules.tables));
         if rules.databases.contains_key(&name) && (large_objects || !tables.is_empty()) {
@@ -190,6 +232,14 @@ impl Rules {
         for (table, entry) in rules.databases.values().flat_map(|database| &database.tables) {
             if !table.contains('.') {
                 return Err(format!("table {table} has no schema; hint: write [tables.\"public.{table}\"]"));
+            }
+            if !entry.domain.is_empty() && !rules.has_own_mappings() {
+                return Err(format!("the domains of {table} have no effect; hint: add version = 2 as the first line"));
+            }
+            if entry.rows == Some(Rows::None) && (entry.omit_where.is_some() || entry.keep_where.is_some()) {
+                return Err(format!(
+                    "table {table} has both rows = \"none\" and a condition; hint: remove one of them"
+                ));
             }
             if let Some(column) = entry.keep.iter().find(|column| entry.mask.contains_key(*column)) {
                 return Err(format!("column {table}.{column} is both kept and masked"));

@@ -4,6 +4,10 @@ use serde::Deserialize;
 
 /// Returns one [`Database`] as JSON.
 pub const QUERY: &str = include_str!("schema.sql");
+pub const HYPERTABLE_CATALOG: &str = "_timescaledb_catalog.hypertable";
+/// Returns the names of TimescaleDB's hypertables, if the database has [`HYPERTABLE_CATALOG`].
+pub const HYPERTABLES: &str = "SELECT schema_name || '.' || table_name FROM _timescaledb_catalog.hypertable
+    WHERE schema_name <> '_timescaledb_internal'";
 
 /// The type below any domains, or that of an array's elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -49,6 +53,18 @@ pub struct Column {
     pub has_generator: bool,
     /// The columns from which it is generated.
     pub inputs: Vec<i16>,
+    /// The sequences that fill it.
+    pub sequences: Vec<String>,
+    /// The `CHECK` constraints of its domains, and those of the table that read only this column.
+    pub checks: Vec<String>,
+}
+
+impl Column {
+    /// Whether equal values of the two columns are masked alike.
+    pub fn is_comparable_with(&self, other: &Self) -> bool {
+        let is_text = |column: &Self| column.kind.is_string() && column.kind != Kind::Bytea;
+        self.kind == other.kind || is_text(self) && is_text(other)
+    }
 }
 
 /// A unique index, or an exclusion constraint.
@@ -62,6 +78,17 @@ pub struct UniqueKey {
     pub is_immediate: bool,
     /// It compares all rows by the equality of plain columns.
     pub is_plain: bool,
+    pub is_primary: bool,
+}
+
+/// An index that can refuse a row.
+#[derive(Debug, Deserialize)]
+pub struct Index {
+    pub name: String,
+    pub is_unique: bool,
+    pub is_exclusion: bool,
+    /// From `USING` on, or the entire exclusion constraint.
+    pub definition: String,
 }
 
 #[derive(Debug, Deserialize)]
@@ -70,6 +97,10 @@ pub struct ForeignKey {
     pub columns: Vec<i16>,
     pub table: u32,
     pub referenced: Vec<i16>,
+    /// They compare a referenced value with a referencing one.
+    pub operators: Vec<String>,
+    /// PostgreSQL has added it for a partition of the referenced table.
+    pub is_derived: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -90,6 +121,9 @@ pub struct Table {
     pub partition_key: Vec<i16>,
     pub unique_keys: Vec<UniqueKey>,
     pub foreign_keys: Vec<ForeignKey>,
+    pub indexes: Vec<Index>,
+    /// The columns that `CHECK` constraints and the expressions of indexes read.
+    pub checked_columns: Vec<i16>,
     /// The constraints that are `NOT VALID`.
     pub unvalidated: Vec<String>,
     pub has_unvalidated_domain: bool,
@@ -104,6 +138,36 @@ impl Table {
 
     pub fn column_named(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
+    }
+
+    /// For a `FROM` clause that reads the rows which a foreign key to this table can reference.
+    pub fn own_rows(&self) -> String {
+        format!("{}{}", if self.kind == 'p' { "" } else { "ONLY " }, self.sql_name)
+    }
+
+    fn is_among(&self, number: i16, numbers: &[i16]) -> bool {
+        self.base_columns(numbers).iter().any(|column| column.number == number)
+    }
+
+    /// Whether the column is part of a unique key.
+    pub fn is_unique(&self, number: i16) -> bool {
+        self.unique_keys.iter().any(|key| self.is_among(number, &key.columns))
+    }
+
+    /// Whether a value of the right type can be refused in this column, for another reason than plain uniqueness.
+    pub fn is_constrained(&self, column: &Column) -> bool {
+        let is_in_key = |key: &UniqueKey| !key.is_plain && self.is_among(column.number, &key.columns);
+        !column.checks.is_empty()
+            || self.is_among(column.number, &self.checked_columns)
+            || self.unique_keys.iter().any(is_in_key)
+            || self.columns.iter().any(|one| one.is_generated && one.inputs.contains(&column.number))
+    }
+
+    /// The key that identifies a row.
+    pub fn row_key(&self) -> Option<&UniqueKey> {
+        let is_complete =
+            |key: &&UniqueKey| key.is_plain && self.base_columns(&key.columns).iter().all(|one| one.is_not_null);
+        self.unique_keys.iter().filter(is_complete).min_by_key(|key| (!key.is_primary, &key.name))
     }
 
     /// Replaces each generated column with its inputs.
@@ -121,11 +185,24 @@ pub struct Database {
     pub has_large_objects: bool,
     /// The names of its settings, and of those of roles.
     pub settings: Vec<String>,
+    pub extensions: Vec<String>,
+    /// The result of [`HYPERTABLES`].
+    #[serde(default)]
+    pub hypertables: Vec<String>,
 }
 
 impl Database {
     pub fn table(&self, oid: u32) -> Option<&Table> {
         self.tables.iter().find(|table| table.oid == oid)
+    }
+
+    /// The name in records and approvals.
+    pub fn table_name(&self, table: &Table) -> String {
+        format!("{}/{}", self.name, table.name)
+    }
+
+    pub fn column_name(&self, table: &Table, column: &Column) -> String {
+        format!("{}.{}", self.table_name(table), column.name)
     }
 
     /// The table's ancestors from the top, followed by the table itself.

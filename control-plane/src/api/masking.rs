@@ -14,7 +14,7 @@ use ogel_service::http::{
     described::{get, post, put},
 };
 
-use super::{Routes, Server, run_to_completion};
+use super::{Routes, Server, own_branches, run_to_completion};
 use crate::request::JsonBody;
 
 type Id = Path<String>;
@@ -25,7 +25,7 @@ pub fn routes() -> Routes {
         key that can also read the source.";
     let checks = "Checks masking rules against this project, or proposes rules for it.";
     let creates = "Creates a masked project from this project, and starts its first copy.";
-    let refreshes = "Starts a refresh of a masked project. New rules require a key for the source too.";
+    let refreshes = "Starts a refresh of a masked project. New rules and approvals require a key for the source too.";
     let cancels = "Cancels the running refresh. Requires a key for the source too.";
     let schedules = "Sets the interval of refreshes. Requires a key for the source too.";
     Routes::default()
@@ -46,6 +46,7 @@ async fn check(
     Path(id): Id,
     JsonBody(wanted): JsonBody<CheckMasking>,
 ) -> Result<Json<MaskingCheck>, Problem> {
+    own_branches::check(&parts.store, &id, wanted.branch.as_deref()).await?;
     run_to_completion(async move { parts.masked.check(id, wanted).await }).await.map(Json)
 }
 

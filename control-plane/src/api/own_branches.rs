@@ -41,6 +41,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/ogel/v1/P/why"),
     ("GET", "/ogel/v1/P/limits"),
     ("GET", "/ogel/v1/P/masking"),
+    ("POST", "/ogel/v1/P/masking/check"),
     ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log"),
     ("DELETE", "/ogel/v1/B"),
     ("POST", "/ogel/v1/B/reset"),

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use ogel_service::auth::API_KEY_PREFIX;
 use serde_json::Value;
 
-const PUBLIC_FIELDS: &str = "access addresses at bare_names branch branch_id cost database database_name endpoint_id \
-    expires_at from from_at hard_delete ips key_name level lsn name owner_name parent_id parent_lsn parent_timestamp \
-    preserve_under_name project projects right role role_name scope source_branch_id source_lsn source_timestamp table \
-    tables timestamp type";
+const PUBLIC_FIELDS: &str = "access addresses approve at bare_names branch branch_id cost database database_name \
+    endpoint_id expires_at from from_at hard_delete ips key_name level lsn name owner_name parent_id parent_lsn \
+    parent_timestamp preserve_under_name project projects right role role_name scope source_branch_id source_lsn \
+    source_timestamp table tables timestamp type";
 const OMITTED: &str = "(omitted)";
 const MAX_FIELDS: usize = 24;
 const MAX_CHARS: usize = 100;

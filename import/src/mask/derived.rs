@@ -1,5 +1,7 @@
 //! Sets sequences, and computes materialized views from the masked rows (M4).
 
+use std::collections::BTreeMap;
+
 use anyhow::Context;
 use masking::{plan::DatabasePlan, rules::Rule, schema::Kind};
 
@@ -43,24 +45,35 @@ fn set_sequences(Pipe { from, to, .. }: &mut Pipe, plan: &DatabasePlan<'_>) -> a
 /// The sequence of a masked column continues from the masked values, because its own value reveals the last original.
 /// Returns the names of these sequences.
 fn continue_masked(target: &mut Connection, plan: &DatabasePlan<'_>) -> anyhow::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for table in plan.tables.iter().filter(|table| table.table.parents.is_empty()) {
-        for (column, rule) in table.columns() {
-            if column.has_generator && column.kind == Kind::Integer && *rule != Rule::Keep {
-                let (table, column) = (&table.table.sql_name, &column.name);
-                names.extend(target.query(&format!(
-                    "SELECT name, setval(seqrelid, greatest(seqmin, least(seqmax,
-                         coalesce(CASE WHEN seqincrement > 0 THEN high ELSE low END, seqstart))))
-                     FROM pg_get_serial_sequence({1}, {2}) name JOIN pg_sequence ON seqrelid = name::regclass,
-                         (SELECT min({0}), max({0}) FROM {table}) m (low, high)",
-                    identifier(column),
-                    literal(table),
-                    literal(column)
-                ))?);
+    // By sequence: whether one of its columns is masked, and the queries for their ranges.
+    let mut sequences: BTreeMap<&String, (bool, Vec<String>)> = BTreeMap::new();
+    for table in &plan.tables {
+        for (column, rule) in
+            table.columns().into_iter().filter(|(one, _)| matches!(one.kind, Kind::Integer | Kind::Numeric))
+        {
+            let lineage = plan.database.lineage(table.table);
+            let origins = lineage.iter().filter_map(|one| Some((one.oid, one.column_named(&column.name)?)));
+            for (oid, name) in origins.flat_map(|(oid, origin)| origin.sequences.iter().map(move |name| (oid, name))) {
+                let (is_masked, ranges) = sequences.entry(name).or_default();
+                *is_masked |= *rule != Rule::Keep && !column.is_array;
+                let range =
+                    format!("SELECT min({0}), max({0}) FROM {1}", identifier(&column.name), table.table.sql_name);
+                ranges.extend((oid == table.table.oid && !column.is_array).then_some(range));
             }
         }
     }
-    Ok(names.into_iter().map(|[name, _]| name).collect())
+    sequences.retain(|_, (is_masked, ranges)| *is_masked && !ranges.is_empty());
+    for (name, (_, ranges)) in &sequences {
+        target.execute(format!(
+            "SELECT setval(seqrelid, greatest(seqmin, least(seqmax,
+                 coalesce(CASE WHEN seqincrement > 0 THEN high ELSE low END, seqstart)))::int8)
+             FROM pg_sequence, (SELECT min(low), max(high) FROM ({}) r (low, high)) m (low, high)
+             WHERE seqrelid = to_regclass({})",
+            ranges.join(" UNION ALL "),
+            literal(name)
+        ))?;
+    }
+    Ok(sequences.into_keys().cloned().collect())
 }
 
 /// All views are emptied first, so a view that reads another one, even through a function, fails until that is current.

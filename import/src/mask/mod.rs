@@ -3,25 +3,32 @@
 //! timeline, and never resumed.
 //!
 //! - `sessions`: connections, and the masked relay.
-//! - `check`: tries the rules on the source.
+//! - `approval`: compares the plan with the last refresh, and with what the user has approved.
+//! - `check`: tries the rules on the source. `sample` answers the questions of a proposal.
 //! - `definitions`: roles and schemas.
-//! - `full`, `update`: all rows, or the changed ones.
+//! - `full`, `update`: all rows, or the changed ones. `dependents` finds the tables that a condition changes.
 //! - `derived`: sequences and materialized views.
 
+mod approval;
 mod check;
 mod definitions;
+mod dependents;
 mod derived;
 mod full;
+mod sample;
 mod sessions;
 mod update;
 
+use std::collections::BTreeSet;
+
 use anyhow::Context;
 use masking::{
+    partitions,
     plan::{DatabasePlan, Findings, Plan, TablePlan},
-    propose,
     record::Record,
-    rules::Rules,
+    review,
     schema::{self, Column, Database},
+    transform,
 };
 use ogel_import_api::{
     ImportFinding, ImportState,
@@ -30,55 +37,87 @@ use ogel_import_api::{
     masking_job::{MaskingGoal, MaskingOrder, MaskingResult},
 };
 
-use crate::{report::Report, target::Target, wire};
+use crate::{report::Report, sql::literal, target::Target, wire};
+use approval::Baseline;
 use sessions::Sessions;
 use update::NeedsFull;
 
 const MAX_OBJECTS: usize = 200;
-const REPLACED: &str = "this column, or an input of its rule, was replaced or retyped";
-const UNMASKED: &str = "the last refresh masked or omitted this, but it would now be copied";
 
 pub fn run(job: &Job, order: &MaskingOrder, report: &Report) -> anyhow::Result<ImportState> {
     let sessions = Sessions { job, order, report };
     report.step("reading the schema", 0);
-    let read = |name: &str| sessions::json::<Database>(&mut sessions.source(name)?, schema::QUERY);
-    let databases = order.databases.iter().map(|database| read(&database.name)).collect::<Result<Vec<_>, _>>()?;
-    let first = &databases.first().context("the source has no database")?.name;
+    let mut databases = order.databases.iter().map(|one| read(&sessions, &one.name)).collect::<Result<Vec<_>, _>>()?;
+    let first = databases.first().context("the source has no database")?.name.clone();
     let mut result = MaskingResult::default();
     if order.goal == MaskingGoal::Check && order.rules.is_none() {
-        result.check.rules = Some(propose::rules_file(&databases));
+        result.check.rules = Some(sample::propose(&sessions, &databases)?);
     }
     let text = order.rules.as_ref().or(result.check.rules.as_ref());
-    let rules = text.map(|text| Rules::parse(text, first)).transpose().map_err(anyhow::Error::msg)?;
-    let mut plan = Plan::new(&databases, rules.as_ref());
-    let mut record: Record = serde_json::from_str(order.record.as_deref().unwrap_or("{}"))?;
-    let review = record.review(&plan);
-    let replaced = review.replaced.iter().map(|column| (REPLACED, column));
-    for (change, column) in replaced.chain(review.unmasked.iter().map(|column| (UNMASKED, column))) {
-        match order.is_approved {
-            true => plan.notes.add(format!("{change}; the given rules approve that"), column),
-            false => plan.problems.add(format!("{change}; review it, and pass the rules again"), column),
+    let rules = text.map(|text| approval::parse_rules(order, text, &first)).transpose()?;
+    let baselines = Baseline::all(order, &first)?;
+    for (rules, baseline) in rules.iter().flat_map(|rules| baselines.iter().map(move |one| (rules, one))) {
+        if !baseline.is_checked {
+            partitions::reattach(&mut databases, rules, &baseline.record);
         }
     }
-    (record.exposures, record.masked, result.stricter) =
-        (review.exposures, review.masked, Vec::from_iter(review.stricter));
+    let mut plan = Plan::new(&databases, rules.as_ref());
+    let survey = definitions::survey(&sessions, &plan)?;
+    let mut review = approval::review(order, &baselines, &survey.credentials, &mut plan);
     if plan.problems.0.is_empty() {
-        plan.problems = check::try_rules(&sessions, &plan, &record)?;
+        check::try_rules(&sessions, &mut plan, &review.record)?;
     }
     if plan.problems.0.is_empty() && order.goal != MaskingGoal::Check {
-        match write(&sessions, &plan, &mut record, !result.stricter.is_empty()) {
-            Ok(()) => result.record = Some(serde_json::to_string(&record)?),
+        let earlier = &baselines[0].record;
+        if !earlier.is_empty() && earlier.functions < transform::VERSION {
+            review.stricter.extend(weakly_masked(&sessions, &plan, earlier)?);
+        }
+        let record = &mut review.record;
+        match write(&sessions, &plan, record, survey.digest, !review.stricter.is_empty()) {
+            Ok(()) => result.record = Some(serde_json::to_string(record)?),
             Err(error) => result.needs_full = Some(error.downcast::<NeedsFull>()?.0),
         }
     }
+    (result.stricter, result.check.newly_kept) = (Vec::from_iter(review.stricter), Vec::from_iter(review.newly_kept));
     result.check.tables = plan.databases.iter().flat_map(describe).collect();
-    (result.check.problems, result.check.notes) = (listed(plan.problems), listed(plan.notes));
+    (result.check.problems, result.check.warnings) = (listed(plan.problems), listed(plan.warnings));
+    result.check.notes = listed(plan.notes);
     report.change(|status| status.masking = Some(result));
     Ok(ImportState::Completed)
 }
 
-fn write(sessions: &Sessions<'_>, plan: &Plan<'_>, record: &mut Record, is_stricter: bool) -> anyhow::Result<()> {
-    let definitions = definitions::digest(sessions, plan)?;
+fn read(sessions: &Sessions<'_>, name: &str) -> anyhow::Result<Database> {
+    let mut session = sessions.source(name)?;
+    let mut database: Database = sessions::json(&mut session, schema::QUERY)?;
+    if session.exists(&format!("SELECT WHERE to_regclass({}) IS NOT NULL", literal(schema::HYPERTABLE_CATALOG)))? {
+        database.hypertables = session.column(schema::HYPERTABLES)?;
+    }
+    Ok(database)
+}
+
+/// The columns that an earlier release has masked less strictly (M8).
+fn weakly_masked(sessions: &Sessions<'_>, plan: &Plan<'_>, earlier: &Record) -> anyhow::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for DatabasePlan { database, tables, .. } in &plan.databases {
+        let mut session = sessions.source(&database.name)?;
+        for table in tables.iter().filter(|table| earlier.tables.contains_key(&table.label)) {
+            for (name, query) in review::weakly_masked(database, table) {
+                if !names.contains(&name) && session.exists(&query)? {
+                    names.insert(name);
+                }
+            }
+        }
+    }
+    Ok(names)
+}
+
+fn write(
+    sessions: &Sessions<'_>,
+    plan: &Plan<'_>,
+    record: &mut Record,
+    definitions: String,
+    is_stricter: bool,
+) -> anyhow::Result<()> {
     let target = Target::open(sessions.job, sessions.report)?;
     target.prepare()?;
     target.supervisor().execute(format!("ALTER ROLE {} SET event_triggers = off", target.name))?;
@@ -86,7 +125,10 @@ fn write(sessions: &Sessions<'_>, plan: &Plan<'_>, record: &mut Record, is_stric
         MaskingGoal::Update { previous, changes } => {
             // M8: an update would leave the earlier values in dead rows and statistics.
             NeedsFull::when(is_stricter, "a rule became stricter")?;
-            NeedsFull::when(definitions != record.definitions, "the schema or the roles changed")?;
+            NeedsFull::when(
+                definitions != record.definitions,
+                "the schema, the roles or the masking functions changed",
+            )?;
             record.increments += 1;
             for database in &plan.databases {
                 let changes = changes.get(&database.database.name).context("the order lacks a database's changes")?;

@@ -2,7 +2,8 @@
 
 use anyhow::Context;
 use masking::{
-    plan::{Ruled, TablePlan, name_list, select_list},
+    plan::TablePlan,
+    select::{Field, name_list, select_list},
     transform::Masker,
 };
 use ogel_import_api::{job::Job, masking_job::MaskingOrder};
@@ -68,6 +69,11 @@ impl<'a> Sessions<'a> {
         from.execute(USER_PATH)?;
         Ok(Pipe { from, to, masker: self.masker() })
     }
+
+    /// A pipe into temporary tables of the source.
+    pub fn sample_pipe(&self, database: &str) -> anyhow::Result<Pipe> {
+        self.pipe(database, self.source(database)?)
+    }
 }
 
 /// A session in which triggers and foreign keys do not fire.
@@ -82,9 +88,9 @@ pub struct Pipe {
     pub masker: Masker,
 }
 
-/// Rows to mask. `query` must return the [`select_list`] of `columns`.
+/// Rows to mask. `query` must return the [`select_list`] of `fields`.
 pub struct Rows<'a> {
-    pub columns: &'a [Ruled<'a>],
+    pub fields: &'a [Field<'a>],
     pub query: &'a str,
     pub into: &'a str,
     pub freezes: bool,
@@ -94,12 +100,12 @@ pub struct Rows<'a> {
 impl Rows<'_> {
     /// All rows that reach a target pass through this function.
     pub fn relay(&self, from: &mut Connection, to: &mut Connection, masker: &mut Masker) -> anyhow::Result<u64> {
-        let Self { columns, query, into: table, freezes, progress } = *self;
-        let relay = Relay { query, table, columns: &name_list(columns), is_binary: false, freezes, progress };
-        if !columns.iter().any(|(_, rule)| rule.is_keyed()) {
+        let Self { fields, query, into: table, freezes, progress } = *self;
+        let relay = Relay { query, table, columns: &name_list(fields), is_binary: false, freezes, progress };
+        if !fields.iter().any(|field| field.rule.is_keyed()) {
             return relay.run(from, to, relay::unchanged);
         }
-        relay.run(from, to, |row, data| masker.row(columns, row, data).context("a value does not match its type"))
+        relay.run(from, to, |row, data| masker.row(fields, row, data).context("a value does not match its type"))
     }
 }
 
@@ -111,17 +117,18 @@ impl Pipe {
     /// Replaces all rows of a table, and returns their number. Where possible they are frozen, so that no branch of
     /// the target has to rewrite their pages.
     pub fn replace(&mut self, plan: &TablePlan<'_>, report: &Report) -> anyhow::Result<u64> {
-        let (name, columns) = (&plan.table.sql_name, &plan.columns());
+        let (name, fields) = (&plan.table.sql_name, &plan.fields(&plan.columns()));
         let oid = format!("{}::regclass", literal(name));
         let can_truncate = format!(
             "SELECT WHERE has_table_privilege({oid}, 'TRUNCATE') AND NOT EXISTS (
                  SELECT FROM pg_constraint WHERE confrelid = {oid} AND conrelid <> confrelid)"
         );
         let freezes = plan.table.extension_filter.is_none() && self.to.exists(&can_truncate)?;
-        let empty = if freezes { format!("TRUNCATE ONLY {name}") } else { format!("DELETE FROM {}", plan.rows()) };
+        let empty =
+            if freezes { format!("TRUNCATE ONLY {name}") } else { format!("DELETE FROM {}", plan.stored_rows()) };
         self.to.execute(format!("BEGIN; {empty}"))?;
-        let query = &format!("SELECT {} FROM {}", select_list(columns), plan.rows());
-        let rows = Rows { columns, query, into: name, freezes, progress: Some((report, plan.table.size_bytes)) };
+        let query = &format!("SELECT {} FROM {}", select_list(fields), plan.rows());
+        let rows = Rows { fields, query, into: name, freezes, progress: Some((report, plan.table.size_bytes)) };
         let count = if plan.has_rows { self.relay(&rows)? } else { 0 };
         self.to.execute("COMMIT").map(|_| count)
     }

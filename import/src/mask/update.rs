@@ -5,8 +5,9 @@ use std::{collections::HashMap, thread};
 
 use anyhow::Context;
 use masking::{
-    plan::{DatabasePlan, Ruled, TablePlan, name_list, select_list},
+    plan::{DatabasePlan, TablePlan},
     record::{Record, TableRecord, fingerprint},
+    select::{Field, name_list, select_list},
 };
 use ogel_api::storage::history::BlockChanges;
 use parking_lot::Mutex;
@@ -17,8 +18,9 @@ use row_history::{
 };
 
 use super::{
+    dependents::{self, Changed},
     derived,
-    sessions::{Pipe, Rows, Sessions, json, writer},
+    sessions::{Pipe, Rows, Sessions, USER_PATH, json, writer},
 };
 use crate::{
     parallel,
@@ -67,7 +69,7 @@ impl<'a> Update<'a> {
         let tasks = self.tasks(record)?;
         sessions.report.step("masking the changed rows", 0);
         let pipe = || sessions.pipe(name, writer(self.target, name)?);
-        let open = || Ok((sessions.source_at(self.previous, name)?, pipe()?));
+        let open = || Ok((self.reader(self.previous)?, pipe()?));
         let records = Mutex::new(&mut record.tables);
         parallel::for_each(&tasks, sessions.job.order.options.jobs, open, |(old, pipe), task| {
             let label = &task.table.label;
@@ -90,6 +92,11 @@ impl<'a> Update<'a> {
         Ok(())
     }
 
+    fn reader(&self, url: &str) -> anyhow::Result<Connection> {
+        let mut session = self.sessions.source_at(url, &self.plan.database.name)?;
+        session.execute(USER_PATH).map(|_| session)
+    }
+
     fn tasks(&self, record: &Record) -> anyhow::Result<Vec<Task<'a>>> {
         let read =
             |url| json::<Catalog>(&mut self.sessions.source_at(url, &self.plan.database.name)?, &Catalog::query());
@@ -99,17 +106,31 @@ impl<'a> Update<'a> {
         NeedsFull::when(has_new_objects, "large objects changed")?;
         let comparisons = Pairing::new(Purpose::Diff, [&old, &new], changes, &Selection::default()).comparisons(0);
         let mut comparisons: HashMap<_, _> = comparisons.into_iter().map(|one| (one.table.oid, one)).collect();
-        let mut tasks = Vec::new();
-        for table in &self.plan.tables {
+        let mut changed = Changed::new();
+        for (at, table) in self.plan.tables.iter().enumerate() {
             let (before, comparison) = (record.tables.get(&table.label), comparisons.remove(&table.table.oid));
             let is_same = before.map_or(!table.is_copied(), |before| before.fingerprint == fingerprint(table));
             if is_same && (comparison.is_none() || !table.is_copied()) {
                 continue;
             }
-            NeedsFull::when(table.table.fires_on_replica, format!("{} has a trigger that always fires", table.label))?;
             let comparison =
                 comparison.filter(|one| is_same && one.blocks.is_some() && table.table.extension_filter.is_none());
-            tasks.push(Task { table, comparison, before: before.cloned().unwrap_or_default() });
+            changed.insert(at, comparison);
+        }
+        if !changed.is_empty() && self.plan.tables.iter().any(|table| !table.dependencies.is_empty()) {
+            let (mut old, mut new) = (self.reader(self.previous)?, self.reader(&self.sessions.order.source)?);
+            let affected = dependents::affected(self.plan, &changed, [&mut old, &mut new])?;
+            changed.extend(affected.into_iter().filter(|at| self.plan.tables[*at].is_copied()).map(|at| (at, None)));
+        }
+        let mut tasks = Vec::new();
+        for (at, comparison) in changed {
+            let table = &self.plan.tables[at];
+            NeedsFull::when(table.table.fires_on_replica, format!("{} has a trigger that always fires", table.label))?;
+            tasks.push(Task {
+                table,
+                comparison,
+                before: record.tables.get(&table.label).cloned().unwrap_or_default(),
+            });
         }
         if let Some(name) = &self.plan.unchecked_constraint {
             NeedsFull::when(!tasks.is_empty(), format!("only a full copy can validate the constraint {name}"))?;
@@ -147,20 +168,23 @@ impl<'a> Update<'a> {
         comparison: &Comparison,
     ) -> anyhow::Result<Option<(u64, u64)>> {
         exchange_versions(old, &mut pipe.from, comparison)?;
-        let changed = |side, columns: &[Ruled<'_>]| {
-            comparison.changed_rows(side, &select_list(columns)).context("both states must have the table")
+        let changed = |side, fields: &[Field<'_>]| {
+            let rows = |values: &str| comparison.changed_rows(side, values).context("both states must have the table");
+            match plan.filtered(&rows("t.*")?) {
+                Some(filtered) => Ok(format!("SELECT {} FROM {filtered}", select_list(fields))),
+                None => rows(&select_list(fields)),
+            }
         };
         let (name, key) = (&plan.table.sql_name, &comparison.table.key);
         let ruled = key.iter().map(|column| plan.ruled(plan.table.column_named(&column.name)?));
-        let columns: Option<Vec<_>> = ruled.map(|ruled| ruled.filter(|(_, rule)| rule.is_injective())).collect();
+        let columns: Option<Vec<_>> = ruled.map(|ruled| ruled.filter(|ruled| plan.stays_distinct(*ruled))).collect();
         let mut deleted = 0;
         if old.exists(&changed(OLD, &[])?)? {
-            let Some(columns) = &columns.filter(|columns| !columns.is_empty()) else { return Ok(None) };
-            pipe.to.execute(format!(
-                "CREATE TABLE {OLD_KEYS} AS SELECT {} FROM ONLY {name} LIMIT 0",
-                name_list(columns)
-            ))?;
-            let keys = Rows { columns, query: &changed(OLD, columns)?, into: OLD_KEYS, freezes: false, progress: None };
+            let Some(columns) = columns.filter(|columns| !columns.is_empty()) else { return Ok(None) };
+            let fields = &plan.fields(&columns);
+            pipe.to
+                .execute(format!("CREATE TABLE {OLD_KEYS} AS SELECT {} FROM ONLY {name} LIMIT 0", name_list(fields)))?;
+            let keys = Rows { fields, query: &changed(OLD, fields)?, into: OLD_KEYS, freezes: false, progress: None };
             let expected = keys.relay(old, &mut pipe.to, &mut pipe.masker)?;
             let same = key.iter().map(|column| format!("t.{0} {1} k.{0}", identifier(&column.name), column.operator));
             let same = same.collect::<Vec<_>>().join(" AND ");
@@ -169,9 +193,9 @@ impl<'a> Update<'a> {
             pipe.to.execute(format!("DROP TABLE {OLD_KEYS}"))?;
             NeedsFull::when(deleted != expected, format!("{} lacks rows of the previous refresh", plan.label))?;
         }
-        let (columns, progress) = (&plan.columns(), Some((self.sessions.report, 0)));
+        let (fields, progress) = (&plan.fields(&plan.columns()), Some((self.sessions.report, 0)));
         let inserted =
-            pipe.relay(&Rows { columns, query: &changed(NEW, columns)?, into: name, freezes: false, progress })?;
+            pipe.relay(&Rows { fields, query: &changed(NEW, fields)?, into: name, freezes: false, progress })?;
         Ok(Some((deleted, inserted)))
     }
 }
@@ -188,7 +212,7 @@ fn both<T: Send>(
 }
 
 /// Tells each state which row versions the other has in the changed blocks.
-fn exchange_versions(old: &mut Connection, new: &mut Connection, comparison: &Comparison) -> anyhow::Result<()> {
+pub fn exchange_versions(old: &mut Connection, new: &mut Connection, comparison: &Comparison) -> anyhow::Result<()> {
     let list = |side| {
         format!("{CREATE_WORK_TABLES}; {CLEAR_WORK_TABLES}; {}", comparison.list_versions(side).unwrap_or_default())
     };

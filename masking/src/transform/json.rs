@@ -59,10 +59,52 @@ impl Masker {
         })
     }
 
+    /// Each path has its own mapping, and so have the keys of each object (M12).
     fn member(&mut self, key: &str, value: &RawValue, place: Place<'_>) -> String {
-        let paths = place.paths.and_then(|paths| paths.children.get(key).or_else(|| paths.children.get("*")));
-        let rule = paths.and_then(|paths| paths.own.as_deref()).or(place.rule);
-        let key = if paths.is_some() || rule.is_some() { key.into() } else { self.scramble_text(key.as_bytes()) };
-        format!("{}:{}", string(&key), self.node(value, Place { paths, rule, ..place }))
+        let (inner, outer) = (place.below(key), self.keyed.scope);
+        if let Some(rule) = inner.paths.and_then(|paths| paths.own.as_deref()) {
+            self.note_match(rule);
+        }
+        let is_named = inner.paths.is_some() || inner.rule.is_some();
+        let scopes =
+            [("keys", ""), ("path", key)].map(|(purpose, name)| self.keyed.inner_scope(purpose, name.as_bytes()));
+        self.keyed.scope = scopes[0];
+        let key = if is_named { key.into() } else { self.scramble_text(key.as_bytes()) };
+        self.keyed.scope = scopes[1];
+        let member = format!("{}:{}", string(&key), self.node(value, inner));
+        self.keyed.scope = outer;
+        member
     }
+}
+
+impl Place<'_> {
+    fn child(self, key: &str, matches_any: bool) -> Self {
+        let paths =
+            self.paths.and_then(|paths| paths.children.get(key).or(paths.children.get("*").filter(|_| matches_any)));
+        Self { paths, rule: paths.and_then(|paths| paths.own.as_deref()).or(self.rule), ..self }
+    }
+
+    /// A key with dots also matches the path that it spells. Where it would otherwise be revealed, a part of that path
+    /// is enough.
+    fn below(self, key: &str) -> Self {
+        let plain = self.child(key, true);
+        let Some((first, rest)) = key.split_once('.') else { return plain };
+        let is_revealed = plain.rule.is_some_and(Rule::reveals);
+        let start = Self { rule: None, ..self }.child(first, false);
+        let spelled = rest.split('.').fold(start, |place, part| place.child(part, is_revealed));
+        match spelled.paths.is_some() || is_revealed && spelled.rule.is_some() {
+            true => Self { rule: spelled.rule.or(self.rule), ..spelled },
+            false => plain,
+        }
+    }
+}
+
+/// The paths that have a rule.
+pub(super) fn ruled_paths(paths: &JsonRules) -> Vec<(String, &Rule)> {
+    let mut all = Vec::new();
+    for (key, child) in &paths.children {
+        all.extend(child.own.as_deref().map(|rule| (key.clone(), rule)));
+        all.extend(ruled_paths(child).into_iter().map(|(path, rule)| (format!("{key}.{path}"), rule)));
+    }
+    all
 }

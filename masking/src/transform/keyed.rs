@@ -1,4 +1,5 @@
 //! HMAC-SHA256, AES in counter mode, and the permutation FF1 of NIST SP 800-38G, each with its own derived key.
+//! All results also depend on the scope, which stands for the mapping of a column or of a JSON path (M12).
 
 use std::collections::HashMap;
 
@@ -15,8 +16,12 @@ const MIN_BITS: u32 = 20;
 const MAX_TABLE: u128 = 1 << 17;
 /// Bounds the memory of the tables.
 const MAX_TABLE_ENTRIES: usize = 4 << 20;
+/// The rounds of `shuffle` are this number, and six for each bit of the size.
+const BASE_ROUNDS: u32 = 48;
 
 pub struct Keyed {
+    /// Zero is the mapping that all columns share in version 1 of the rules.
+    pub scope: u128,
     mac: hmac::Key,
     cipher: Aes128Enc,
     ff1: FF1<Aes128Enc>,
@@ -24,8 +29,12 @@ pub struct Keyed {
     tables: HashMap<u128, Vec<u32>>,
 }
 
-fn hash(key: &hmac::Key, purpose: &str, value: &[u8]) -> u128 {
+fn hash(key: &hmac::Key, scope: u128, purpose: &str, value: &[u8]) -> u128 {
     let mut context = hmac::Context::with_key(key);
+    if scope != 0 {
+        context.update(b"\x01");
+        context.update(&scope.to_be_bytes());
+    }
     [purpose.as_bytes(), b"\0", value].iter().for_each(|part| context.update(part));
     u128::from_be_bytes(*context.sign().as_ref().first_chunk().expect("the tag has 32 bytes"))
 }
@@ -36,24 +45,45 @@ fn encrypt(cipher: &Aes128Enc, value: u128) -> u128 {
     u128::from_be_bytes(block.into())
 }
 
+/// Different scopes get unrelated tweaks, and the shared one keeps its own.
+fn scoped_tweak(cipher: &Aes128Enc, scope: u128, tweak: u128) -> u128 {
+    if scope == 0 { tweak } else { encrypt(cipher, scope) ^ tweak }
+}
+
 impl Keyed {
     pub fn new(key: &[u8]) -> Self {
         let mac = hmac::Key::new(hmac::HMAC_SHA256, key);
-        let [counter, permutation] = ["counter key", "permutation key"].map(|name| hash(&mac, name, b"").to_be_bytes());
+        let [counter, permutation] =
+            ["counter key", "permutation key"].map(|name| hash(&mac, 0, name, b"").to_be_bytes());
         let ff1 = FF1::new(&permutation, 2).expect("2 is a valid radix");
-        Self { mac, cipher: Aes128Enc::new(&counter.into()), ff1, tables: HashMap::new() }
+        Self { scope: 0, mac, cipher: Aes128Enc::new(&counter.into()), ff1, tables: HashMap::new() }
     }
 
     pub fn hash(&self, purpose: &str, value: &[u8]) -> u128 {
-        hash(&self.mac, purpose, value)
+        hash(&self.mac, self.scope, purpose, value)
+    }
+
+    /// The same in every scope.
+    pub fn constant(&self, purpose: &str) -> u128 {
+        hash(&self.mac, 0, purpose, b"")
+    }
+
+    /// A scope that is independent of the current one, unless that is the shared one.
+    pub fn inner_scope(&self, purpose: &str, name: &[u8]) -> u128 {
+        if self.scope == 0 { 0 } else { self.hash(purpose, name) }
     }
 
     pub fn numbers(&self, seed: u128) -> Numbers<'_> {
         Numbers { cipher: &self.cipher, counter: seed, block: 0, remaining: 0 }
     }
 
-    /// A permutation of `0..size`. Only large sets depend on the tweak.
-    pub fn permute(&mut self, value: u128, size: u128, tweak: &[u8]) -> u128 {
+    /// A permutation of `0..size`. In the shared scope, only large sets depend on the tweak.
+    pub fn permute(&mut self, value: u128, size: u128, tweak: u128) -> u128 {
+        if size <= MAX_TABLE && self.scope != 0 {
+            let seed = self.hash("shuffle", [size, tweak].map(u128::to_be_bytes).as_flattened());
+            return self.shuffle(value as u64, size as u64, seed).into();
+        }
+        let tweak = &scoped_tweak(&self.cipher, self.scope, tweak).to_be_bytes();
         if size <= MAX_TABLE {
             if !self.tables.contains_key(&size) {
                 self.add_table(size);
@@ -67,6 +97,19 @@ impl Keyed {
                 return bits.value;
             }
         }
+    }
+
+    /// The swap-or-not shuffle of Hoang, Morris and Rogaway. Tables for all columns would need too much memory.
+    fn shuffle(&self, mut value: u64, size: u64, seed: u128) -> u64 {
+        let random =
+            |round: u32, input: u64| encrypt(&self.cipher, seed ^ (u128::from(round) << 64 | u128::from(input)));
+        for round in 0..BASE_ROUNDS + 6 * size.ilog2() {
+            let partner = (random(round, u64::MAX) as u64 % size + size - value) % size;
+            if random(round, value.max(partner)) & 1 == 1 {
+                value = partner;
+            }
+        }
+        value
     }
 
     fn add_table(&mut self, size: u128) {
@@ -97,6 +140,11 @@ impl Numbers<'_> {
         let number = usize::from(self.block as u16);
         (self.block, self.remaining) = (self.block >> 16, self.remaining - 1);
         (number * bound) >> 16
+    }
+
+    /// For a bound of up to 65,536.
+    pub fn below_large(&mut self, bound: usize) -> usize {
+        ((self.below(1 << 16) << 16 | self.below(1 << 16)) * bound) >> 32
     }
 }
 

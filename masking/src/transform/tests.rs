@@ -69,3 +69,46 @@ fn json_reveals_only_the_named_paths() {
     let masked: Value = serde_json::from_str(&masked).expect("JSON");
     assert_eq!((&masked["plan"], &masked["items"][0]["sku"]), (&json!({"tier": 2, "by": null}), &json!("A1")));
 }
+
+#[test]
+fn each_scope_has_its_own_permutation() {
+    let mut masker = Masker::new(b"key");
+    for numbers in [1..10, 100..1000, 10_000_000..10_000_900] {
+        let [one, other] = [1, 2].map(|scope| {
+            masker.keyed.scope = scope;
+            Vec::from_iter(numbers.clone().map(|number| masker.scramble_number(&number.to_string())))
+        });
+        assert_eq!(one.iter().collect::<HashSet<_>>().len(), numbers.len());
+        assert!(one.iter().zip(&other).filter(|(one, other)| one == other).count() < 6);
+    }
+}
+
+#[test]
+fn a_letter_can_become_any_other_of_its_script() {
+    let mut masker = Masker::new(b"key");
+    for (letter, script) in [('王', '\u{3400}'..='\u{9fff}'), ('김', '\u{ac00}'..='\u{d7a3}')] {
+        for prefix in ["", &"a".repeat(40)] {
+            let masked = (0..500)
+                .map(|number| mask(&mut masker, &Rule::Scramble, Kind::Text, &format!("{number}{prefix}{letter}")));
+            let letters = Vec::from_iter(masked.filter_map(|text| text.chars().last()));
+            assert!(letters.iter().all(|one| script.contains(one)));
+            assert!(letters.iter().map(|one| u32::from(*one) >> 8).collect::<HashSet<_>>().len() > 40);
+        }
+    }
+}
+
+#[test]
+fn a_json_path_also_matches_a_key_with_dots() {
+    let text = r#"tables."s.t".mask.c.json = { "user.email" = "null", "card" = "null", "a.b" = "null", "*" = "keep" }"#;
+    let rules = Rules::parse(text, "d").expect("valid rules");
+    let (rule, mut masker) = (&rules.databases["d"].tables["s.t"].mask["c"], Masker::new(b"key"));
+    masker.watch_matches();
+    let document = json!({"user.email": "secret", "user.id": 7, "card.number": "secret", "card": "secret"});
+    let masked: Value =
+        serde_json::from_str(&mask(&mut masker, rule, Kind::Json, &document.to_string())).expect("JSON");
+    assert_eq!(masked, json!({"user.email": null, "user.id": 7, "card.number": null, "card": null}));
+    assert_eq!(
+        Vec::from_iter(masker.matches(rule).into_iter().filter(|(_, has_matched)| !has_matched)),
+        [("a.b".into(), false)]
+    );
+}

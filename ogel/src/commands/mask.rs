@@ -30,12 +30,21 @@ const AFTER_HELP: &str = r#"Rules for a column:
   "name", "first_name", "last_name", "address"
   "text"                  words of about the same total length
   "scramble"              keeps length and character classes; unique values stay unique; also numbers and inet
-  "shift", { shift = N }  moves a date by up to 30 or N days
+  "shift", { shift = N }  moves the dates of a row together, by up to 30 or N days
+  "shift_alone", { shift_alone = N }  the same, independently of the row's other dates
+  { password = TEXT }     a hash of this test password, in the application's format
   { round = STEP }
   "json", { json = { "address.city" = "keep", "contacts.*" = "email" } }
                           keys and values without a rule are scrambled; keys at and below a path with a rule
                           are NOT masked; * matches all other keys
-  { sql = "left(zip, 2)" }  an immutable expression over the original row"#;
+  { sql = "left(zip, 2)" }  an immutable expression over the original row
+
+Further entries of a table:
+  rows = "none"                        copies no rows
+  omit_where = "CONDITION"             omits these rows, and the rows that reference them
+  keep_where = "CONDITION"             copies these rows without masking
+  references.COLUMN = "SCHEMA.TABLE.COLUMN"  a reference that has no foreign key
+  domain.COLUMN = "NAME"               equal values stay equal in the columns of one domain"#;
 
 #[derive(clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -60,6 +69,13 @@ struct Target {
 }
 
 #[derive(clap::Args)]
+struct Approvals {
+    /// Approve the exposure of an object that a check or a refresh has named; can be repeated
+    #[arg(long, value_name = "NAME")]
+    approve: Vec<String>,
+}
+
+#[derive(clap::Args)]
 struct Create {
     /// Name of the new project
     name: String,
@@ -78,18 +94,28 @@ struct Create {
     /// Interval of scheduled refreshes, such as 1h
     #[arg(long, value_name = "DURATION", value_parser = interval)]
     every: Option<u32>,
+    #[command(flatten)]
+    approvals: Approvals,
 }
 
 #[derive(Subcommand)]
 enum Verb {
     /// Print a rules file with a proposed rule for every column
     Init(Source),
-    /// Check a rules file; exits with status 3 if a column has no rule, or a rule cannot work
+    /// Check a rules file; exits with status 3 if a column has no rule, a rule cannot work, or an approval is missing
     Check {
         /// Rules file; - reads standard input
         file: PathBuf,
         #[command(flatten)]
         source: Source,
+        /// Masked project that the rules are for [default: the masked projects of the branch]
+        #[arg(long = "for", value_name = "PROJECT")]
+        masked: Option<String>,
+        /// The rules are for a masked project that does not exist yet
+        #[arg(long, conflicts_with = "masked")]
+        new: bool,
+        #[command(flatten)]
+        approvals: Approvals,
     },
     /// Create a project with masked data of another project
     Create(Create),
@@ -97,12 +123,14 @@ enum Verb {
     Refresh {
         #[command(flatten)]
         target: Target,
-        /// Replace the rules, and approve them for columns that were replaced or retyped
+        /// Replace the rules
         #[arg(long, value_name = "FILE")]
         rules: Option<PathBuf>,
         /// Copy everything, and not only the changes
         #[arg(long)]
         full: bool,
+        #[command(flatten)]
+        approvals: Approvals,
     },
     /// Show the age of the data and the last refresh; exits with status 3 if that failed
     Status(Target),
@@ -135,13 +163,8 @@ fn read_rules(file: &Path) -> anyhow::Result<String> {
     Ok(text.into_owned())
 }
 
-async fn check(
-    api: &Api,
-    project: &str,
-    branch: Option<String>,
-    rules: Option<String>,
-) -> anyhow::Result<Received<MaskingCheck>> {
-    Ok(api.stream(&path(project, "/check"), &json!(CheckMasking { branch, rules })).await?.json().await?)
+async fn check(api: &Api, project: &str, wanted: CheckMasking) -> anyhow::Result<Received<MaskingCheck>> {
+    Ok(api.stream(&path(project, "/check"), &json!(wanted)).await?.json().await?)
 }
 
 /// Prints the problems of rules that are about to be used, and returns whether there are any.
@@ -161,7 +184,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let needs_attention = match &args.verb {
         Verb::Init(source) => {
             let project = target::project(layout, source.named.project.as_deref()).await?;
-            let found = check(&project.api, &project.id, source.branch.clone(), None).await?;
+            let wanted = CheckMasking { branch: source.branch.clone(), ..CheckMasking::default() };
+            let found = check(&project.api, &project.id, wanted).await?;
             line(&if json {
                 format!("{:#}", json!(found))
             } else {
@@ -172,21 +196,23 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             }
             false
         }
-        Verb::Check { file, source } => {
+        Verb::Check { file, source, masked, new, approvals } => {
             let (rules, project) = (read_rules(file)?, target::project(layout, source.named.project.as_deref()).await?);
-            let found = check(&project.api, &project.id, source.branch.clone(), Some(rules)).await?;
+            let masked_project = match masked {
+                Some(name) => Some(target::project(layout, Some(name)).await?.id),
+                None => None,
+            };
+            let (branch, approve) = (source.branch.clone(), approvals.approve.clone());
+            let wanted = CheckMasking { branch, rules: Some(rules), masked_project, is_new: *new, approve };
+            let found = check(&project.api, &project.id, wanted).await?;
             print(json, &json!(found), |_| report::check(&found));
             !found.problems.is_empty()
         }
         Verb::Create(wanted) => return create(layout, wanted, json).await,
-        Verb::Refresh { target, rules, full } => {
-            let (rules, masked) = (rules.as_deref().map(read_rules).transpose()?, open(layout, target).await?);
-            if let Some(source) = masked.status().await?.typed.source.filter(|_| rules.is_some())
-                && is_refused(&check(&masked.api, &source.project, source.branch, rules.clone()).await?, json)
-            {
-                return Ok(NEEDS_ATTENTION.into());
-            }
-            return masked.follow(masked.start(&RefreshMasking { rules, full: *full }).await?, json).await;
+        Verb::Refresh { target, rules, full, approvals } => {
+            let rules = rules.as_deref().map(read_rules).transpose()?;
+            let wanted = RefreshMasking { rules, full: *full, approve: approvals.approve.clone() };
+            return refresh(open(layout, target).await?, wanted, json).await;
         }
         Verb::Status(target) => {
             let masking = open(layout, target).await?.status().await?;
@@ -213,14 +239,39 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     Ok(if needs_attention { NEEDS_ATTENTION.into() } else { ExitCode::SUCCESS })
 }
 
+async fn refresh(masked: Masked, wanted: RefreshMasking, json: bool) -> anyhow::Result<ExitCode> {
+    if let Some(source) = masked.status().await?.typed.source.filter(|_| wanted.rules.is_some()) {
+        let (rules, approve, masked_project) = (wanted.rules.clone(), wanted.approve.clone(), Some(masked.id.clone()));
+        let trial = CheckMasking { branch: source.branch, rules, masked_project, is_new: false, approve };
+        if is_refused(&check(&masked.api, &source.project, trial).await?, json) {
+            return Ok(NEEDS_ATTENTION.into());
+        }
+    }
+    masked.follow(masked.start(&wanted).await?, json).await
+}
+
 async fn create(layout: &Layout, args: &Create, json: bool) -> anyhow::Result<ExitCode> {
     let (rules, branch) = (args.rules.as_deref().map(read_rules).transpose()?, args.branch.clone());
     let source = target::project(layout, Some(&args.from)).await?;
-    if rules.is_some() && is_refused(&check(&source.api, &source.id, branch.clone(), rules.clone()).await?, json) {
+    let approve = args.approvals.approve.clone();
+    let trial = CheckMasking {
+        branch: branch.clone(),
+        rules: rules.clone(),
+        masked_project: None,
+        is_new: true,
+        approve: approve.clone(),
+    };
+    if rules.is_some() && is_refused(&check(&source.api, &source.id, trial).await?, json) {
         return Ok(NEEDS_ATTENTION.into());
     }
-    let wanted =
-        NewMasking { name: args.name.clone(), branch, rules, schema_only: args.schema_only, every_s: args.every };
+    let wanted = NewMasking {
+        name: args.name.clone(),
+        branch,
+        rules,
+        schema_only: args.schema_only,
+        every_s: args.every,
+        approve,
+    };
     say(&format!("creating {}; the copy continues if you interrupt this command", args.name));
     let created = source.api.ask(Method::POST, &path(&source.id, "/copies"), Some(&json!(wanted))).await?;
     let created: Received<ogel_import_api::masking::Masking> = parse(created)?;

@@ -122,11 +122,15 @@ async fn create(
     let state = project.state(&outcome.id).await?;
     if outcome.is_new && outcome.url.is_none() && !options.own_passwords && !project.api.is_local {
         let reached = project.reach(Some(&outcome.id), false).await;
-        if reached.is_err_and(|error| Refused::is(&error, StatusCode::FORBIDDEN)) {
-            say(&format!(
+        match reached.err().filter(|error| Refused::is(error, StatusCode::FORBIDDEN)) {
+            Some(error) if project.details().await?.superuser => {
+                say(&format!("warning: this key cannot connect to branch {name}: {error}"));
+            }
+            Some(_) => say(&format!(
                 "warning: this key cannot connect to branch {name}, which has the passwords of its parent; hint: \
                  create the branch with --own-passwords"
-            ));
+            )),
+            None => {}
         }
     }
     Ok(Created {

@@ -1,9 +1,11 @@
 //! Masked projects: who may do what, and the refreshes that are running.
 //!
 //! - `source`: temporary computes of the source, and the process that reads them.
+//! - `approval`: what needs an approval, and what the audit log records.
 //! - `refresh`: fills a hidden timeline, and switches the target's branch to it.
 //! - `schedule`: starts the refreshes that are due, and reports those that failed.
 
+mod approval;
 mod refresh;
 pub mod schedule;
 mod source;
@@ -23,11 +25,11 @@ use ogel_import_api::{
         CheckMasking, Masking, MaskingCheck, MaskingRefresh, MaskingSource, NewMasking, RefreshDetails, RefreshMasking,
         RefreshState,
     },
-    masking_job::MaskingGoal,
+    masking_job::{MaskingGoal, MaskingOrder},
 };
 use parking_lot::Mutex;
 
-use self::source::Progress;
+use self::{approval::Request, source::Progress};
 pub use self::{refresh::Refresher, source::Sources};
 
 /// The owner of the target if that of the source is `postgres`.
@@ -81,11 +83,26 @@ impl MaskedProjects {
     pub async fn check(&self, source: String, wanted: CheckMasking) -> Result<MaskingCheck, Problem> {
         check_syntax(wanted.rules.as_ref())?;
         self.check_source(&source).await?;
-        let origin = self.sources.find(source, wanted.branch).await?;
+        let mut origin = self.sources.find(source, wanted.branch.clone()).await?;
+        let (extensions, rules) = (&self.refresher.project_extensions, wanted.rules.as_deref());
+        let privileged = approval::privileged_extensions(extensions, &mut origin.project, rules).await?;
+        let approve = approval::of_objects(&wanted.approve, &privileged);
+        let found = self.store.with(move |tx| {
+            let (mut compared, mut marks) = (Vec::new(), Vec::new());
+            for (id, project) in approval::compared(tx, &origin, &wanted)? {
+                marks.extend(approval::marking(tx, &id, &privileged, &wanted.approve)?);
+                compared.push(project);
+            }
+            Ok((origin, wanted.rules, compared, marks))
+        });
+        let (origin, rules, compared, marks) = found.await?;
         let state = self.sources.open(&origin, None).await?;
-        let order = self.sources.order(&origin, &state, MaskingGoal::Check, wanted.rules);
+        let order = self.sources.order(&origin, &state, MaskingGoal::Check, rules);
+        let order = MaskingOrder { compared, is_approved: true, approve, ..order };
         let job = source::Job { id: hex::encode(secrets::random::<6>()), compute: &state.look.compute, owner: OWNER };
-        Ok(self.sources.run(job, order, &Progress::default()).await?.check)
+        let mut check = self.sources.run(job, order, &Progress::default()).await?.check;
+        check.problems.extend(marks);
+        Ok(check)
     }
 
     pub async fn create(self: &Arc<Self>, source: String, wanted: NewMasking) -> Result<Masking, Problem> {
@@ -99,6 +116,7 @@ impl MaskedProjects {
         }
         check_syntax(wanted.rules.as_ref())?;
         self.check_source(&source).await?;
+        let request = Request::of_caller(RefreshMasking { approve: wanted.approve, ..RefreshMasking::default() })?;
         let origin = self.sources.find(source.clone(), wanted.branch.clone()).await?;
         let owner = origin.owner.filter(|name| name != POSTGRES).unwrap_or_else(|| OWNER.into());
         let project = NewProject {
@@ -127,18 +145,18 @@ impl MaskedProjects {
             tables: Vec::new(),
             record: None,
         };
-        if let Err(problem) = self.start(&project.id, Some(stored), RefreshMasking::default()).await {
+        if let Err(problem) = self.start(&project.id, Some(stored), request).await {
             return self.projects.delete(&project.id, Manner::ForGood).await.and(Err(problem));
         }
         self.shown(project.id).await
     }
 
     pub async fn refresh(self: &Arc<Self>, project: String, wanted: RefreshMasking) -> Result<Masking, Problem> {
-        if wanted.rules.is_some() {
+        if wanted.rules.is_some() || !wanted.approve.is_empty() {
             self.check_source_of(&project).await?;
         }
         check_syntax(wanted.rules.as_ref())?;
-        self.start(&project, None, wanted).await?;
+        self.start(&project, None, Request::of_caller(wanted)?).await?;
         self.shown(project).await
     }
 
@@ -147,7 +165,7 @@ impl MaskedProjects {
         self: &Arc<Self>,
         project: &str,
         new: Option<StoredMasking>,
-        wanted: RefreshMasking,
+        mut request: Request,
     ) -> Result<(), Problem> {
         let progress = Arc::<Progress>::default();
         if !Arc::ptr_eq(self.running.lock().entry(project.to_owned()).or_insert(progress.clone()), &progress) {
@@ -155,17 +173,19 @@ impl MaskedProjects {
             return Err(Problem::new(axum::http::StatusCode::CONFLICT, "REFRESH_RUNNING", message));
         }
         let registration = Registration(self.running.clone(), project.to_owned());
-        let (id, rules) = (project.to_owned(), wanted.rules.clone());
+        let (id, rules) = (project.to_owned(), request.wanted.rules.clone());
         let begun = self.store.with(move |tx| {
             let mut stored = new.map_or_else(|| StoredMasking::find(tx, &id), Ok)?;
             (stored.refresh, stored.due_at) = (new_refresh(stored.refresh.number + 1), None);
+            let earlier_rules = stored.rules.clone().unwrap_or_default();
             stored.rules = rules.or(stored.rules);
-            stored.save(tx).map(|()| stored)
+            stored.save(tx).map(|()| (stored, earlier_rules))
         });
-        let (stored, refresher) = (begun.await?, self.refresher.clone());
+        let ((stored, earlier_rules), refresher) = (begun.await?, self.refresher.clone());
+        request.earlier_rules = Some(earlier_rules);
         // The task has no key, because one for the target alone may request it.
         ogel_service::task::spawn(async move {
-            refresher.run(stored, &wanted, &progress).await;
+            refresher.run(stored, &request, &progress).await;
             drop(registration);
         });
         Ok(())

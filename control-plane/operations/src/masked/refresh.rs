@@ -25,22 +25,27 @@ use jiff::Timestamp;
 use ogel_api::{
     catalog::{Authority, Change},
     copies::NO_WORKERS,
-    extensions::is_name,
     reasons::ComputeReason,
     storage::history::{ChangesRequest, ChangesResponse},
     v2::{EndpointType, NewEndpointOptions},
 };
 use ogel_ids::{Lsn, TimelineId};
 use ogel_import_api::{
-    masking::{RefreshMasking, RefreshState},
+    ImportFinding,
+    masking::RefreshState,
     masking_job::{MaskingGoal, MaskingOrder, MaskingResult},
 };
 
-use super::source::{Job, Origin, Progress, Sources, State};
+use super::{
+    approval::{self, Request},
+    source::{Job, Origin, Progress, Sources, State},
+};
 
 /// Limits the ancestors of the target's timeline, which remain for the retention period.
 const MAX_UPDATES_PER_RETENTION: u32 = 1000;
 const EXPIRED: &str = "the history since the last refresh is no longer retained";
+/// Keeps the target from reading other servers (M14). `compute-ext/branching/disposable.c` enforces it.
+const ISOLATED: (&str, &str) = ("ogel.isolated", "on");
 
 pub struct Refresher {
     pub store: Store,
@@ -58,7 +63,7 @@ pub struct Refresher {
 struct Refresh<'a> {
     parts: &'a Refresher,
     stored: StoredMasking,
-    wanted: &'a RefreshMasking,
+    request: &'a Request,
     progress: &'a Arc<Progress>,
     origin: Origin,
     project: Project,
@@ -72,11 +77,25 @@ struct Hidden {
     compute: String,
 }
 
+/// Fails the refresh if there are problems.
+fn refuse(progress: &Progress, problems: Vec<ImportFinding>) -> Result<(), Problem> {
+    let message = problems.first().map(|ImportFinding { reason, objects, .. }| {
+        let hint = if reason.contains("; hint:") {
+            ""
+        } else {
+            "; hint: correct them, and run `ogel mask refresh --rules FILE`"
+        };
+        format!("the rules do not fit the source: {}: {reason}{hint}", objects.first().map_or("", String::as_str))
+    });
+    progress.details.lock().problems = problems;
+    message.map_or(Ok(()), |message| Err(Problem::rule(message)))
+}
+
 impl Refresher {
     /// If a failure cannot be saved, the job `masking` reports the refresh as interrupted.
-    pub async fn run(&self, stored: StoredMasking, wanted: &RefreshMasking, progress: &Arc<Progress>) {
+    pub(super) async fn run(&self, stored: StoredMasking, request: &Request, progress: &Arc<Progress>) {
         let project = stored.project.clone();
-        let outcome = async { self.prepare(stored, wanted, progress).await?.run().await }.await;
+        let outcome = async { self.prepare(stored, request, progress).await?.run().await }.await;
         tracing::info!(project, succeeded = outcome.is_ok(), "refresh of a masked project ended");
         let (Err(problem), progress) = (outcome, progress.clone()) else { return };
         let saved = self.store.with(move |tx| {
@@ -93,25 +112,28 @@ impl Refresher {
     async fn prepare<'a>(
         &'a self,
         stored: StoredMasking,
-        wanted: &'a RefreshMasking,
+        request: &'a Request,
         progress: &'a Arc<Progress>,
     ) -> Result<Refresh<'a>, Problem> {
         let origin = self.sources.find(stored.source.clone(), stored.source_branch.clone()).await;
-        let origin =
+        let mut origin =
             origin.map_err(|problem| Problem::rule(format!("could not find the source: {}", problem.message)))?;
         let (id, branch) = (stored.project.clone(), stored.branch.clone());
         let found = self.store.with(move |tx| Ok((find::project(tx, &id)?, find::branch(tx, &id, &branch)?)));
         let (mut project, branch) = found.await?;
         self.budgets.check(&project)?;
-        let mut privileged_extensions = Vec::new();
-        for (name, setup) in origin.project.extensions.0.iter().filter(|(name, _)| is_name(name)) {
-            let needs = self.project_extensions.needs(&origin.project.id, name, &Default::default()).await?;
-            if origin.project.has_superuser && (!needs.is_reviewed || needs.setup.libraries != setup.libraries) {
-                privileged_extensions.push(name.clone());
-            }
+        let rules = stored.rules.as_deref();
+        let privileged_extensions =
+            approval::privileged_extensions(&self.project_extensions, &mut origin.project, rules).await?;
+        // The project of a first copy has no users yet.
+        if stored.refresh.number > 1 && !privileged_extensions.is_empty() {
+            let (id, extensions, approve) =
+                (project.id.clone(), privileged_extensions.clone(), request.wanted.approve.clone());
+            let marks = self.store.with(move |tx| approval::marking(tx, &id, &extensions, &approve)).await?;
+            refuse(progress, Vec::from_iter(marks))?;
         }
         ProjectExtensions::inherit(&mut project, &origin.project);
-        Ok(Refresh { parts: self, stored, wanted, progress, origin, project, branch, privileged_extensions })
+        Ok(Refresh { parts: self, stored, request, progress, origin, project, branch, privileged_extensions })
     }
 }
 
@@ -147,7 +169,7 @@ impl Refresh<'_> {
             baseline.updates = (now, 0);
         }
         let reasons = [
-            (self.wanted.full, "it was requested"),
+            (self.request.wanted.full, "it was requested"),
             (baseline.source.0 != self.origin.branch.timeline, "the source was reset, upgraded or replaced"),
             (baseline.target.0 != self.branch.timeline, "the masked branch was reset or upgraded"),
             (baseline.updates.1 >= MAX_UPDATES_PER_RETENTION, "the retained history has too many refreshes"),
@@ -202,7 +224,7 @@ impl Refresh<'_> {
 
     async fn hide(&self, start: &Source) -> Result<Hidden, Problem> {
         let mut endpoint = new_endpoint(&self.branch.id, &NewEndpointOptions::of(EndpointType::ReadWrite));
-        let settings = NO_WORKERS.into_iter().chain([("autovacuum", "off")]);
+        let settings = NO_WORKERS.into_iter().chain([("autovacuum", "off"), ISOLATED]);
         endpoint.settings.pg_settings.extend(settings.map(|(name, value)| (name.to_owned(), value.into())));
         let pending = self.parts.pending.begin(self.project.tenant, Some(&endpoint.id)).await?;
         self.parts.storage.make(self.project.tenant, pending.timeline, start).await?;
@@ -215,7 +237,9 @@ impl Refresh<'_> {
     async fn fill(&self, state: &State, hidden: &Hidden, goal: MaskingGoal) -> Result<MaskingResult, Problem> {
         let order = MaskingOrder {
             record: self.stored.record.clone(),
-            is_approved: self.wanted.rules.is_some(),
+            earlier_rules: self.request.earlier_rules.clone(),
+            is_approved: self.request.wanted.rules.is_some(),
+            approve: approval::of_objects(&self.request.wanted.approve, &self.privileged_extensions),
             privileged_extensions: self.privileged_extensions.clone(),
             ..self.parts.sources.order(&self.origin, state, goal, self.stored.rules.clone())
         };
@@ -223,15 +247,9 @@ impl Refresh<'_> {
         let result = self.parts.sources.run(job, order, self.progress).await?;
         let mut details = self.progress.details.lock();
         details.progress.notes.extend(result.check.notes.clone());
-        details.problems.clone_from(&result.check.problems);
-        match details.problems.first() {
-            None => Ok(result),
-            Some(first) => Err(Problem::rule(format!(
-                "the rules do not fit the source: {}: {}; hint: correct them, and run `ogel mask refresh --rules FILE`",
-                first.objects.first().map_or("", String::as_str),
-                first.reason
-            ))),
-        }
+        (details.warnings, details.newly_kept) = (result.check.warnings.clone(), result.check.newly_kept.clone());
+        drop(details);
+        refuse(self.progress, result.check.problems.clone()).map(|()| result)
     }
 
     /// A new branch begins after the last acknowledged commit, also if a safekeeper is down.
@@ -261,7 +279,7 @@ impl Refresh<'_> {
         let left_out = self.progress.details.lock().progress.left_out.clone();
         let filled = Filled { pending, pg_version: self.origin.branch.pg_version, catalog };
         let (progress, is_privileged) = (self.progress.clone(), !self.privileged_extensions.is_empty());
-        let (id, origin) = (self.project.id, self.origin.project);
+        let (id, origin, request) = (self.project.id, self.origin.project, self.request.clone());
         let switched = self.parts.restorer.replace((id.clone(), self.branch.id), filled, move |tx| {
             let (mut stored, mut project) = (StoredMasking::find(tx, &id)?, find::project(tx, &id)?);
             ProjectExtensions::inherit(&mut project, &origin);
@@ -269,6 +287,7 @@ impl Refresh<'_> {
             if is_privileged {
                 roles::mark_project(tx, &stored.branch)?;
             }
+            request.audit(tx, &stored, &result.check.newly_kept)?;
             (stored.record, stored.tables) = (Some(record), result.check.tables);
             stored.baseline = Some(Baseline { source, target, updates, left_out });
             stored.data_as_of = Some(stored.refresh.began_at);

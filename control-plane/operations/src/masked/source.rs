@@ -115,7 +115,10 @@ impl Sources {
             rules,
             key: self.vault.masking_key(origin.project.tenant),
             record: None,
+            earlier_rules: None,
+            compared: Vec::new(),
             is_approved: false,
+            approve: Vec::new(),
             privileged_extensions: Vec::new(),
         }
     }

@@ -20,16 +20,22 @@ pub struct NewMasking {
     pub schema_only: bool,
     /// Seconds between scheduled refreshes.
     pub every_s: Option<u32>,
+    /// The objects that may be exposed, by the names that a check reports.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub approve: Vec<String>,
 }
 
 /// A request to refresh a masked project.
 #[derive(Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RefreshMasking {
-    /// Rules that replace the stored ones. They also approve columns that were replaced or retyped.
+    /// Rules that replace the stored ones. A changed rule approves what it exposes of its own column.
     pub rules: Option<String>,
     /// Copy everything, even if the changes would suffice.
     pub full: bool,
+    /// The objects that may be exposed, by the names that a check reports.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub approve: Vec<String>,
 }
 
 /// The schedule of a masked project.
@@ -48,6 +54,15 @@ pub struct CheckMasking {
     pub branch: Option<String>,
     /// The rules, in TOML. Without them, rules are proposed.
     pub rules: Option<String>,
+    /// ID of the masked project whose last refresh is compared. Defaults to the masked projects of the branch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub masked_project: Option<String>,
+    /// The rules are for a new masked project, so no refresh is compared.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
+    /// The objects that may be exposed, by the names that a check reports.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub approve: Vec<String>,
 }
 
 /// The result of a check.
@@ -57,8 +72,14 @@ pub struct MaskingCheck {
     pub rules: Option<String>,
     /// What prevents a copy.
     pub problems: Vec<ImportFinding>,
-    /// What is not copied, or is named by the rules but missing.
+    /// Rules that match nothing, and risks that do not prevent a copy.
+    #[serde(default)]
+    pub warnings: Vec<ImportFinding>,
+    /// What is not copied.
     pub notes: Vec<ImportFinding>,
+    /// The objects of which a masked project would get originals or approximations for the first time.
+    #[serde(default)]
+    pub newly_kept: Vec<String>,
     /// The resulting rules, including those that follow from foreign keys.
     pub tables: Vec<MaskedTable>,
 }
@@ -123,6 +144,12 @@ pub struct RefreshDetails {
     pub progress: ImportProgress,
     /// The problems of the rules.
     pub problems: Vec<ImportFinding>,
+    /// Rules that match nothing, and risks that do not prevent a copy.
+    #[serde(default)]
+    pub warnings: Vec<ImportFinding>,
+    /// The objects of which this refresh copies originals or approximations for the first time.
+    #[serde(default)]
+    pub newly_kept: Vec<String>,
 }
 
 /// The source of a masked project.

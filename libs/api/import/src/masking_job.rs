@@ -51,6 +51,19 @@ pub enum MaskingGoal {
     },
 }
 
+/// The last refresh of a masked project.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ComparedProject {
+    /// Its name, if messages must tell it from others.
+    pub name: Option<String>,
+    /// The record of the refresh.
+    pub record: String,
+    /// The stored rules; empty if only the schema is copied.
+    pub rules: String,
+    /// Whether the check reads a branch of this project, and not of its source.
+    pub is_checked: bool,
+}
+
 /// The part of an import order that makes it a masking job.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MaskingOrder {
@@ -66,8 +79,17 @@ pub struct MaskingOrder {
     pub key: String,
     /// The record of the previous refresh.
     pub record: Option<String>,
-    /// Whether the rules were given for this refresh, and thus for the current columns.
+    /// The rules that were stored before this refresh, for a record of an earlier release, which lacks them.
+    #[serde(default)]
+    pub earlier_rules: Option<String>,
+    /// The masked projects with which a check compares the rules.
+    #[serde(default)]
+    pub compared: Vec<ComparedProject>,
+    /// Whether the rules were given for this job. Only then does a changed rule approve what it exposes.
     pub is_approved: bool,
+    /// The objects that the user has approved by name.
+    #[serde(default)]
+    pub approve: Vec<String>,
     /// The enabled extensions that only a superuser can create.
     pub privileged_extensions: Vec<String>,
 }

@@ -1,11 +1,15 @@
 //! Describes checks and masked projects as text.
 
 use jiff::{SignedDuration, Timestamp};
-use ogel_import_api::masking::{MaskedTable, Masking, MaskingCheck, RefreshState};
+use ogel_import_api::{
+    ImportFinding,
+    masking::{MaskedTable, Masking, MaskingCheck, RefreshState},
+};
 
 use crate::commands::{import::report as import, text::ago};
 
 const MAX_NAMES: usize = 20;
+const MAX_KEPT_NAMES: usize = 200;
 
 fn counts(tables: &[MaskedTable]) -> String {
     let rules = || tables.iter().flat_map(|table| &table.columns).map(|column| column.rule.as_str());
@@ -15,17 +19,33 @@ fn counts(tables: &[MaskedTable]) -> String {
     format!("Columns: {masked} masked, {kept} kept, {computed} computed, {omitted} omitted.")
 }
 
+fn newly_kept(names: &[String]) -> String {
+    let objects = names.iter().take(MAX_KEPT_NAMES).map(|name| name.replace(char::is_control, " ")).collect();
+    let (reason, count) =
+        ("originals, or values close to them, are copied for the first time".into(), names.len() as u64);
+    import::section("Newly kept", &Vec::from_iter((count > 0).then_some(ImportFinding { reason, count, objects })))
+}
+
 pub fn check(check: &MaskingCheck) -> String {
     let verdict = match check.problems.is_empty() {
         true => format!("The rules fit the source. {}", counts(&check.tables)),
         false => "The rules do not fit the source.".to_owned(),
     };
-    import::section("Notes", &check.notes) + &import::section("Problems", &check.problems) + &verdict
+    import::section("Notes", &check.notes)
+        + &newly_kept(&check.newly_kept)
+        + &import::section("Warnings", &check.warnings)
+        + &import::section("Problems", &check.problems)
+        + &verdict
 }
 
 pub fn findings(masking: &Masking) -> String {
     match &masking.refresh.details {
-        Some(details) => import::findings(&details.progress) + &import::section("Problems", &details.problems),
+        Some(details) => {
+            import::findings(&details.progress)
+                + &newly_kept(&details.newly_kept)
+                + &import::section("Warnings", &details.warnings)
+                + &import::section("Problems", &details.problems)
+        }
         None if masking.refresh.is_incomplete => {
             "Some objects were left out; a key for the source can list them.\n".into()
         }
