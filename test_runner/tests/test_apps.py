@@ -5,18 +5,26 @@ follows the application's instructions, `add NAME` stores something through it, 
 
 An application with `masks` (`TABLE.COLUMN=RULE`, or a `TABLE` without rows) also runs on a masked project. Its function
 `personal` enters a name, an address and a message.
+
+A new Django project is masked with the proposed rules, and needs no container.
 """
 
 import json
+import os
 import re
+import subprocess
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
+from psycopg.conninfo import conninfo_to_dict
 
 from harness.cluster import ROOT
 from harness.debian_container import Debian, debian_cluster
+from harness.masking import Masked, contents
+from harness.project import Project
 
 pytestmark = [pytest.mark.heavy, pytest.mark.timeout(1800)]
 
@@ -75,3 +83,84 @@ def test_an_application_is_suspended_and_branched(debian: Debian, app: Path) -> 
         debian.ogel("branch", "create", "dev", "-p", masked)
         run("add item5", "dev", masked)
         assert "item5" in run("list", "dev", masked)
+
+
+DJANGO_MODELS = """
+from django.conf import settings
+from django.db import models
+
+class Customer(models.Model):
+    user = models.OneToOneField(settings.AUTH_USER_MODEL, models.CASCADE)
+    name = models.CharField(max_length=80)
+    birth_date = models.DateField()
+
+class Booking(models.Model):
+    customer = models.ForeignKey(Customer, models.CASCADE)
+    status = models.CharField(max_length=10, choices=[("open", "Open")], default="open")
+    guests = models.PositiveIntegerField(default=2)
+    starts = models.DateField()
+    ends = models.DateField()
+    note = models.TextField()
+
+    class Meta:
+        constraints = [models.CheckConstraint(name="period", condition=models.Q(ends__gt=models.F("starts")))]
+"""
+DJANGO_SETTINGS = """
+import json, os
+INSTALLED_APPS += ["hotel"]
+ALLOWED_HOSTS = ["testserver"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", **json.loads(os.environ["DATABASE"])}}
+"""
+DJANGO_ENTER = """
+from django.test import Client
+user = User.objects.create_superuser("markerloginx9", "markeraddressx9@example.org", "original")
+(client := Client()).force_login(user)
+customer = {"user": user.id, "name": "markernamex9", "birth_date": "1980-02-03"}
+booking = {"customer": 1, "status": "open", "guests": 2, "starts": "2026-01-01", "ends": "2026-01-02", "note": "marker"}
+for model, form in {"customer": customer, "booking": booking}.items():
+    assert client.post(f"/admin/hotel/{model}/add/", form).status_code == 302
+"""
+DJANGO_VISIT = """
+import sys
+from django.test import Client
+login = {"username": User.objects.get().username, "password": sys.stdin.read()}
+assert (client := Client()).post("/admin/login/", login).status_code == 302
+for page in ("", "hotel/customer/1/change/", "hotel/booking/1/change/"):
+    print(client.get(f"/admin/{page}").text)
+"""
+
+
+def test_django_runs_on_the_proposed_rules(project: Project, tmp_path: Path) -> None:
+    python = subprocess.check_output([ROOT / "test_runner/venv", "path", "django"], text=True).strip()
+
+    def manage(url: str, *arguments: str, text: str = "") -> str:
+        options = conninfo_to_dict(url)
+        database = json.dumps({"NAME": options.pop("dbname"), "OPTIONS": options})
+        variables = os.environ | {"DATABASE": database}
+        return subprocess.check_output(
+            [python, "manage.py", *arguments], cwd=tmp_path, env=variables, input=text, text=True
+        )
+
+    for arguments in (["startproject", "site_", "."], ["startapp", "hotel"]):
+        subprocess.run([python, "-m", "django", *arguments], cwd=tmp_path, check=True)
+    settings, models = tmp_path / "site_/settings.py", tmp_path / "hotel/models.py"
+    settings.write_text(settings.read_text() + DJANGO_SETTINGS)
+    models.write_text(DJANGO_MODELS)
+    registration = "from django.contrib import admin\nfrom .models import *\nadmin.site.register([Customer, Booking])"
+    (tmp_path / "hotel/admin.py").write_text(registration)
+    for arguments in (["makemigrations"], ["migrate"], ["shell", "-c", DJANGO_ENTER]):
+        manage(project.url(), *arguments)
+
+    rules = project.run("mask", "init").stdout
+    masked = Masked(project, f"{project.name}-masked", rules)
+    assert "marker" not in "".join(contents(masked))
+    masked.ogel("branch", "create", "dev")
+    password = tomllib.loads(rules)["tables"]["public.auth_user"]["mask"]["password"]["password"]
+    pages = manage(masked.url("dev"), "shell", "-c", DJANGO_VISIT, text=password)
+    (row,) = masked.sql("SELECT name, note, ends::text FROM hotel_customer, hotel_booking")
+    assert all(value in pages for value in row) and '"open" selected' in pages
+    models.write_text(DJANGO_MODELS + "\nclass Room(models.Model):\n    pass\n")
+    for command in ("makemigrations", "migrate"):
+        manage(masked.url("dev"), command)
+    assert masked.sql("SELECT count(*) FROM hotel_room", branch="dev") == [(0,)]
+    masked.remove()
