@@ -157,3 +157,25 @@ def markers_in_wal(project: Project) -> set[str]:
         wal = b"".join(file.read_bytes() for file in sorted(Path(directory).iterdir()))
     starts = range(0, len(wal), WAL_PAGE_BYTES)
     return markers(b"".join(wal[start + WAL_HEADER_BYTES : start + WAL_PAGE_BYTES] for start in starts))
+
+
+# Conditions that reach other tables through a foreign key, a declared reference and a cycle.
+TEAM = """
+    CREATE TABLE users (id int PRIMARY KEY, email text UNIQUE, kind text, inviter int REFERENCES users);
+    CREATE TABLE orders (id int PRIMARY KEY, buyer text REFERENCES users (email)) PARTITION BY HASH (id);
+    CREATE TABLE orders_0 PARTITION OF orders FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    CREATE TABLE items (id int, "order" int);
+    INSERT INTO users VALUES
+        (1, '1@real.test', 'gone', NULL), (2, '2@real.test', 'staff', 1), (3, '3@real.test', NULL, 2);
+    INSERT INTO orders SELECT id, email FROM users; INSERT INTO items SELECT id, id FROM orders"""
+TEAM_RULES = """version = 2
+    [tables."public.users"]
+    keep = ["id", "kind", "inviter"]
+    mask.email = "email"
+    omit_where = "kind = 'gone'"
+    keep_where = "kind = 'staff'"
+    [tables."public.orders"]
+    keep = ["id", "buyer"]
+    [tables."public.items"]
+    keep = ["id", "order"]
+    references.order = "public.orders.id" """

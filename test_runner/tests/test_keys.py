@@ -59,7 +59,7 @@ CHANGES = {
 
 # A key that is limited to its own branches has the routes of the level `branches`, and the server log, except these.
 NOT_FOR_OWN_BRANCHES = re.compile(
-    r"snapshot|upgrades|imports|replicas|consumption|masking/|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
+    r"snapshot|upgrades|imports|replicas|consumption|masking/(?!check)|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
 )
 AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/schema", "/compare_schema")
 

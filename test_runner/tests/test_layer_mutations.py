@@ -20,5 +20,5 @@ def test_every_invariant_has_a_mutation_that_applies() -> None:
 
 def test_every_masking_rule_has_a_mutation_that_applies() -> None:
     mutations = mutate_masking.MUTATIONS
-    assert {one.hazard for one in mutations} == {f"M{number}" for number in range(1, 11)}
+    assert {one.hazard for one in mutations} == {f"M{number}" for number in range(1, 16) if number != 11}
     assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)

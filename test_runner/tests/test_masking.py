@@ -1,4 +1,4 @@
-"""Masked projects. The numbers M1 to M11 refer to docs/hazards.md. See also test_masking_job.py."""
+"""Masked projects. The numbers M1 to M15 refer to docs/hazards.md. See also test_masking_job.py."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ from harness.keys import Key, create_key
 from harness.masking import (
     EVERY_TYPE,
     ODD_TABLE,
+    TEAM,
+    TEAM_RULES,
     Masked,
     contents,
     markers,
@@ -153,6 +155,7 @@ def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Ma
 
     for limited in (key, key_for(project)):
         assert limited.send("POST", f"{masked.path}/refresh", {"rules": SECRET_RULES})[0] == 403
+        assert limited.send("POST", f"{masked.path}/refresh", {"approve": ["public.people.kept"]})[0] == 403
         assert limited.send("PUT", f"{masked.path}/schedule", {"every_s": 60})[0] == 403
 
 
@@ -214,10 +217,54 @@ def test_m1_m8_changed_columns_and_rules_need_attention(project: Project, mask: 
         tables."public.t" = { keep = ["id", "new"], mask.code.constant = "x" }
         tables."public.other" = {}
         databases.second.skip = true"""
-    masked.refresh(rules=rules)
+    assert problems(project, rules) == {(retyped := f"{project.name}/public.t.id")}
+    masked.refresh(rules=rules, approve=[retyped])
     assert masked.sql("TABLE t") == [("1", "x", None)]
+    entries = masked.api.ask("GET", f"/ogel/v1/audit?project={masked.id}")["entries"]
+    exposed = [one["details"]["newly_kept"] for one in entries if "approved" in one["details"]]
+    assert exposed == [f"{retyped},{project.name}/public.t.new"]
     assert masked.status()["source"]["stricter"] == [f"{project.name}/public.t.code"]
     assert masked.status()["tenant"] in masked.run("mask", "status").stdout
+
+
+def test_m13_m14_a_refresh_neither_marks_the_project_nor_reaches_the_source(project: Project, mask: Mask) -> None:
+    project.sql("CREATE EXTENSION dblink; CREATE TABLE t AS SELECT 'markerfetchedx9' AS v")
+    masked = mask(project, rules := 'tables."public.t".mask.v = "null"')
+    project.sql(f"CREATE MATERIALIZED VIEW fetched AS SELECT * FROM dblink('{project.url()}', 'TABLE t') r (v text)")
+    project.ogel("extension", "enable", "pageinspect")
+    assert objects(masked.fail_refresh()["problems"]) == {"extension:pageinspect"}
+    details = masked.fail_refresh(rules='omit_extensions = ["pageinspect"]\n' + rules, approve=["public.fetched"])
+    assert details["problems"] == [] and "dblink" in details["progress"]["error"]
+    assert not masked.is_marked()
+
+
+@pytest.mark.slow
+def test_m13_an_extension_is_omitted_or_approved(project: Project, mask: Mask) -> None:
+    masked = mask(project, "")
+    project.ogel("extension", "enable", "pageinspect")
+    assert problems(project, "") == {"extension:pageinspect"}
+    installed = "SELECT count(*) FROM pg_extension WHERE extname = 'pageinspect'"
+    masked.refresh(rules='omit_extensions = ["pageinspect"]')
+    assert (masked.sql(installed), masked.is_marked()) == ([(0,)], False)
+    masked.refresh(rules="", approve=["extension:pageinspect"])
+    assert (masked.sql(installed), masked.is_marked()) == ([(1,)], True)
+
+
+@pytest.mark.slow
+def test_m15_an_update_follows_rows_that_enter_or_leave_a_condition(project: Project, mask: Mask) -> None:
+    project.sql(TEAM)
+    masked = mask(project, TEAM_RULES)
+    project.sql("INSERT INTO users VALUES (4, '4@real.test', 'gone'), (5, '5@real.test', 'staff')")
+    assert masked.refresh()["details"]["progress"]["rows"] == 1
+    project.sql("UPDATE users SET kind = (ARRAY['staff', 'other', 'gone'])[id] WHERE id <= 3")
+    assert not masked.refresh()["is_full"]
+    assert masked.sql("SELECT id, buyer ~ 'real' FROM items LEFT JOIN orders USING (id) ORDER BY 1") == [
+        (1, True),
+        (2, False),
+    ]
+    updated = contents(masked)
+    masked.refresh(full=True)
+    assert contents(masked) == updated
 
 
 def test_m3_check_refuses_rules_that_cannot_work(project: Project) -> None:
@@ -363,8 +410,17 @@ def test_the_guide(make_isolated_project: MakeProject, tmp_path: Path) -> None:
     runner = plain | {"OGEL_API": urlsplit(shop.api.url).netloc, "OGEL_API_KEY": secret, "PR": "42"}
     (tmp_path / "migrations.sql").write_text("CREATE TABLE migrated AS SELECT FROM customers WHERE email !~ 'real'")
     assert "SELECT 500" in runbooks.execute("mask-pull-request", runner, tmp_path)
+    with pytest.raises(AssertionError, match=r"public\.migrated"):
+        runbooks.execute("mask-pull-request-check", runner, tmp_path)
+    with (tmp_path / "masking.toml").open("a") as rules:
+        rules.write('[tables."public.migrated"]')
+    runbooks.execute("mask-pull-request-check", runner, tmp_path)
     shop.sql("DELETE FROM customers WHERE id > 7; CREATE INDEX ON visits (email)")
     runbooks.execute("mask-refresh", admin, tmp_path)
     assert "SELECT 7" in runbooks.execute("mask-pull-request", runner, tmp_path)
+    masked = shop.cluster.ogel("mask", "status", "shop-dev")["project"]
+    assert {one["name"] for one in shop.api.ask("GET", f"/projects/{masked}/branches")["branches"]} == {"main", "pr-42"}
+    root = shop.api.url.removesuffix("/api/v2")
+    assert Key(root, secret).send("POST", f"/ogel/v1/projects/{masked}/masking/check", {"rules": ""})[0] == 403
     assert Key(shop.api.url, secret).send("GET", f"/projects/{shop.id}")[0] == 403
     shop.api.wait_until_whole()

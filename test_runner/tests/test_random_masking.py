@@ -1,6 +1,7 @@
 """Random writes, migrations, rule changes, resets and kills (`make test-random-masking`).
 
-Each refresh must equal a full copy, or fail without a change. Kept columns must also equal those of the source.
+Each refresh must equal a full copy, or fail without a change. Kept columns must also equal those of the source,
+in the rows that the conditions leave.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import random
 import signal
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
 
 import psycopg
 import pytest
@@ -19,7 +21,7 @@ from harness.api import Refused
 from harness.cluster import Cluster, wait_until
 from harness.imports import job_pid
 from harness.journal import chosen_seeds, seed_passed
-from harness.masking import Masked, contents
+from harness.masking import Masked, contents, objects
 from harness.project import Project, project_cluster
 
 ROUNDS = int(os.environ.get("ROUNDS") or 2)
@@ -27,7 +29,7 @@ SEEDS = [pytest.param(seed, ROUNDS, marks=[pytest.mark.heavy, pytest.mark.seeded
 
 SCHEMA = """
     CREATE TABLE users (id serial PRIMARY KEY, login text NOT NULL UNIQUE DEFERRABLE, n int, bio text STORAGE EXTERNAL,
-        size int GENERATED ALWAYS AS (length(bio)) STORED, doc jsonb);
+        size int GENERATED ALWAYS AS (length(bio)) STORED, doc jsonb, seen date DEFAULT '2020-01-01');
     CREATE TABLE posts (n int, author int REFERENCES users ON DELETE CASCADE ON UPDATE CASCADE, body text,
         PRIMARY KEY (n, author)) PARTITION BY RANGE (n);
     CREATE TABLE posts_low PARTITION OF posts FOR VALUES FROM (0) TO (500);
@@ -46,7 +48,8 @@ WRITES = [
     "UPDATE users SET bio = repeat('long #', 600), n = # WHERE SOME",
     "UPDATE users SET id = nextval('users_id_seq') WHERE SOME",
     "UPDATE users u SET login = o.login FROM users o WHERE o.id = u.id + 1 - u.id % 2 * 2 AND u.id < 40",
-    "UPDATE users SET doc = NULL WHERE SOME",
+    "UPDATE users SET doc = NULL, seen = seen + # WHERE SOME",
+    "UPDATE users SET n = n + 1 WHERE SOME",
     "UPDATE posts SET n = (n + 500) % 1000 WHERE SOME",
     "UPDATE log SET line = line || '#' WHERE SOME",
     "DELETE FROM users WHERE SOME",
@@ -77,8 +80,13 @@ CHOICES = {
     "users.bio": TEXT,
     "posts.body": TEXT,
     "log.line": TEXT,
+    "users.seen": ['"keep"', '"shift"', '"shift_alone"'],
 }
-KEPT = " UNION ALL ".join(f"SELECT tableoid::regclass::text, n FROM {table}" for table in ("users", "posts", "log"))
+CONDITIONS = ["false", "n % 5 = 0", "n % 3 = 1"]
+OMITTED = "SELECT id FROM users WHERE {0}"
+KEPT = f"""SELECT tableoid::regclass::text, n FROM users WHERE id NOT IN ({OMITTED})
+    UNION ALL SELECT tableoid::regclass::text, n FROM posts WHERE author NOT IN ({OMITTED})
+    UNION ALL SELECT tableoid::regclass::text, n FROM log"""
 
 
 @pytest.fixture(scope="module")
@@ -92,6 +100,8 @@ class History:
         self.random, self.source = random.Random(seed), Project(cluster, f"source{seed}")
         self.chosen = {column: self.random.choice(rules) for column, rules in CHOICES.items()}
         self.chosen |= dict.fromkeys(["users.n", "posts.n", "posts.author", "log.n"], '"keep"')
+        self.version = self.random.choice([1, 2, 2])
+        self.conditions = {name: self.random.choice(CONDITIONS) for name in ("omit_where", "keep_where")}
         self.source.sql(SCHEMA)
         self.write(*WRITES[:3])
         ((self.start,),) = self.source.sql("SELECT pg_current_wal_flush_lsn()::text")
@@ -102,9 +112,16 @@ class History:
         self.oracle: Masked | None = None
 
     def rules(self) -> str:
-        return "\n".join(
-            'tables."public.{}".mask.{} = {}'.format(*name.split("."), rule) for name, rule in self.chosen.items()
-        )
+        lines = ['tables."public.{}".mask.{} = {}'.format(*name.split("."), rule) for name, rule in self.chosen.items()]
+        lines += [f'tables."public.users".{name} = "{sql}"' for name, sql in self.conditions.items() if sql != "false"]
+        return "\n".join([f"version = {self.version}", *lines])
+
+    def refresh_approved(self, masked: Masked, **wanted: Any) -> dict[str, Any]:
+        """Approves whatever the first attempt names."""
+        masked.start(rules=self.rules(), **wanted)
+        if (refresh := masked.wait())["state"] == "completed":
+            return dict(refresh)
+        return masked.refresh(rules=self.rules(), approve=sorted(objects(refresh["details"]["problems"])), **wanted)
 
     def write(self, *statements: str) -> None:
         with self.source.connect() as connection:
@@ -152,6 +169,8 @@ class History:
         elif event == "rules":
             column = self.random.choice(list(CHOICES))
             self.chosen[column] = self.random.choice(CHOICES[column])
+            if self.random.random() < 0.5:
+                self.conditions[self.random.choice(list(self.conditions))] = self.random.choice(CONDITIONS)
             wanted = {"rules": self.rules()}
         elif event == "reset":
             self.source.ogel("branch", "reset", "main", "--to", self.start)
@@ -163,7 +182,7 @@ class History:
                 )
         self.write(*self.random.choices(WRITES, k=self.random.randint(2, 8)))
 
-        may_fail = event in ("migration", "reset", "kill")
+        may_fail = event in ("migration", "rules", "reset", "kill")
         before = contents(masked) if may_fail else None
         masked.start(**wanted)
         if event == "kill":
@@ -173,12 +192,13 @@ class History:
             assert may_fail and (event == "kill" or refresh["details"]["problems"]), json.dumps(refresh)
             assert contents(masked) == before
             self.chosen["log.extra"] = '"text"'
-            refresh = masked.refresh(rules=self.rules())
+            refresh = self.refresh_approved(masked)
         print("outcome:", refresh["details"]["full_reason"] or "update")
-        assert sorted(masked.sql(KEPT)) == sorted(self.source.sql(KEPT))
+        expected = self.source.sql(KEPT.format(self.conditions["omit_where"]))
+        assert sorted(masked.sql(KEPT.format("false"))) == sorted(expected)
         if not refresh["is_full"]:
             if self.oracle:
-                self.oracle.refresh(rules=self.rules(), full=True)
+                self.refresh_approved(self.oracle, full=True)
             self.oracle = self.oracle or Masked(self.source, f"full-{masked.name}", self.rules())
             assert contents(masked) == contents(self.oracle)
 
