@@ -46,7 +46,9 @@ MUTATIONS = [
         MARKERS,
     ),
     Mutation("M4", "views are stale", f"{JOB}/derived.rs", "refresh_views(&mut pipe.to, plan)", "Ok(())", MARKERS),
-    Mutation("M5", "settings are copied", f"{JOB}/definitions.rs", "!plan.settings.contains(&name)", "false", MARKERS),
+    Mutation(
+        "M5", "settings are copied", f"{JOB}/definitions.rs", "!self.plan.settings.contains(&name)", "false", MARKERS
+    ),
     Mutation("M5", "large objects are copied", f"{JOB}/full.rs", "database.copies_large_objects", "true", MARKERS),
     Mutation("M6", "any key reads errors", f"{PLANE}/mod.rs", "!reads_source", "false", MARKERS),
     Mutation("M7", "any key changes rules", f"{PLANE}/mod.rs", "if [[wanted.rules.is_some()]] ||", "false", MARKERS),

@@ -203,7 +203,8 @@ class History:
             assert contents(masked) == contents(self.oracle)
 
 
-@pytest.mark.parametrize(("seed", "rounds"), [pytest.param(1, 1, id="fixed"), *SEEDS])
+# With the fixed seed, an update moves rows into and out of both conditions.
+@pytest.mark.parametrize(("seed", "rounds"), [pytest.param(12, 1, id="fixed"), *SEEDS])
 def test_each_refresh_equals_a_full_copy_or_changes_nothing(cluster: Cluster, seed: int, rounds: int) -> None:
     print(f"SEED={seed}")
     history = History(cluster, seed)
