@@ -216,7 +216,8 @@ impl<S: Safekeepers> Pass<'_, S> {
         let (mut asked_for, mut rechecked) = (BTreeSet::new(), BTreeSet::new());
         while let Some(timeline) = due.pop().or_else(|| next_disowned(&outcome.tenant.timelines, &mut rechecked)) {
             let stored_lsn = ends.stored.get(&(id, timeline)).copied().flatten();
-            let subject = Subject { store: &self.carrier.from, tenant: id, timeline, stored_lsn };
+            let is_archiving = ends.stored.contains_key(&(id, timeline));
+            let subject = Subject { store: &self.carrier.from, tenant: id, timeline, stored_lsn, is_archiving };
             self.timeline(&subject, &mut outcome).await?;
             // Without its record of a branch, an ancestor would give up the history that the branch reads.
             let timelines = &outcome.tenant.timelines;

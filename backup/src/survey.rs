@@ -157,6 +157,8 @@ pub struct Subject<'a> {
     pub timeline: TimelineId,
     /// Where safekeepers say that its log ends.
     pub stored_lsn: Option<Lsn>,
+    /// Whether a safekeeper has the timeline, and so can still close a gap in its WAL.
+    pub is_archiving: bool,
 }
 
 impl Subject<'_> {
@@ -180,7 +182,7 @@ impl Subject<'_> {
         if manifest.state == TimelineState::Deleting {
             return Ok(None);
         }
-        let mut objects = self.wal(before.filter(|_| depth == Depth::Changes)).await?;
+        let mut objects = self.wal(before.filter(|_| depth == Depth::Changes), manifest).await?;
         if self.notes().await? != notes {
             return Err(SurveyError::Gone(format!("some WAL of timeline {timeline}")));
         }
@@ -189,7 +191,10 @@ impl Subject<'_> {
             let floor = notes.keys().filter_map(|key| wal::floor_of(key)).max().unwrap_or(Lsn::INVALID);
             objects.extend(lost_wal(&before.objects, &objects, manifest, floor));
         }
-        // What lies behind a gap is left for the next time, so that `before` never has one that a later listing would close.
+        // WAL after a temporary gap is left for the next backup, even if the pages are after the gap (H145).
+        if let Some(gap) = wal::temporary_gap(objects.keys().chain(notes.keys()), size).filter(|_| self.is_archiving) {
+            objects.retain(|key, _| wal::segment_of(key, size) <= Some(gap));
+        }
         let end = wal_names::archive_end(objects.keys(), manifest.disk_consistent_lsn, size);
         objects.retain(|key, _| wal_names::end_of(key, size).is_some());
         let wal_gap = wal_names::cut_at_gap(&mut objects, manifest.disk_consistent_lsn, size);
@@ -228,13 +233,18 @@ impl Subject<'_> {
         Ok(notes)
     }
 
-    /// Tails are listed first: one goes when its segment has come, which the other listing shows then. That begins behind the segments of `before`.
-    async fn wal(&self, before: Option<&Entry>) -> Result<Objects, StoreError> {
+    /// Tails are listed first: one goes when its segment has come, which the other listing shows then. That begins
+    /// after the contiguous segments of `before`.
+    async fn wal(&self, before: Option<&Entry>, manifest: &Manifest) -> Result<Objects, StoreError> {
         let folder = |item: Item| item.of_timeline(self.tenant, self.timeline);
         let tails = sizes(self.store.list_all(&folder(Item::Tail)).await?);
+        let (size, range) = (u64::from(manifest.wal_segment_size), (manifest.start_lsn, manifest.disk_consistent_lsn));
+        let hole = before.and_then(|before| wal_names::holes(&before.objects, range, size).first().copied());
         let known = before.iter().flat_map(|before| &before.objects);
         let mut wal: Objects = known
-            .filter(|(key, _)| Item::of(key) == Some(Item::Segment))
+            .filter(|(key, _)| {
+                Item::of(key) == Some(Item::Segment) && wal_names::end_of(key, size) <= hole.or(Some(Lsn::MAX))
+            })
             .map(|(key, size)| (key.clone(), *size))
             .collect();
         wal.extend(sizes(match wal.keys().next_back() {

@@ -136,6 +136,7 @@ impl Found {
             archived = settled.filter_map(|object| wal_names::end_of(&object.key, size)).fold(archived, Lsn::max);
             objects.extend(listed.into_iter().map(|object| (object.key, object.size_bytes)));
         }
+        archived = archived.min(Lsn(ogel_object_store::item::wal::first_unconfirmed(objects.keys(), size) * size));
         let directory = Item::Segment.of_timeline(tenant, timeline);
         for hole in wal_names::holes(&objects, (manifest.start_lsn, archived.min(manifest.disk_consistent_lsn)), size) {
             self.absent.insert(format!("{directory}/{}", hole.segment_file_name(size)), MISSING.to_owned());

@@ -13,6 +13,7 @@ use ogel_object_store::{
 use wal_decoder::packed;
 
 const PACKED_SUFFIX: &str = ".zst";
+const PARALLEL_READS: usize = 4;
 
 /// The archive of a timeline at the time of a listing.
 #[derive(Debug, Clone)]
@@ -45,6 +46,22 @@ impl ArchivedWal {
     /// The end of the last object, regardless of gaps; 0 if there is none. It can lie within a record.
     pub fn end(&self) -> Lsn {
         self.objects.last_key_value().map_or(Lsn::INVALID, |(_, (end, _))| *end)
+    }
+
+    /// Whether the segment that contains `lsn` may be missing only because its upload has not ended (H145).
+    pub fn may_be_pending(&self, lsn: Lsn) -> bool {
+        let size = self.segment_size_bytes;
+        lsn.segment_number(size) >= wal::first_unconfirmed(self.objects.values().map(|(_, key)| key), size)
+    }
+
+    /// The results of [`Self::read`] for consecutive objects from `from` on, which are downloaded in parallel.
+    pub async fn read_several(&self, store: &ObjectStore, from: Lsn) -> Vec<anyhow::Result<Bytes>> {
+        let (mut reads, mut position) = (Vec::new(), Some(from));
+        while let Some(start) = position.filter(|start| *start < self.end() && reads.len() < PARALLEL_READS) {
+            reads.push(self.read(store, start));
+            position = self.object_at(start).map(|(end, _)| *end);
+        }
+        futures::future::join_all(reads).await
     }
 
     /// The key of the object that contains the byte at `lsn`.

@@ -134,6 +134,10 @@ impl Needs {
             listed.iter().filter_map(|object| Some((wal::segment_of(&object.key, size)?, object))).collect();
         let first = stored_lsn.map_or(0, |lsn| lsn.segment_number(size));
         self.hold(Lsn(first_in_margin(&archived, first, margin) * size), Holder::Margin);
+        // Safekeepers upload nothing below the floor, but a branch may begin in the missing segment (H145).
+        if let Some(gap) = wal::temporary_gap(listed.iter().map(|object| &object.key), size) {
+            self.hold(Lsn(gap * size), Holder::Margin);
+        }
         let Needs { floor, beginnings, .. } = self;
         let goes = |number: &u64| *number < floor.lsn.segment_number(size) && !beginnings.contains(number);
         let unneeded: Vec<ObjectInfo> =
@@ -207,6 +211,12 @@ mod tests {
         assert_eq!(decided(&needs, &listed, 2, 5).1, [1, 2, 3], "the store's clock is a year ahead");
         let plan = needs.plan(IDS, &archive(1..6), Margin { length_s: 0, seen_s: 9 * DAY_S });
         assert_eq!(plan.floor.lsn, Lsn(6 * SIZE), "safekeepers would not upload what lies below");
+    }
+
+    #[test]
+    fn the_floor_stays_before_a_segment_that_is_still_being_uploaded() {
+        let needs = Needs::new(SIZE, Lsn(50 * SIZE), []);
+        assert_eq!(decided(&needs, &archive([1, 2, 4, 5]), 0, 9).1, [1, 2]);
     }
 
     #[test]

@@ -25,6 +25,9 @@ async fn discontinuity(store: &ObjectStore, manifest: &Manifest) -> anyhow::Resu
     let mut position = start;
     while position < archive.end() {
         let Some(key) = archive.key_at(position) else {
+            if archive.may_be_pending(position) {
+                break;
+            }
             let what =
                 format!("the layers end at {start}, but the WAL from {position} is missing, and later WAL exists");
             return Ok(Some(Problem::new(

@@ -113,8 +113,13 @@ pub(super) async fn serve(timeline: &Arc<Timeline>) -> Result<(), FollowError> {
 async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Result<(), FollowError> {
     let mut position = timeline.last_record_lsn();
     let mut decoder = Decoder::new(timeline.clone(), position)?;
+    let mut downloaded = Vec::new().into_iter();
     while position < archive.end() {
-        let mut wal = archive.read(timeline.store().store(), position).await.map_err(FollowError::Disk)?;
+        let Some(wal) = downloaded.next() else {
+            downloaded = archive.read_several(timeline.store().store(), position).await.into_iter();
+            continue;
+        };
+        let mut wal = wal.map_err(FollowError::Disk)?;
         while !wal.is_empty() {
             let chunk = wal.split_to(wal.len().min(MAX_CHUNK_BYTES));
             let end = Lsn(position.0 + chunk.len() as u64);

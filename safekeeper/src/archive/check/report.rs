@@ -29,6 +29,8 @@ pub struct TimelineReport {
     pub tails: u64,
     /// WAL is kept from here on, and below only where branches begin; none while nothing has gone.
     pub floor: Option<Lsn>,
+    /// The start of the first missing segment that a safekeeper may still upload, if a later one is archived.
+    pub pending_from: Option<Lsn>,
     /// First byte.
     pub from: Lsn,
     /// End of the last whole record.
@@ -75,6 +77,9 @@ impl fmt::Display for Report {
             )?;
             if let Some(floor) = timeline.floor.filter(|floor| *floor > timeline.from) {
                 writeln!(f, "  before {floor}, only segments that contain a branch point are retained")?;
+            }
+            if let Some(lsn) = timeline.pending_from {
+                writeln!(f, "  the segment at {lsn} is not archived yet; check with --data-dir that it was not lost")?;
             }
             for finding in &timeline.findings {
                 writeln!(f, "  {}: {}", finding.object, finding.problem)?;

@@ -80,6 +80,7 @@ impl<'a> Checker<'a> {
             segments: 0,
             tails: 0,
             floor: None,
+            pending_from: None,
             from: Lsn(0),
             to: Lsn(0),
             records: 0,
@@ -92,8 +93,9 @@ impl<'a> Checker<'a> {
 
     /// `None` if there is nothing of this timeline and nothing should be.
     pub async fn check(mut self) -> Result<Option<TimelineReport>, StoreError> {
-        let segments = self.store.list_all(&names::segments_folder(self.key)).await?;
+        // In this order, because a tail proves that the segments before it were archived.
         let tails = self.store.list_all(&names::tails_folder(self.key)).await?;
+        let segments = self.store.list_all(&names::segments_folder(self.key)).await?;
         // After the objects: it is stored before they go.
         self.look_at_floor().await?;
         let Some(parameters) = self.parameters(&segments, &tails).await? else {
@@ -219,6 +221,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Every segment between the first and the last must be there, and what the local control file says; but none below the floor.
+    /// One whose upload may not have ended is only noted (H145).
     fn check_gaps(&mut self, parameters: Parameters, objects: &Objects) {
         let size = u64::from(parameters.segment_size);
         let mut expected = BTreeSet::new();
@@ -229,6 +232,8 @@ impl<'a> Checker<'a> {
             let last_tail = objects.tails.last_key_value();
             expected.extend(last_tail.map(|((end, ..), _)| first..end.segment_number(size)).into_iter().flatten());
         }
+        let keys = objects.segments.values().chain(objects.tails.values()).map(|object| &object.key);
+        let unconfirmed = expected.split_off(&item::wal::first_unconfirmed(keys, size));
         if let Some(state) = self.local.map(|local| &local.state) {
             let start = state.identity.start_lsn.segment_number(size).max(floor.unwrap_or(0));
             expected.extend(start..state.backup_lsn.segment_number(size).max(start));
@@ -241,6 +246,8 @@ impl<'a> Checker<'a> {
                 self.find(&name, "MISSING: the safekeeper removed its local WAL after uploading this object");
             }
         }
+        let pending = unconfirmed.difference(&expected).find(|number| !objects.has_segment(**number));
+        self.report.pending_from = pending.map(|number| Lsn(number * size));
         for number in expected {
             if !objects.has_segment(number) {
                 let name = Form::Packed.of(&names::segment(self.key, number, size));
