@@ -6,7 +6,7 @@ use anyhow::Context;
 use axum::Json;
 use ogel_service::{
     Shutdown,
-    health::Job,
+    health::{Job, JobBacklog},
     http::{
         Readiness, base_routes,
         described::{Routes, get},
@@ -203,6 +203,7 @@ pub async fn run(args: &CopyArgs, (listen_http, every_s): (&str, u64), pruning: 
         loop {
             let now = status.lock().clone().judged(Timestamp::now());
             age.set(now.age_s.map_or(-1, u64::cast_signed));
+            BACKUP.set_backlog(JobBacklog { age_s: now.age_s, ..JobBacklog::default() });
             troubles.set(now.troubles.len() as i64);
             sleep(Duration::from_secs(1)).await;
         }

@@ -166,6 +166,7 @@ pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     }
     for (name, health) in facts.services.iter().filter_map(|one| Some((&one.name, one.health.as_ref().ok()?))) {
         all.extend(health.jobs.iter().filter_map(|job| of_job(facts, name, job)));
+        all.extend(health.jobs.iter().filter_map(|job| crate::backlogs::warning(name, job)));
         all.extend(health.credentials.iter().map(|credential| of_credential(name, credential)));
         all.extend(health.free_bytes.filter(|free| *free < LOW_DISK_BYTES).map(|free| {
             finding(Failed, "disk", name, format!("only {} MiB are free", free >> 20), "free or add disk space")
@@ -373,7 +374,13 @@ mod tests {
     fn only_a_persistent_failure_of_a_critical_job_is_a_failure() {
         let status = |is_critical, kind| {
             let failure = JobFailure { kind, subject: String::new(), other_subjects: 0, error: "e".into(), age_s: 1 };
-            let job = JobState { name: "job".into(), is_critical, last_success_s: None, failure: Some(failure) };
+            let job = JobState {
+                name: "job".into(),
+                is_critical,
+                last_success_s: None,
+                failure: Some(failure),
+                backlog: None,
+            };
             of_job(&ClusterFacts::default(), "pageserver", &job).map(|finding| finding.status)
         };
         let kinds = [JobFailureKind::Recent, JobFailureKind::Intermittent, JobFailureKind::Persistent];

@@ -6,6 +6,7 @@ mod versions;
 
 use std::process::ExitCode;
 
+use ogel_health::backlogs;
 use serde_json::{Value, json};
 use versions::Versions;
 
@@ -68,6 +69,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let mut value = serde_json::to_value(&status)?;
     (value["running"], value["replicas"]) = (true.into(), json!(replicas));
     versions.add_to(&mut value);
+    let backlogs = backlogs::totals(&status.jobs);
+    value["backlogs"] = json!(backlogs);
     let (encryption, encryption_lines) = super::encryption::summary(layout, &cluster).await;
     value["encryption"] = encryption;
     let addresses = add_addresses(&cluster, &mut value);
@@ -80,7 +83,8 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
             .postgres
             .as_ref()
             .map(|newer| format!("\n{newer}; update OgelBase when a release includes that version"));
-        let copy = copy_line(&status.backups()) + &source_lines(&status) + &encryption_lines;
+        let copy =
+            copy_line(&status.backups()) + &source_lines(&status) + &encryption_lines + &backlogs::line(&backlogs);
         format!("{shown}\n\n{addresses}{}{copy}{}{}", versions.line(), status.health, newer.unwrap_or_default())
     });
     Ok(if status.healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })

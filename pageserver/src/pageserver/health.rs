@@ -3,7 +3,7 @@
 use std::{collections::HashSet, fmt, sync::Arc, time::Duration};
 
 use ogel_ids::{TenantId, TimelineId};
-use ogel_service::health::{Attempt, Job};
+use ogel_service::health::{Attempt, Job, JobBacklog};
 use tokio::time::timeout;
 
 use super::{Pageserver, TimelineSlot};
@@ -96,6 +96,10 @@ impl Pageserver {
         INGEST.report_all(failures(ingest_error));
         UPLOAD.report_all(failures(|timeline| timeline.store().status().error));
         PAGE_READS.report_all(failures(read_error));
+        let backlog = |bytes: fn(&Timeline) -> u64| JobBacklog::of_bytes(open.iter().map(|one| bytes(one)).sum());
+        INGEST.set_backlog(backlog(|one| one.ingest_status().commit_lsn.0.saturating_sub(one.last_record_lsn().0)));
+        UPLOAD.set_backlog(backlog(|one| one.store().status().queued_bytes));
+        COMPACTION.set_backlog(backlog(Timeline::overdue_compaction_bytes));
         let subjects = std::cell::LazyCell::new(|| open.iter().map(subject).collect::<HashSet<_>>());
         for job in [ABSORPTION, COMPACTION, FLUSH, WAL_TRIM, LAYER_DELETION] {
             job.retain(|subject| subjects.contains(subject));

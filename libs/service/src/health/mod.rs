@@ -49,6 +49,28 @@ pub struct JobState {
     pub last_success_s: Option<u64>,
     /// The most serious current failure.
     pub failure: Option<JobFailure>,
+    /// The work that waits for the job; absent if the job does not measure it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog: Option<JobBacklog>,
+}
+
+/// The work that waits for a background job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct JobBacklog {
+    /// The amount for all subjects; null if it is not known.
+    pub bytes: Option<u64>,
+    /// The age of the oldest waiting work, in seconds; null if it is not known.
+    pub age_s: Option<u64>,
+    /// The lowest limit on a timeline's WAL, in bytes per second, that the service requests because of the backlog.
+    pub wal_rate_limit: Option<u64>,
+}
+
+impl JobBacklog {
+    /// A backlog of which only the amount is known.
+    pub fn of_bytes(bytes: u64) -> Self {
+        Self { bytes: Some(bytes), ..Self::default() }
+    }
 }
 
 /// A failure of a background job.
@@ -152,6 +174,11 @@ impl Job {
         self.update(|tracker, now| tracker.replace(failures, now));
     }
 
+    /// Records the work that currently waits.
+    pub fn set_backlog(self, backlog: JobBacklog) {
+        self.update(|tracker, _| tracker.backlog = Some(backlog));
+    }
+
     /// Forgets the failures of subjects that no longer exist.
     pub fn retain(self, exists: impl Fn(&str) -> bool) {
         self.update(|tracker, _| tracker.retain(exists));
@@ -166,11 +193,17 @@ impl Job {
     fn state(self, tracker: &Tracker, now: Instant) -> JobState {
         let (name, is_critical) = (self.name.to_owned(), self.is_critical);
         let Some(meaning) = self.failure else {
-            return JobState { name, is_critical, last_success_s: Some(0), failure: None };
+            return JobState { name, is_critical, last_success_s: Some(0), failure: None, backlog: None };
         };
         let failure =
             tracker.failure(now).map(|found| JobFailure { error: format!("{meaning}: {}", found.error), ..found });
-        JobState { name, is_critical, last_success_s: tracker.last_success_s(now), failure }
+        JobState {
+            name,
+            is_critical,
+            last_success_s: tracker.last_success_s(now),
+            failure,
+            backlog: tracker.backlog.clone(),
+        }
     }
 }
 

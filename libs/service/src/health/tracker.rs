@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{JobFailure, JobFailureKind};
+use super::{JobBacklog, JobFailure, JobFailureKind};
 
 /// A failure is persistent after this time, which outlasts the restart of another service.
 const GRACE: Duration = Duration::from_secs(20);
@@ -21,6 +21,7 @@ const MAX_ERROR_CHARS: usize = 1000;
 
 #[derive(Default)]
 pub struct Tracker {
+    pub backlog: Option<JobBacklog>,
     last_success: Option<Instant>,
     failures: BTreeMap<String, Failure>,
     /// The subject and the start of each running attempt, oldest first.

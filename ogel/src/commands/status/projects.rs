@@ -8,7 +8,7 @@ use ogel_api::{
     replicas::Replica,
 };
 use ogel_diagnostics::cluster::DiagnosticStatus;
-use ogel_health::summary::Summary;
+use ogel_health::{backlogs, summary::Summary};
 use reqwest::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -93,12 +93,16 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
         "findings": model.findings, "jobs": model.jobs,
     });
     versions.add_to(&mut value);
+    let backlogs = backlogs::totals(&model.jobs);
+    value["backlogs"] = json!(backlogs);
     let mut tables = table(&projects) + &replica_table(&replicas);
     if !pageservers.is_empty() {
         value["pageservers"] = json!(pageservers);
         tables = format!("{tables}\n\n{}", pageserver::report::table(pageservers.iter().map(|one| &one.typed)));
     }
-    print(json, &value, |_| format!("{tables}\n\n{}{encryption_lines}{health}", versions.line()));
+    print(json, &value, |_| {
+        format!("{tables}\n\n{}{encryption_lines}{}{health}", versions.line(), backlogs::line(&backlogs))
+    });
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 

@@ -84,6 +84,17 @@ impl Timeline {
         roots.any(|root| is_urgent(root.runs().len(), root.total_bytes(), limits))
     }
 
+    /// The size of the root nodes whose compaction is urgent.
+    pub fn overdue_compaction_bytes(&self) -> u64 {
+        if !self.has_levels() {
+            return 0;
+        }
+        let (tree, limits) = (self.pin_tree(), &self.environment.compaction.levels);
+        let roots = Stack::all(&tree, tree.top_level(), KeyRange::ALL);
+        let overdue = roots.filter(|root| is_urgent(root.runs().len(), root.total_bytes(), limits));
+        overdue.map(|root| root.total_bytes()).sum()
+    }
+
     /// Whether a flush waits for a partition. A low-priority merge then stops, and the flush merges by itself.
     pub fn is_room_wanted(&self) -> bool {
         self.schedule.is_room_wanted.load(Ordering::Relaxed)
