@@ -33,6 +33,10 @@
  * At all these places the WAL of bulk work is sent on its way while it is made:
  * its lag begins where it is written, not where it is committed.
  *
+ * Independently of that, a quorum of safekeepers limits the rate of WAL while
+ * the backlog of the archive threatens their disks (hazard H146).  All writers
+ * share that rate.  It makes them pause, but never wait for anything.
+ *
  * Processes whose work drains the lag or ends the server do not wait: the
  * checkpointer, the background writer, walsenders, the state keeper.
  *
@@ -68,12 +72,20 @@
 /* WAL that a process writes before it looks at the lag, wherever it is, bytes */
 #define BYTES_BETWEEN_LOOKS	(64 * 1024)
 
+/* WAL of all processes after which one looks for a new rate limit, bytes */
+#define BYTES_BETWEEN_RATE_LOOKS	(1024 * 1024)
+/* No writer pauses longer for the rate limit; it may hold locks */
+#define LONGEST_RATE_PAUSE_US	(LONGEST_WAIT_UNDER_LOCK_MS * 1000)
+
 /* WAL of a process of which the WAL writer hears at once, bytes */
 #define ANNOUNCED_BYTES	(256 * 1024)
 
 typedef struct Backpressure
 {
 	pg_atomic_uint64 applied;	/* not before this server's start */
+	pg_atomic_uint64 rate_look_at;	/* insert position of the next look */
+	pg_atomic_uint64 paid_until;	/* time at which the rate limit permits
+									 * all WAL written so far, monotonic us */
 } Backpressure;
 
 static Backpressure *shared = NULL;
@@ -93,7 +105,11 @@ backpressure_shmem_init(void)
 
 	shared = ShmemInitStruct("ogel backpressure", sizeof(Backpressure), &found);
 	if (!found)
+	{
 		pg_atomic_init_u64(&shared->applied, ogel_start_lsn);
+		pg_atomic_init_u64(&shared->rate_look_at, 0);
+		pg_atomic_init_u64(&shared->paid_until, 0);
+	}
 }
 
 /* Looks up what the synchronous walsender has heard. */
@@ -135,10 +151,9 @@ backpressure_limit(void)
  * only when it would matter.
  */
 static double
-relative_lag(void)
+relative_lag(XLogRecPtr inserted)
 {
 	double		limit = (double) backpressure_limit();
-	XLogRecPtr	inserted = GetXLogInsertRecPtr();
 	XLogRecPtr	applied = pg_atomic_read_u64(&shared->applied);
 
 	if (inserted > applied && (inserted - applied) / limit > PAUSES_BEGIN_AT)
@@ -149,7 +164,7 @@ relative_lag(void)
 static bool
 must_not_wait(void)
 {
-	return ogel_max_apply_lag == 0 || CritSectionCount > 0 || am_walsender ||
+	return CritSectionCount > 0 || am_walsender ||
 		(MyBackendType != B_BACKEND && MyBackendType != B_BG_WORKER &&
 		 MyBackendType != B_AUTOVAC_WORKER) ||
 		RecoveryInProgress() || !interrupts_may_raise();
@@ -180,7 +195,54 @@ wait_for_page_server(void)
 							   LSN_FORMAT_ARGS(pg_atomic_read_u64(&shared->applied))),
 					 errhint("Check the safekeepers and the page server.")));
 		}
-	} while (relative_lag() >= 1);
+	} while (relative_lag(GetXLogInsertRecPtr()) >= 1);
+}
+
+/*
+ * The limit in bytes per second, or 0.  The supervisor sends it negated, in
+ * place of the time of its reply.
+ */
+static int64
+wal_rate_limit(XLogRecPtr inserted)
+{
+	int64		limit = 0;
+
+	if (inserted < pg_atomic_read_u64(&shared->rate_look_at))
+		return 0;
+	for (int i = 0; i < max_wal_senders; i++)
+	{
+		WalSnd	   *walsnd = &WalSndCtl->walsnds[i];
+
+		SpinLockAcquire(&walsnd->mutex);
+		if (walsnd->pid != 0 && walsnd->sync_standby_priority > 0 && walsnd->replyTime < 0)
+			limit = -walsnd->replyTime;
+		SpinLockRelease(&walsnd->mutex);
+	}
+	if (limit == 0)
+		pg_atomic_write_u64(&shared->rate_look_at, inserted + BYTES_BETWEEN_RATE_LOOKS);
+	return limit;
+}
+
+/* Charges this process's WAL to the shared rate, and pauses until it is due. */
+static void
+keep_to_rate(int64 limit, uint64 written)
+{
+	uint64		before = pg_atomic_read_u64(&shared->paid_until);
+	uint64		now;
+	uint64		due;
+	instr_time	begin;
+
+	INSTR_TIME_SET_CURRENT(begin);
+	now = INSTR_TIME_GET_MICROSEC(begin);
+	do
+	{
+		due = Max(before, now) + (uint64) (1e6 * written / limit);
+		due = Min(due, now + LONGEST_RATE_PAUSE_US);
+	} while (!pg_atomic_compare_exchange_u64(&shared->paid_until, &before, due));
+	if (due - now < SHORTEST_PAUSE_US)
+		return;
+	interrupts_sleep((due - now) / 1000, wait_event_of(WAIT_BACKPRESSURE));
+	counters_wait(WAIT_BACKPRESSURE, microseconds_since(begin));
 }
 
 /*
@@ -208,6 +270,8 @@ backpressure_wait(void)
 	static uint64 accounted = 0;	/* of this process's WAL, bytes */
 	static double owed_us = 0;
 	uint64		written = pgWalUsage.wal_bytes - accounted;
+	XLogRecPtr	inserted;
+	int64		rate_limit;
 	double		lag;
 	instr_time	begin;
 
@@ -216,7 +280,11 @@ backpressure_wait(void)
 		return;
 	announce_wal();
 	accounted = pgWalUsage.wal_bytes;
-	lag = relative_lag();
+	inserted = GetXLogInsertRecPtr();
+	rate_limit = wal_rate_limit(inserted);
+	if (rate_limit > 0 && written > 0)
+		keep_to_rate(rate_limit, written);
+	lag = ogel_max_apply_lag == 0 ? 0 : relative_lag(inserted);
 	if (lag <= PAUSES_BEGIN_AT)
 	{
 		owed_us = 0;

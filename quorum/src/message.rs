@@ -1,5 +1,7 @@
 //! What proposers and acceptors say to each other. The byte layout is in [`crate::wire`].
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use ogel_ids::{CandidateId, Generation, Lsn, NodeId, StoreUuid, TenantId, Term, TimelineId};
 
@@ -99,6 +101,9 @@ pub enum AcceptorMessage {
     /// What replicas need. The shells pass it on, at any time, and only to a proposer that has asked for it when it
     /// connected: an older one would give up the connection.
     Feedback(Feedback),
+    /// The bytes of WAL per second that the node's disk can take while its archive lags; `None` lifts the limit. Like
+    /// feedback, it is sent by the shell, and only to a proposer that has asked for it.
+    RateLimit(Option<NonZeroU64>),
 }
 
 /// Who the acceptor is and which timeline it holds.

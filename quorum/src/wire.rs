@@ -6,6 +6,8 @@
 //! WAL is not compressed on its way: on one machine packing costs as much processor time as it saves in sending. Between hosts with a slow network that
 //! may be otherwise; it has not been measured.
 
+use std::num::NonZeroU64;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ogel_ids::{CandidateId, Generation, Lsn, NodeId, StoreUuid, TenantId, Term, TimelineId};
 
@@ -234,6 +236,10 @@ impl AcceptorMessage {
                 out.put_u64(m.xmin.map_or(0, Xmin::full_xid));
                 out.put_u32(m.hold_ms);
             }
+            AcceptorMessage::RateLimit(limit) => {
+                out.put_u8(b'L');
+                out.put_u64(limit.map_or(0, NonZeroU64::get));
+            }
         }
         out.freeze()
     }
@@ -283,6 +289,7 @@ impl AcceptorMessage {
             }),
             b'R' => AcceptorMessage::Refused(Refused { code: reader.refusal_code()?, text: reader.text()? }),
             b'F' => AcceptorMessage::Feedback(Feedback { xmin: reader.xmin()?, hold_ms: reader.u32("hold")? }),
+            b'L' => AcceptorMessage::RateLimit(NonZeroU64::new(reader.u64("rate limit")?)),
             tag => return Err(WireError::UnknownTag { tag }),
         };
         reader.end()?;

@@ -349,3 +349,21 @@ fn only_the_newest_pageservers_positions_count() {
     assert_eq!(hear(1, 0, 1050), 1050, "behind an older program writers must not wait for ever");
     assert_eq!(hear(1, 4, 1100), 1050);
 }
+
+#[test]
+fn writers_are_slowed_only_for_the_disks_of_a_quorum() {
+    let mut proposer = elected();
+    greet(&mut proposer, 3, 5);
+    vote(&mut proposer, 3, 6, 1, true, 1100);
+    (1..=3).for_each(|n| drop(answer(&mut proposer, n, 6, 1100)));
+    let mut after = |event| {
+        proposer.handle(event);
+        proposer.wal_rate_limit().map(u64::from)
+    };
+    let limit = |n, rate| ProposerEvent::Message(NodeId(n), AcceptorMessage::RateLimit(std::num::NonZero::new(rate)));
+    assert_eq!(after(limit(1, 100)), None);
+    assert_eq!(after(limit(2, 500)), Some(500));
+    assert_eq!(after(limit(2, 0)), None);
+    assert_eq!(after(ProposerEvent::Disconnected(NodeId(3))), Some(100), "commits now depend on the first");
+    assert_eq!(after(ProposerEvent::Disconnected(NodeId(1))), None);
+}

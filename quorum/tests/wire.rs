@@ -137,6 +137,15 @@ fn feedback_has_the_documented_layout_and_no_marker_for_an_xmin() {
 }
 
 #[test]
+fn a_rate_limit_has_the_documented_layout() {
+    for (frame, rate) in [(b"L\0\0\0\0\0\0\x01\x02", 258), (b"L\0\0\0\0\0\0\0\0", 0)] {
+        let message = AcceptorMessage::RateLimit(std::num::NonZero::new(rate));
+        assert_eq!(message.encode(), frame[..]);
+        assert_eq!(AcceptorMessage::decode(Bytes::from_static(frame)), Ok(message));
+    }
+}
+
+#[test]
 fn every_truncation_and_every_extra_byte_is_an_error() {
     let frames: Vec<Bytes> = proposer_messages().iter().map(ProposerMessage::encode).collect();
     for frame in frames {

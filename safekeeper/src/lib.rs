@@ -28,6 +28,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 pub mod archive;
+mod backlog;
 mod config;
 mod disk;
 mod health;
@@ -36,6 +37,7 @@ mod metrics;
 mod node;
 mod node_folder;
 mod offload;
+mod owned_task;
 mod peers;
 mod registry;
 mod rejoin;
@@ -87,7 +89,11 @@ const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The connection to the object store, if one is configured.
-async fn open_archive(config: &Config, registry: &mut MetricsRegistry) -> anyhow::Result<Option<Arc<Archive>>> {
+async fn open_archive(
+    config: &Config,
+    metrics: &Metrics,
+    registry: &mut MetricsRegistry,
+) -> anyhow::Result<Option<Arc<Archive>>> {
     if config.remote.remote.is_none() {
         tracing::warn!("--remote is not set: WAL is not archived and stays on the local disk");
         return Ok(None);
@@ -106,7 +112,7 @@ async fn open_archive(config: &Config, registry: &mut MetricsRegistry) -> anyhow
         Ok(Ok(())) | Err(_) => {}
     }
     tracing::info!(url = store.url(), "archiving completed WAL segments to the object store");
-    Ok(Some(Archive::new(store, home, Arc::new(ArchiveMetrics::register(registry)))?))
+    Ok(Some(Archive::new(store, home, Arc::new(ArchiveMetrics::register(registry, &metrics.stages)))?))
 }
 
 fn start_jobs(registry: &Arc<Registry>, shutdown: &Shutdown) {
@@ -189,7 +195,7 @@ impl Safekeeper {
         }
         let mut metrics_registry = MetricsRegistry::default();
         let metrics = Arc::new(Metrics::register(&mut metrics_registry));
-        let archive = open_archive(config, &mut metrics_registry).await?;
+        let archive = open_archive(config, &metrics, &mut metrics_registry).await?;
         let idle_after = Duration::from_secs(config.idle_after_s);
         let offload = archive.clone().map(|archive| Offload::new(archive, node_id, idle_after, shutdown.clone()));
         let peers = Peers::new(config.peers_by_id()?, &config.auth.token.source());

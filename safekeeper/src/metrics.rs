@@ -10,6 +10,7 @@ use ogel_service::metrics::{
     },
     registry::{Registry, Unit},
 };
+use ogel_service::serial_stage::{SerialStage, SerialStages};
 
 /// Counters of one node; names begin with `safekeeper_`.
 #[derive(Debug)]
@@ -38,6 +39,9 @@ pub struct Metrics {
     pub repaired_timelines: Counter<u64, AtomicU64>,
     /// WAL that was written again for that.
     pub repaired_wal_bytes: Counter<u64, AtomicU64>,
+    pub stages: SerialStages,
+    /// Verifies, writes and flushes the WAL that is received.
+    pub write_stage: SerialStage,
 }
 
 impl Metrics {
@@ -46,7 +50,11 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("safekeeper");
         // 50 µs to 13 s
         let seconds = || Histogram::new(exponential_buckets(50e-6, 2.0, 18));
+        let stages = SerialStages::default();
+        stages.register(registry);
         let metrics = Self {
+            write_stage: stages.stage("write"),
+            stages,
             wal_written_bytes: Counter::default(),
             wal_write_seconds: seconds(),
             wal_flush_seconds: seconds(),

@@ -2,13 +2,14 @@
 
 use std::{
     fs,
+    os::unix::fs::FileExt,
     path::PathBuf,
     time::{Duration, Instant},
 };
 
 use crate::node::{
-    LIMIT,
-    archiving::{Archiving, SIZE, make_raw, unpacked, wait_until},
+    self, LIMIT, Node, Ports,
+    archiving::{Archiving, SIZE, make_raw, remote_flag, unpacked, wait_until},
     proposer::TestProposer,
     reader::TestReader,
     tenant, timeline,
@@ -185,6 +186,58 @@ async fn objects_are_compared_as_wal() {
     it.node.wait_state(timeline(1), "wal_dropped", true).await;
     assert!(unpacked(&tail) == it.wal.range(end.segment_start(SIZE), end));
     it.check_reader().await;
+}
+
+/// H140: the gap that parallel uploads of one history have left must not be filled from another.
+#[tokio::test]
+async fn a_gap_is_filled_only_if_the_segment_after_it_is_ours() {
+    let mut it = Archiving::start("gap_of_another_history").await;
+    let outage = Outage::begin(&it);
+    let mut proposer = TestProposer::elect(&it.node, timeline(1), 1).await;
+    it.push(&mut proposer, 18).await;
+    drop(proposer);
+    it.node.wait_state(timeline(1), "commit_lsn", it.wal.end()).await;
+    let mut other = it.wal.range(segment(2), segment(3)).to_vec();
+    other[1000] ^= 1;
+    let it = it.restart().await;
+    outage.end(&it, &[(it.object(segment(2)), &packed::pack(&other).unwrap())]);
+    wait_difference(&it).await;
+    assert_eq!(names(it.objects("wal")).len(), 1, "nothing is added before or after it");
+    fs::write(it.object(segment(2)), packed::pack(it.wal.range(segment(2), segment(3))).unwrap()).unwrap();
+    let it = it.restart().await;
+    it.node.wait_state(timeline(1), "backup_lsn", it.finished()).await;
+}
+
+#[tokio::test]
+async fn a_record_that_continues_from_an_archived_segment_is_verified() {
+    let mut it = Archiving::start("continued_record").await;
+    let mut proposer = TestProposer::elect(&it.node, timeline(1), 1).await;
+    it.push(&mut proposer, 4).await;
+    it.node.wait_state(timeline(1), "backup_lsn", segment(1)).await;
+    let name = segment(1).segment_file_name(SIZE);
+    let path = it.folder.join(format!("tenants/{}/timelines/{}/{name}", tenant(), timeline(1)));
+    fs::File::options().write(true).open(path).unwrap().write_all_at(&[7; 8], 100).unwrap();
+    it.push(&mut proposer, 4).await;
+    wait_difference(&it).await;
+    assert!(!it.object(segment(1)).exists());
+}
+
+/// A released compute would close its connection over the message.
+#[tokio::test]
+async fn only_a_proposer_that_asks_is_sent_rate_limits() {
+    let (folder, remote) = (node::folder("rate_limits"), node::folder("rate_limits-remote"));
+    let flags = [&remote_flag(&remote), "--timeline-quota-bytes=5242880"];
+    let node = Node::start_flags(&folder, 1, Ports::take().await, &[], &flags).await;
+    let mut it = Archiving { node, folder, remote, wal: Wal::new() };
+    assert_eq!(it.node.create(timeline(1), &it.wal, &node::with_strangers(it.node.member)).await.0, 201);
+    let _outage = Outage::begin(&it);
+    let mut released = TestProposer::elect(&it.node, timeline(1), 1).await;
+    it.push(&mut released, 11).await;
+    let options = it.node.options(timeline(1)).setting("ogel.rate_limits", "on");
+    let limit = TestProposer::connect_with(&options, timeline(1)).await.receive().await;
+    assert!(matches!(limit, Some(quorum::AcceptorMessage::RateLimit(Some(_)))), "{limit:?}");
+    // This panics if it receives anything but answers.
+    it.push(&mut released, 1).await;
 }
 
 #[tokio::test]

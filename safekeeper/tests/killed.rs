@@ -113,7 +113,9 @@ async fn push_until_killed(process: &mut Process, wal: &mut Wal, term: u64, kill
                     wal: Bytes::from(bytes),
                 }));
             }
-            other @ (AcceptorMessage::Refused(_) | AcceptorMessage::Feedback(_)) => panic!("{other:?}"),
+            other @ (AcceptorMessage::Refused(_) | AcceptorMessage::Feedback(_) | AcceptorMessage::RateLimit(_)) => {
+                panic!("{other:?}")
+            }
         }
     }
 }

@@ -22,6 +22,7 @@ use super::{
     Command, Progress, ReignEnd, ReignSpec, ReignState,
     link::{FromLink, Link, LinkEvent, Patience, pause},
     reserve::Reserve,
+    thread_load::ThreadLoad,
     walsender::{Walsender, WalsenderMessage},
 };
 
@@ -82,6 +83,7 @@ struct Driver {
     holds: Holds<NodeId>,
     /// The walsender has not heard the lowest of them.
     feedback_due: bool,
+    load: ThreadLoad,
 }
 
 /// Runs until told to finish, or until the reign has ended by itself and the handle is dropped.
@@ -102,6 +104,7 @@ pub(super) async fn run(
         stream: Stream::None,
         attachments,
         state,
+        load: ThreadLoad::new(spec.progress.stages.stage("proposer")),
         progress: spec.progress,
         own_highest_term: spec.own_highest_term,
         started: Instant::now(),
@@ -185,6 +188,8 @@ impl Driver {
         self.ticked = Instant::now();
         self.note_lowest_xmin();
         self.reserve.choose(&self.proposer);
+        self.load.sample();
+        self.report_due |= self.progress.set_wal_rate_limit(self.proposer.wal_rate_limit());
         self.progress.set_term(self.proposer.term());
         self.report_due |= std::mem::take(&mut self.report_at_tick) || self.apply_lag_to_report() > 0;
     }
@@ -265,6 +270,7 @@ impl Driver {
                 None => return,
                 Some(Ok(Some(WalsenderMessage::Wal { begin, wal }))) => {
                     self.wal_came = [self.wal_came[1], Instant::now()];
+                    self.load.stage.add_wal(wal.len() as u64);
                     self.step(ProposerEvent::Wal { begin, wal });
                 }
                 Some(Ok(Some(WalsenderMessage::Keepalive { reply_requested }))) => {
@@ -466,7 +472,7 @@ impl Driver {
             && std::mem::take(&mut self.feedback_due)
         {
             let xmin = self.state.borrow().replica_xmin;
-            let _the_next_walsender_is_told = walsender.keep_rows(xmin).await;
+            let _the_next_walsender_is_told = walsender.keep_rows(xmin, self.progress.wal_rate_limit()).await;
         }
     }
 
@@ -481,7 +487,7 @@ impl Driver {
         }
         self.report_due = false;
         self.reported = (commit_lsn, applied_lsn);
-        if let Err(error) = walsender.report(commit_lsn, applied_lsn).await {
+        if let Err(error) = walsender.report(commit_lsn, applied_lsn, self.progress.wal_rate_limit()).await {
             // Before the connection is given up, take in what it still holds: at a shutdown this is the last WAL.
             tracing::debug!(%error, "could not send a status update to PostgreSQL");
         }

@@ -197,6 +197,7 @@ impl Link {
             .setting("ogel.timeline", self.timeline)
             .setting("ogel.feedback", "on")
             .setting(ogel_api::storage::restore::WRITES_DISABLED_OPTION, "on")
+            .setting("ogel.rate_limits", "on")
             .setting("ogel.generations", "on");
         let (events, node, connection) = (self.events.clone(), self.safekeeper.node_id, self.connection);
         let tell = move |event| {

@@ -10,6 +10,7 @@ mod driver;
 mod link;
 mod progress;
 mod reserve;
+mod thread_load;
 mod walsender;
 
 use std::{path::PathBuf, thread, time::Duration};

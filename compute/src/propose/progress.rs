@@ -1,11 +1,14 @@
 //! How far the WAL is, for everybody to read without a lock.
 
-use std::{sync::atomic::AtomicU64, time::Duration};
+use std::{num::NonZeroU64, sync::atomic::AtomicU64, time::Duration};
 
 use ogel_ids::{Lsn, Term};
-use ogel_service::metrics::{
-    metrics::{counter::Counter, gauge::Gauge},
-    registry::Registry,
+use ogel_service::{
+    metrics::{
+        metrics::{counter::Counter, gauge::Gauge},
+        registry::Registry,
+    },
+    serial_stage::SerialStages,
 };
 
 /// Less than this is under way while all is well.
@@ -23,6 +26,8 @@ pub struct Progress {
     disk_consistent_lsn: LsnGauge,
     remote_consistent_lsn: LsnGauge,
     writers_held: Gauge<u64, AtomicU64>,
+    wal_rate_limit: Gauge<u64, AtomicU64>,
+    pub(super) stages: SerialStages,
     election_seconds: Gauge<f64, AtomicU64>,
     first_commit_seconds: Gauge<f64, AtomicU64>,
     pub(super) elections: Counter,
@@ -68,6 +73,12 @@ impl Progress {
             "Time from connecting to the safekeepers until the first commit of the last term",
             self.first_commit_seconds.clone(),
         );
+        compute.register(
+            "wal_rate_limit_bytes",
+            "WAL per second to which writers are limited because the archive lags; 0 without a limit",
+            self.wal_rate_limit.clone(),
+        );
+        self.stages.register(compute);
         compute.register("elections", "Elections won", self.elections.clone());
         compute.register(
             "walsender_attachments",
@@ -133,9 +144,22 @@ impl Progress {
         let told = |bytes: u64, who: &str, what: &str| {
             (bytes > WORTH_TELLING_BYTES).then(|| format!("{who} ({} MB of WAL behind): {what}", bytes >> 20))
         };
-        told(quorum, "a quorum of safekeepers", "commits wait").or_else(|| {
-            told(pageserver, "the pageserver", "reads of recently changed pages wait, and writes are throttled")
-        })
+        let limited =
+            |rate: NonZeroU64| format!("the WAL archive: writes are limited to {}/s", ogel_util::size(rate.get()));
+        told(quorum, "a quorum of safekeepers", "commits wait")
+            .or_else(|| {
+                told(pageserver, "the pageserver", "reads of recently changed pages wait, and writes are throttled")
+            })
+            .or_else(|| self.wal_rate_limit().map(limited))
+    }
+
+    pub(super) fn wal_rate_limit(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.wal_rate_limit.get())
+    }
+
+    /// Returns whether the limit has changed.
+    pub(super) fn set_wal_rate_limit(&self, limit: Option<NonZeroU64>) -> bool {
+        NonZeroU64::new(self.wal_rate_limit.set(limit.map_or(0, NonZeroU64::get))) != limit
     }
 
     pub(super) fn set_elected_after(&self, time: Duration) {

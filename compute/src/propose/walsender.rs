@@ -1,6 +1,7 @@
 //! Postgres' walsender, to which the supervisor is the only synchronous standby.
 
 use std::{
+    num::NonZeroU64,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -62,13 +63,18 @@ impl Walsender {
     }
 
     /// Says what the quorum has (Postgres takes it as written and flushed) and what the pageserver has (as applied).
-    pub async fn report(&mut self, commit_lsn: Lsn, applied_lsn: Lsn) -> Result<(), WireError> {
+    pub async fn report(
+        &mut self,
+        commit_lsn: Lsn,
+        applied_lsn: Lsn,
+        rate_limit: Option<NonZeroU64>,
+    ) -> Result<(), WireError> {
         self.writer.write(|body| {
             body.put_u8(b'r');
             body.put_u64(commit_lsn.0);
             body.put_u64(commit_lsn.0);
             body.put_u64(applied_lsn.0.min(commit_lsn.0));
-            body.put_i64(postgres_time());
+            body.put_i64(reply_time(rate_limit));
             body.put_u8(0);
         });
         self.writer.flush().await
@@ -76,11 +82,11 @@ impl Walsender {
 
     /// Has the supervisor's slot keep the rows that replicas need. Postgres only ever raises or clears a slot's xmin.
     /// A lower one is not forced on it: those rows may be gone already, and in between it would keep none at all.
-    pub async fn keep_rows(&mut self, xmin: Option<Xmin>) -> Result<(), WireError> {
+    pub async fn keep_rows(&mut self, xmin: Option<Xmin>, rate_limit: Option<NonZeroU64>) -> Result<(), WireError> {
         let full_xid = xmin.map_or(0, Xmin::full_xid);
         self.writer.write(|body| {
             body.put_u8(b'h');
-            body.put_i64(postgres_time());
+            body.put_i64(reply_time(rate_limit));
             body.put_u32(full_xid as u32);
             body.put_u32((full_xid >> 32) as u32);
             body.put_u64(0); // catalog_xmin and its epoch: a replica has no slots
@@ -102,6 +108,12 @@ fn parse(mut payload: Bytes) -> Result<WalsenderMessage, WireError> {
         Some(b'w' | b'k') | None => Err(cut()),
         Some(_) => Err(WireError::Malformed("unknown message from the walsender")),
     }
+}
+
+/// The protocol has no field for a limit on the rate of WAL. PostgreSQL only displays the time of a reply, so the
+/// negated limit takes its place, and `backpressure.c` reads it there.
+fn reply_time(rate_limit: Option<NonZeroU64>) -> i64 {
+    rate_limit.map_or_else(|| postgres_time().max(0), |rate| -i64::from(u32::try_from(rate.get()).unwrap_or(u32::MAX)))
 }
 
 /// Now, as PostgreSQL counts.

@@ -53,6 +53,7 @@ pub mod open_files;
 pub mod privacy;
 mod run;
 mod run_as;
+pub mod serial_stage;
 pub mod shared_memory;
 mod shutdown;
 pub mod task;

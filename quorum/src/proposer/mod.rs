@@ -20,7 +20,7 @@ mod node;
 mod stream;
 mod window;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU64};
 
 use bytes::Bytes;
 use campaign::Campaign;
@@ -150,6 +150,16 @@ impl Proposer {
         })
     }
 
+    /// The highest rate of WAL, in bytes per second, that a quorum permits (H146). An unavailable node permits nothing,
+    /// so the others decide; without a quorum, commits wait anyway.
+    pub fn wal_rate_limit(&self) -> Option<NonZeroU64> {
+        let permitted = |member| match self.node_of(member).filter(|node| node.takes_appends()) {
+            Some(node) => Lsn(node.rate_limit.map_or(u64::MAX, NonZeroU64::get)),
+            None => Lsn(0),
+        };
+        NonZeroU64::new(self.membership.as_ref()?.quorum_lsn(permitted).0).filter(|rate| rate.get() < u64::MAX)
+    }
+
     fn leader(&self) -> Option<&Leader> {
         match &self.phase {
             Phase::Leading(leader) => Some(leader),
@@ -196,7 +206,7 @@ impl Proposer {
             (AcceptorMessage::Vote(vote), state) => state == NodeState::Voting && candidate == Some(vote.candidate),
             (AcceptorMessage::AppendAnswer(_), state) => !matches!(state, NodeState::Greeting | NodeState::Voting),
             (AcceptorMessage::Refused(_), _) => true,
-            (AcceptorMessage::Feedback(_), _) => false,
+            (AcceptorMessage::Feedback(_) | AcceptorMessage::RateLimit(_), _) => false,
         };
         if answers {
             node.owes_since_ms = None;
@@ -207,6 +217,7 @@ impl Proposer {
             AcceptorMessage::AppendAnswer(answer) => self.on_answer(id, answer),
             AcceptorMessage::Refused(refused) => self.on_refused(id, refused),
             AcceptorMessage::Feedback(_) => {}
+            AcceptorMessage::RateLimit(limit) => node.rate_limit = limit,
         }
     }
 

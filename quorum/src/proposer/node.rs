@@ -1,5 +1,7 @@
 //! What a proposer knows of one acceptor.
 
+use std::num::NonZeroU64;
+
 use ogel_ids::{Lsn, NodeId};
 
 use super::{NodeState, NodeStatus};
@@ -26,6 +28,8 @@ pub(super) struct Node {
     /// When the oldest message that it has not answered was sent.
     pub(super) owes_since_ms: Option<u64>,
     pub(super) error: Option<String>,
+    /// In bytes of WAL per second, as requested on this connection.
+    pub(super) rate_limit: Option<NonZeroU64>,
 }
 
 impl Node {
@@ -42,6 +46,7 @@ impl Node {
             last_sent_ms: 0,
             owes_since_ms: None,
             error: None,
+            rate_limit: None,
         }
     }
 
@@ -51,6 +56,7 @@ impl Node {
         self.vote = None;
         self.settled = self.acked;
         self.owes_since_ms = None;
+        self.rate_limit = None;
     }
 
     /// Whether it has greeted on this connection and can be asked for its vote.

@@ -10,6 +10,7 @@ use ogel_service::metrics::{
     },
     registry::{Registry, Unit},
 };
+use ogel_service::serial_stage::{SerialStage, SerialStages};
 
 /// Names begin with `safekeeper_archive_`.
 #[derive(Debug)]
@@ -36,11 +37,13 @@ pub struct ArchiveMetrics {
     pub dropped_tails: Counter<u64, AtomicU64>,
     /// Dropped tails that were brought back.
     pub restored_tails: Counter<u64, AtomicU64>,
+    /// Verifies the records of each segment before its upload. All other work on segments runs in parallel.
+    pub stage: SerialStage,
 }
 
 impl ArchiveMetrics {
     /// Makes and registers them.
-    pub fn register(registry: &mut Registry) -> Self {
+    pub fn register(registry: &mut Registry, stages: &SerialStages) -> Self {
         let registry = registry.sub_registry_with_prefix("safekeeper_archive");
         let m = Self {
             uploaded_bytes: Counter::default(),
@@ -55,6 +58,7 @@ impl ArchiveMetrics {
             busy_timelines: Gauge::default(),
             dropped_tails: Counter::default(),
             restored_tails: Counter::default(),
+            stage: stages.stage("archive"),
         };
         registry.register_with_unit("uploaded", "WAL uploaded by this node", Unit::Bytes, m.uploaded_bytes.clone());
         let stored = "Compressed size of the WAL uploaded by this node";

@@ -4,9 +4,11 @@
 //! names.rs    names of objects (pure)
 //! object.rs   one object read, whole or a range, in whichever form
 //! upload.rs   segments and idle tails up; compared with what is there
+//! local_wal.rs  local WAL, read and verified for an upload
 //! same_history.rs  refuses an upload that contradicts archived WAL
 //! home.rs     which object store it is
 //! fetch.rs    WAL that is not here any more; an idle tail back; the floor, below which the store has none either
+//! read_ahead.rs  downloads segments in parallel for a reader that catches up
 //! metrics.rs  what is counted
 //! check/      `safekeeper archive check`
 //! ```
@@ -16,9 +18,11 @@
 pub mod check;
 mod fetch;
 mod home;
+mod local_wal;
 mod metrics;
 pub mod names;
 mod object;
+mod read_ahead;
 mod same_history;
 mod upload;
 
@@ -27,17 +31,21 @@ use std::sync::Arc;
 use ogel_ids::{Lsn, ObjectStoreId};
 use ogel_object_store::{ObjectStore, StoreError};
 use ogel_service::{Background, StepBack};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wal_decoder::stream::StreamError;
 
 pub use home::{Home, HomeError};
+pub use local_wal::LocalWal;
 pub use metrics::ArchiveMetrics;
 use packed::PackedError;
-pub use upload::LocalWal;
+pub use read_ahead::ReadAhead;
+pub use upload::SegmentUpload;
 pub use wal_decoder::packed;
 
-/// Memory for objects on their way, of all timelines together.
-const MEMORY_MIB: u32 = 128;
+/// Memory for the uploads of all timelines: enough for one timeline's full window of 16 MiB segments.
+const MEMORY_MIB: u32 = 256;
+/// Memory for the segments that are downloaded ahead of all readers.
+const READ_AHEAD_MIB: usize = 128;
 
 /// Why something did not go into the object store, or come from it.
 #[derive(Debug, thiserror::Error)]
@@ -113,7 +121,8 @@ pub struct Archive {
     store: ObjectStore,
     home: Home,
     /// In MiB.
-    memory: Semaphore,
+    memory: Arc<Semaphore>,
+    read_ahead_memory: Arc<Semaphore>,
     metrics: Arc<ArchiveMetrics>,
     /// Reads, decodes and uploads: commits go first.
     background: Background,
@@ -130,10 +139,11 @@ impl std::fmt::Debug for Archive {
 impl Archive {
     /// Uses this store, which `home` says is this node's.
     pub fn new(store: ObjectStore, home: Home, metrics: Arc<ArchiveMetrics>) -> std::io::Result<Arc<Self>> {
-        let memory = Semaphore::new(MEMORY_MIB as usize);
+        let memory = Arc::new(Semaphore::new(MEMORY_MIB as usize));
+        let read_ahead_memory = Arc::new(Semaphore::new(READ_AHEAD_MIB));
         let background = Background::start("archive", StepBack::Far)?;
         let behind = Background::start("archive", StepBack::Some)?;
-        Ok(Arc::new(Self { store, home, memory, metrics, background, behind }))
+        Ok(Arc::new(Self { store, home, memory, read_ahead_memory, metrics, background, behind }))
     }
 
     /// What is counted.
@@ -146,9 +156,9 @@ impl Archive {
         self.home.id()
     }
 
-    /// Room for an object of this size.
-    async fn room(&self, size_bytes: u64) -> tokio::sync::SemaphorePermit<'_> {
-        let mib = u32::try_from(size_bytes.div_ceil(1 << 20)).unwrap_or(MEMORY_MIB).clamp(1, MEMORY_MIB);
-        self.memory.acquire_many(mib).await.expect("the semaphore is never closed")
+    /// Reserves the memory for an upload of this much WAL, which exists in two forms at a time.
+    pub async fn reserve_memory(&self, wal_bytes: u64) -> OwnedSemaphorePermit {
+        let mib = u32::try_from((2 * wal_bytes).div_ceil(1 << 20)).unwrap_or(MEMORY_MIB).clamp(1, MEMORY_MIB);
+        self.memory.clone().acquire_many_owned(mib).await.expect("the semaphore is never closed")
     }
 }

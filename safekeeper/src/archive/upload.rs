@@ -1,31 +1,40 @@
 //! Segments and idle tails into the object store.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use bytes::Bytes;
 use ogel_ids::Lsn;
 use ogel_object_store::{StoreError, item::Item};
 use ogel_service::Background;
-use quorum::{ArchivedTail, TimelineIdentity};
-use wal_decoder::{Version, stream::StreamDecoder};
+use quorum::ArchivedTail;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use wal_decoder::stream::StreamDecoder;
 
 use super::{
-    Archive, ArchiveError,
+    Archive, ArchiveError, LocalWal,
     names::{self, Form},
     object::WalObject,
     packed,
 };
-use crate::{disk::segments::SegmentFolder, timeline_key::TimelineKey};
+use crate::timeline_key::TimelineKey;
 
-/// A timeline's WAL on this disk.
-#[derive(Debug, Clone)]
-pub struct LocalWal {
-    /// The timeline.
-    pub key: TimelineKey,
-    /// Its parameters.
-    pub identity: TimelineIdentity,
-    /// Its segments.
-    pub folder: Arc<SegmentFolder>,
+/// The upload of a finished, committed segment.
+#[derive(Debug)]
+pub struct SegmentUpload {
+    /// The segment.
+    pub number: u64,
+    /// Whether it gets a larger share of the CPUs.
+    pub is_urgent: bool,
+    /// Whether the archive may have tails, which the segment must continue.
+    pub has_tails: bool,
+    /// If the segment fills a gap: the archived segment after the gap, which must equal the local one.
+    pub after_gap: Option<u64>,
+    /// Yields the decoder that has verified the previous segment.
+    pub previous: Option<oneshot::Receiver<StreamDecoder>>,
+    /// Passes the decoder to the upload of the next segment.
+    pub next: oneshot::Sender<StreamDecoder>,
+    /// From [`Archive::reserve_memory`]. Reserving it in the order of the segments prevents a deadlock.
+    pub memory: OwnedSemaphorePermit,
 }
 
 impl Archive {
@@ -34,36 +43,63 @@ impl Archive {
         if urgent { &self.behind } else { &self.background }
     }
 
-    /// Puts a finished, committed segment into the object store. If it is there already, in either form, it must be the same WAL.
-    /// `decoder` goes on from segment to segment. With `has_tails`, it must also continue the tails that are there.
-    pub async fn upload_segment(
-        &self,
-        local: &LocalWal,
-        number: u64,
-        decoder: &mut Option<StreamDecoder>,
-        urgent: bool,
-        has_tails: bool,
-    ) -> Result<(), ArchiveError> {
+    /// Puts a segment into the object store. If it is there already, in either form, it must be the same WAL.
+    pub async fn upload_segment(&self, local: &LocalWal, upload: SegmentUpload) -> Result<(), ArchiveError> {
+        let SegmentUpload { number, is_urgent, has_tails, after_gap, previous, next, memory } = upload;
         self.home.confirm_once(&self.store).await?;
-        let (size, threads) = (local.folder.segment_size_bytes(), self.threads(urgent));
-        let _room = self.room(2 * size).await;
-        let (wal, continued) = read_local(threads, local, number, size, decoder.take()).await?;
-        *decoder = Some(continued);
-        if has_tails {
-            self.check_same_history(local, number, &wal).await?;
-        }
+        let (size, threads) = (local.folder.segment_size_bytes(), self.threads(is_urgent));
         let object = WalObject::segment(local.key, number, size);
-        let raw = if self.store.is_encrypting() { None } else { object.stored(&self.store, Form::Raw).await? };
-        match raw {
-            Some(there) => self.compare(&object, (Form::Raw, there), wal).await?,
-            None => {
-                if !self.put(threads, &object, wal.clone()).await? {
-                    let there = object.packed(&self.store).await?;
-                    self.compare(&object, (Form::Packed, there), wal).await?;
-                }
-            }
+        if let Some(later) = after_gap {
+            self.check_same_segment(local, later).await?;
         }
+        let prepare = async {
+            let (wal, decoder) = self.read_verified(threads, local, (number, size), previous).await?;
+            let _no_upload_follows = next.send(decoder);
+            if has_tails {
+                self.check_same_history(local, number, &wal).await?;
+            }
+            pack(threads, wal).await
+        };
+        let find_raw = async {
+            let raw = if self.store.is_encrypting() { None } else { object.stored(&self.store, Form::Raw).await? };
+            Ok::<_, ArchiveError>(raw)
+        };
+        let (ours, raw) = tokio::try_join!(prepare, find_raw)?;
+        let there = match raw {
+            Some(raw) => Some((Form::Raw, raw)),
+            None if self.put(threads, &object, ours.clone()).await? => None,
+            None => Some((Form::Packed, object.packed(&self.store).await?)),
+        };
+        let ours = there.is_some().then_some(ours);
+        if let Some((there, ours)) = there.zip(ours) {
+            let wal = threads.run_blocking(move || packed::unpack(&ours, size)).await.map_err(io::Error::other)?;
+            self.compare(&object, there, wal.map_err(io::Error::other)?).await?;
+        }
+        drop(memory);
         Ok(self.home.confirm(&self.store).await?)
+    }
+
+    /// The first `length` bytes of a local segment. Only their verification waits for the previous segment.
+    async fn read_verified(
+        &self,
+        threads: &Background,
+        local: &LocalWal,
+        (number, length): (u64, u64),
+        previous: Option<oneshot::Receiver<StreamDecoder>>,
+    ) -> Result<(Bytes, StreamDecoder), ArchiveError> {
+        let (start, reader) = (Lsn(number * local.folder.segment_size_bytes()), local.clone());
+        let wal = threads.run_blocking(move || reader.read(start, length)).await.map_err(io::Error::other)??;
+        let previous = match previous {
+            Some(receiver) => {
+                Some(receiver.await.map_err(|_| io::Error::other("the previous segment was not verified"))?)
+            }
+            None => None,
+        };
+        let (stage, local, fed) = (self.metrics.stage.clone(), local.clone(), wal.clone());
+        let verify = threads.run_blocking(move || stage.measure(|| local.verify(start, fed, previous)));
+        let decoder = verify.await.map_err(io::Error::other)??;
+        self.metrics.stage.add_wal(length);
+        Ok((wal, decoder))
     }
 
     /// Puts the end of an idle log, up to `end`, into the object store unless it is there, and reads it back: an error if what comes back is not what is
@@ -80,8 +116,9 @@ impl Archive {
             return Ok((ArchivedTail { term, end, crc32c: crc32c::crc32c(&[]) }, None));
         }
         self.home.confirm_once(&self.store).await?;
-        let _room = self.room(2 * length).await;
-        let (wal, decoder) = read_local(&self.background, local, end.segment_number(size), length, None).await?;
+        let _memory = self.reserve_memory(length).await;
+        let (wal, decoder) =
+            self.read_verified(&self.background, local, (end.segment_number(size), length), None).await?;
         if decoder.last_good_end() != end {
             let text = format!("the last complete record ends at {}, not at {end}", decoder.last_good_end());
             return Err(std::io::Error::other(text).into());
@@ -91,7 +128,7 @@ impl Archive {
             Some(there) => there,
             None => {
                 self.check_same_history(local, end.segment_number(size), &wal).await?;
-                self.put(&self.background, &object, wal.clone()).await?;
+                self.put(&self.background, &object, pack(&self.background, wal.clone()).await?).await?;
                 (Form::Packed, object.packed(&self.store).await?)
             }
         };
@@ -118,11 +155,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Packs WAL and puts it there; false when there is something else already, be it the same WAL packed by another version of zstd.
-    async fn put(&self, threads: &Background, object: &WalObject, wal: Bytes) -> Result<bool, ArchiveError> {
-        let wal_bytes = wal.len() as u64;
-        let pack = threads.run_blocking(move || packed::pack(&wal));
-        let packed = Bytes::from(pack.await.map_err(io::Error::other)??);
+    /// Puts packed WAL there; false when there is something else already, be it the same WAL packed by another version of zstd.
+    async fn put(&self, threads: &Background, object: &WalObject, packed: Bytes) -> Result<bool, ArchiveError> {
         let stored_bytes = packed.len() as u64;
         let (store, key) = (self.store.clone(), object.key(Form::Packed));
         let put = threads.run(async move { store.put_encrypted(&key, packed).await.map(drop) });
@@ -130,7 +164,7 @@ impl Archive {
             Err(StoreError::AlreadyExists { .. }) => return Ok(false),
             put => put?,
         }
-        self.metrics.uploaded_bytes.inc_by(wal_bytes);
+        self.metrics.uploaded_bytes.inc_by(object.length());
         self.metrics.stored_bytes.inc_by(stored_bytes);
         Ok(true)
     }
@@ -167,36 +201,6 @@ impl Archive {
     }
 }
 
-/// The first `length` bytes of a local segment, decoded: rot on this disk must not get into the object store, because others
-/// remove their copies once it is there. A record that began before the first segment that is read is not checked.
-async fn read_local(
-    threads: &Background,
-    local: &LocalWal,
-    number: u64,
-    length: u64,
-    decoder: Option<StreamDecoder>,
-) -> Result<(Bytes, StreamDecoder), ArchiveError> {
-    let (folder, identity) = (local.folder.clone(), local.identity);
-    let read = move || {
-        let start = Lsn(number * folder.segment_size_bytes());
-        let mut wal = vec![0; length as usize];
-        folder.read(start, &mut wal)?;
-        let wal = Bytes::from(wal);
-        let mut decoder = match decoder.filter(|decoder| decoder.fed_until() == start) {
-            Some(decoder) => decoder,
-            None => {
-                let version = Version::from_num(identity.pg_version_num).map_err(io::Error::other)?;
-                StreamDecoder::find_first(
-                    version,
-                    start,
-                    identity.wal_segment_size_bytes,
-                    Some(identity.system_identifier),
-                )?
-            }
-        };
-        decoder.feed(wal.clone());
-        decoder.skip_to_boundary()?;
-        Ok((wal, decoder))
-    };
-    threads.run_blocking(read).await.map_err(io::Error::other)?
+async fn pack(threads: &Background, wal: Bytes) -> Result<Bytes, ArchiveError> {
+    Ok(threads.run_blocking(move || packed::pack(&wal)).await.map_err(io::Error::other)??.into())
 }

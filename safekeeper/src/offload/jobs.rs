@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     io,
     panic::AssertUnwindSafe,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -15,13 +15,12 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use wal_decoder::stream::StreamDecoder;
-
 use super::{
     Offload,
     duty::rank,
     pace,
     plan::{self, Past, Step, View},
+    uploads::{Outcome, Uploads},
 };
 use crate::{
     archive::ArchiveError,
@@ -36,6 +35,8 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// What is persisted is on disk by then, unless there is no space.
 const PERSIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+const UPLOAD_FAILED: &str = "could not archive a WAL segment";
 
 /// The timelines that have something to do.
 #[derive(Default)]
@@ -121,8 +122,7 @@ struct Worker<'a> {
     began: Instant,
     past: Past,
     failures: u32,
-    /// Behind the last segment that was uploaded.
-    decoder: Option<StreamDecoder>,
+    uploads: Uploads,
     /// The segment that waits, as last seen.
     waiting: Option<u64>,
     /// As counted in the metric.
@@ -139,7 +139,7 @@ impl<'a> Worker<'a> {
             began: Instant::now(),
             past,
             failures: 0,
-            decoder: None,
+            uploads: Uploads::new(offload.archive.clone(), timeline.clone()),
             waiting: None,
             counted: 0,
         }
@@ -156,7 +156,7 @@ impl<'a> Worker<'a> {
             let step = plan::next(&view, &self.past, self.now());
             self.past.has_just_uploaded = matches!(step, Step::Upload(_));
             match step {
-                Step::Upload(number) => self.archive_segment(&view, number).await,
+                Step::Upload(number) => self.start_upload(&view, number).await,
                 Step::Checkpoint => {
                     self.timeline.apply_and_write_elsewhere(AcceptorEvent::Checkpoint);
                     let _retried_later =
@@ -184,6 +184,7 @@ impl<'a> Worker<'a> {
                 Step::Wait(until) => {
                     let until = self.began + until;
                     tokio::select! {
+                        (number, outcome) = self.uploads.first_ended() => self.upload_ended(number, outcome),
                         () = self.job.news.notified() => {}
                         () = tokio::time::sleep_until(until) => {}
                     }
@@ -215,6 +216,7 @@ impl<'a> Worker<'a> {
         };
         self.past.quiet_since = quiet.map(|quiet| self.now().saturating_sub(quiet));
         self.past.upload_time = self.offload.last_upload.duration();
+        (self.past.next_upload, self.past.may_overlap) = (self.uploads.next(), self.uploads.may_start());
         let waiting = plan::waiting_segment(&view);
         if waiting != self.waiting {
             // The segment that could not be uploaded may have been archived by a peer.
@@ -250,39 +252,55 @@ impl<'a> Worker<'a> {
         }))
     }
 
-    /// Uploads a segment, unless it was in the object store and has gone: a node that was away does not know that it was.
-    async fn archive_segment(&mut self, view: &View, number: u64) {
+    /// Starts the upload of a segment, unless the situation changes while it waits.
+    async fn start_upload(&mut self, view: &View, number: u64) {
+        if self.uploads.next().is_none() && !self.is_first_upload_needed(view, number).await {
+            return;
+        }
+        if let Err(error) = self.uploads.survey(number).await {
+            return self.note(UPLOAD_FAILED, Err(error));
+        }
+        tokio::select! {
+            biased;
+            (ended, outcome) = self.uploads.first_ended() => self.upload_ended(ended, outcome),
+            memory = self.offload.archive.reserve_memory(view.segment_size_bytes) => self.uploads.start(number, memory),
+        }
+    }
+
+    /// Not if the segment was in the object store and has gone: a node that was away does not know that it was.
+    async fn is_first_upload_needed(&mut self, view: &View, number: u64) -> bool {
         let floor = if self.failures == 0 { self.timeline.recent_floor().await } else { self.timeline.floor().await };
         if number < floor.segment_number(view.segment_size_bytes) {
             self.timeline.apply_and_write_elsewhere(AcceptorEvent::BackedUp { backup_lsn: floor });
-            return;
+            return false;
         }
-        let timeline = self.timeline;
-        let is_archived = || timeline.state().backup_lsn.segment_number(view.segment_size_bytes) > number;
-        pace::rest(timeline, number).await;
-        let done = if is_archived() { Ok(()) } else { self.upload(number).await };
-        self.past.is_overtaken = is_archived();
-        if done.is_ok() && !self.past.is_overtaken {
-            self.uploaded(view, number);
+        // A rest before each segment of a backlog would limit the rate.
+        if self.uploads.first_unfinished() == number + 1 {
+            pace::rest(self.timeline, number).await;
         }
-        self.note("could not archive a WAL segment", done);
+        self.past.is_overtaken = self.is_archived(number);
+        !self.past.is_overtaken
     }
 
-    async fn upload(&mut self, number: u64) -> Result<(), ArchiveError> {
-        let _attempt = ARCHIVE.begin(self.timeline.key());
-        let (archive, local) = (&self.offload.archive, self.timeline.local_wal());
-        let began = std::time::Instant::now();
-        let (has_old_tails, urgent) = (self.timeline.old_tails_flag(), pace::is_behind(self.timeline, number));
-        archive
-            .upload_segment(&local, number, &mut self.decoder, urgent, has_old_tails.load(Ordering::Relaxed))
-            .await?;
-        self.offload.last_upload.record(began);
-        // They are parts of what is there now. A listing costs as much as the upload, so there is none for each segment.
-        let end = ogel_ids::Lsn((number + 1) * local.folder.segment_size_bytes());
-        if has_old_tails.swap(false, Ordering::Relaxed) && !archive.delete_tails(&local, end).await {
-            has_old_tails.store(true, Ordering::Relaxed);
+    fn is_archived(&self, number: u64) -> bool {
+        self.timeline.state().backup_lsn.segment_number(self.timeline.folder().segment_size_bytes()) > number
+    }
+
+    /// Results arrive in the order of the segments, and a failure cancels the later uploads. So `backup_lsn` advances
+    /// only over a contiguous prefix.
+    fn upload_ended(&mut self, number: u64, outcome: Outcome) {
+        self.past.is_overtaken = self.is_archived(number);
+        if outcome.is_ok() && !self.past.is_overtaken {
+            self.uploaded(number);
+        } else {
+            self.uploads.cancel();
+            self.past.mine = false;
         }
-        Ok(())
+        match outcome {
+            // The local segment may have been removed after a peer archived it.
+            Err(ArchiveError::Local(_)) if self.past.is_overtaken => {}
+            outcome => self.note(UPLOAD_FAILED, outcome.map(|duration| self.offload.last_upload.record(duration))),
+        }
     }
 
     fn count(&mut self, view: &View) {
@@ -292,16 +310,14 @@ impl<'a> Worker<'a> {
         self.counted = waiting;
     }
 
-    fn uploaded(&mut self, view: &View, number: u64) {
-        let backup_lsn = ogel_ids::Lsn((number + 1) * view.segment_size_bytes);
+    fn uploaded(&mut self, number: u64) {
+        let backup_lsn = ogel_ids::Lsn((number + 1) * self.timeline.folder().segment_size_bytes());
         self.timeline.apply_and_write_elsewhere(AcceptorEvent::BackedUp { backup_lsn });
         let now = self.now();
         let lag = now.saturating_sub(self.past.waiting_since);
         self.offload.archive.metrics().lag_seconds.observe(lag.as_secs_f64());
         tracing::info!(timeline = %self.timeline.key(), %backup_lsn, lag_ms = lag.as_millis() as u64, "WAL segment archived");
-        let next = (backup_lsn.segment_number(view.segment_size_bytes)
-            < view.commit_lsn.segment_number(view.segment_size_bytes))
-        .then_some(number + 1);
+        let next = Some(number + 1).filter(|next| *next < self.uploads.first_unfinished());
         (self.waiting, self.past.waiting_since, self.past.mine) = (next, now, true);
     }
 

@@ -4,6 +4,7 @@
 //! plan.rs   what a timeline does next (pure)
 //! duty.rs   which member uploads (pure)
 //! pace.rs   when an upload rests
+//! uploads.rs  the parallel uploads of a timeline
 //! jobs.rs   a task per timeline, while it has something to do
 //! ```
 //!
@@ -13,6 +14,7 @@ mod duty;
 mod jobs;
 mod pace;
 mod plan;
+mod uploads;
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -28,8 +28,8 @@ pub struct LastUpload(Mutex<Option<(Instant, Duration)>>);
 
 impl LastUpload {
     /// Records an upload that has just succeeded.
-    pub fn record(&self, began: Instant) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), began.elapsed()));
+    pub fn record(&self, duration: Duration) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), duration));
     }
 
     /// Returns zero if there was no recent upload.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ogel_ids::Lsn;
+use ogel_object_store::item::wal::UPLOAD_WINDOW;
 
 /// A member that is one place further back in the timeline's order waits so much longer for the others' progress. The lag of
 /// the archive stays below 5 s when two of three cannot upload.
@@ -55,12 +56,16 @@ pub struct Past {
     pub idle_after: Duration,
     /// The duration of this node's last upload of a segment; zero if there was none recently.
     pub upload_time: Duration,
+    /// The segment after the running uploads, if there are any.
+    pub next_upload: Option<u64>,
+    /// Whether the contents of the archive permit another upload in parallel with those.
+    pub may_overlap: bool,
 }
 
 /// What to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Upload this segment.
+    /// Start the upload of this segment.
     Upload(u64),
     /// Persist what is known, so that more may be removed.
     Checkpoint,
@@ -68,7 +73,7 @@ pub enum Step {
     Remove(u64),
     /// Upload the tail up to commit_lsn, read it back, and drop local WAL.
     ArchiveTail,
-    /// Look again at this time, or when there is news.
+    /// Look again at this time, when there is news, or when an upload ends.
     Wait(Duration),
     /// Nothing to do until there is news.
     Done,
@@ -82,7 +87,15 @@ pub fn next(view: &View, past: &Past, now: Duration) -> Step {
         return step;
     }
     let mut due = None;
-    if let (Some(rank), Some(number)) = (view.rank, waiting_segment(view)) {
+    if let Some(number) = past.next_upload {
+        // A node that takes over starts with one segment, because the other may only be slow.
+        let segment = |lsn: Lsn| lsn.segment_number(view.segment_size_bytes);
+        let is_in_window = number < segment(view.commit_lsn).min(segment(view.backup_lsn) + UPLOAD_WINDOW);
+        if is_in_window && past.mine && past.may_overlap && past.retry_at <= now {
+            return Step::Upload(number);
+        }
+        due = Some(now + LONGEST_TAKE_OVER);
+    } else if let (Some(rank), Some(number)) = (view.rank, waiting_segment(view)) {
         let rank = rank.max(past.is_overtaken.into());
         // Taking over an upload that is only slow would multiply the traffic to a store that is already overloaded.
         let delay = (2 * past.upload_time).clamp(TAKE_OVER, LONGEST_TAKE_OVER);
@@ -101,7 +114,7 @@ pub fn next(view: &View, past: &Past, now: Duration) -> Step {
     // A pageserver that has not stored what it ingested reads the WAL from the object store, should it have to.
     if let (Some(rank), Some(quiet_since)) = (view.rank, past.quiet_since)
         && view.first_segment.is_some()
-        && waiting_segment(view).is_none()
+        && waiting_segment(view).or(past.next_upload).is_none()
         && view.idle
         && view.flush_lsn == view.commit_lsn
     {
@@ -170,6 +183,17 @@ mod tests {
         let failed = Past { retry_at: NOW + TAKE_OVER, ..past };
         assert_eq!(next(&view(399, 130), &failed, NOW), Step::Wait(NOW + TAKE_OVER));
         assert_eq!(next(&View { rank: None, ..second }, &past, NOW), Step::Done, "no member");
+    }
+
+    #[test]
+    fn parallel_uploads_stay_within_the_window() {
+        let running = |next| Past { mine: true, may_overlap: true, next_upload: Some(next), ..Past::default() };
+        let (backlog, wait) = (view(5_000, 130), Step::Wait(NOW + LONGEST_TAKE_OVER));
+        assert_eq!(next(&backlog, &running(UPLOAD_WINDOW), NOW), Step::Upload(UPLOAD_WINDOW));
+        assert_eq!(next(&backlog, &running(UPLOAD_WINDOW + 1), NOW), wait);
+        assert_eq!(next(&view(399, 130), &running(3), NOW), wait, "not finished");
+        assert_eq!(next(&backlog, &Past { mine: false, ..running(2) }, NOW), wait);
+        assert_eq!(next(&backlog, &Past { may_overlap: false, ..running(2) }, NOW), wait);
     }
 
     #[test]

@@ -30,6 +30,7 @@ mod wal_tail;
 use std::{
     collections::HashMap,
     io, mem,
+    num::NonZeroU64,
     ops::{Deref, DerefMut},
     path::Path,
     sync::{
@@ -258,6 +259,13 @@ impl Timeline {
     /// Whether the cause of [`Self::space_lack`] is the object store.
     pub fn waits_for_archive(&self) -> bool {
         self.lock().queue.lacks_archive()
+    }
+
+    /// Asks the connected proposers to limit their WAL to this many bytes per second.
+    pub fn limit_rate(&self, limit: Option<NonZeroU64>) {
+        let mut inner = self.lock();
+        let told: Vec<_> = inner.connections.values().filter(|outbox| outbox.limit_rate(limit)).cloned().collect();
+        inner.answering.extend(told);
     }
 
     /// Adds a proposer's connection; its answers come through the outbox.

@@ -3,6 +3,7 @@
 use std::{
     collections::VecDeque,
     net::Shutdown,
+    num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -31,6 +32,8 @@ struct State {
     /// The end of the copy was put behind the last message.
     ended: bool,
     tells_generations: bool,
+    tells_rate_limits: bool,
+    is_rate_limited: bool,
 }
 
 impl Outbox {
@@ -44,6 +47,23 @@ impl Outbox {
         self.lock().tells_generations = true;
     }
 
+    /// The proposer has asked for rate limits. An older one would give up the connection over them.
+    pub fn tell_rate_limits(&self) {
+        self.lock().tells_rate_limits = true;
+    }
+
+    /// Adds a limit or its end, if the proposer has asked for them. Returns whether there is something to send.
+    pub fn limit_rate(&self, limit: Option<NonZeroU64>) -> bool {
+        let mut state = self.lock();
+        let was_limited = std::mem::replace(&mut state.is_rate_limited, limit.is_some());
+        let is_due = state.tells_rate_limits && (was_limited || limit.is_some());
+        drop(state);
+        if is_due {
+            self.push(AcceptorMessage::RateLimit(limit));
+        }
+        is_due
+    }
+
     /// Adds an answer; it leaves with the next [`Outbox::send`].
     pub fn push(&self, mut message: AcceptorMessage) {
         let mut state = self.lock();
@@ -55,6 +75,7 @@ impl Outbox {
         }
         match (state.messages.back_mut(), &message) {
             (Some(last @ AcceptorMessage::AppendAnswer(_)), AcceptorMessage::AppendAnswer(_))
+            | (Some(last @ AcceptorMessage::RateLimit(_)), AcceptorMessage::RateLimit(_))
             | (Some(last @ AcceptorMessage::Feedback(_)), AcceptorMessage::Feedback(_)) => *last = message,
             _ => state.messages.push_back(message),
         }

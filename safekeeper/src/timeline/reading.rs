@@ -11,7 +11,7 @@ use ogel_ids::Lsn;
 
 use super::Timeline;
 use crate::{
-    archive::ArchiveError,
+    archive::{ArchiveError, ReadAhead},
     disk::segments::{SegmentFolder, SegmentReader},
 };
 
@@ -19,11 +19,19 @@ use crate::{
 const FLOOR_AGE: Duration = Duration::from_secs(600);
 
 impl Timeline {
-    /// WAL from `from` on: at most `max_bytes`, not beyond `to`; what is not here any more comes from the object store, in pieces
-    /// that it chooses. The caller knows that `[from, to)` was written. What lies beyond commit_lsn may be cut meanwhile: compare [`Timeline::cuts`] from before `to` was learnt with that after the read.
+    /// WAL from `from` on: at most `max_bytes`, not beyond `until`; what is not here any more comes from the object store, in pieces
+    /// that it chooses. The caller knows that `[from, until)` was written. What lies beyond commit_lsn may be cut meanwhile: compare [`Timeline::cuts`] from before `until` was learnt with that after the read.
     /// `NotFound`: it lies below the floor, and is gone for good.
-    pub async fn read(self: &Arc<Self>, from: Lsn, to: Lsn, max_bytes: usize) -> io::Result<Bytes> {
-        let to = Lsn(to.0.min(from.0.saturating_add(max_bytes as u64)));
+    pub async fn read(
+        self: &Arc<Self>,
+        from: Lsn,
+        until: Lsn,
+        max_bytes: usize,
+        ahead: &mut ReadAhead,
+    ) -> io::Result<Bytes> {
+        // A reader that has caught up with the local WAL releases its downloads.
+        let mut downloads = std::mem::take(ahead);
+        let to = Lsn(until.0.min(from.0.saturating_add(max_bytes as u64)));
         let recent = self.lock_tail().read(from, to);
         match recent {
             Some(bytes) => Ok(bytes),
@@ -31,19 +39,27 @@ impl Timeline {
                 let folder = self.folder.clone();
                 let read = ogel_service::task::spawn_blocking(move || read_file(&folder, from, to)).await;
                 match read.map_err(io::Error::other)? {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => self.read_archived(from, to).await,
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        let read = self.read_archived(from, to, until, &mut downloads).await;
+                        *ahead = downloads;
+                        read
+                    }
                     read => read,
                 }
             }
         }
     }
 
-    async fn read_archived(&self, from: Lsn, to: Lsn) -> io::Result<Bytes> {
+    async fn read_archived(&self, from: Lsn, to: Lsn, until: Lsn, ahead: &mut ReadAhead) -> io::Result<Bytes> {
         let Some(archive) = &self.shared.archive else {
             let text = "the WAL was archived and removed from the local disk; start this safekeeper with --remote";
             return Err(io::Error::other(text));
         };
-        let tail = self.lock().acceptor.state().archived_tail;
+        let (tail, backup_lsn) =
+            self.look(|acceptor, _, _| (acceptor.state().archived_tail, acceptor.state().backup_lsn));
+        if let Some(wal) = ahead.read(archive, &self.local_wal(), from..to, until.min(backup_lsn)).await {
+            return Ok(wal);
+        }
         let size = self.folder.segment_size_bytes();
         archive.read(self.key, size, tail, (from, to)).await.map_err(|error| match error {
             ArchiveError::BelowFloor { .. } => io::Error::new(io::ErrorKind::NotFound, error),

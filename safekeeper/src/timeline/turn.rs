@@ -67,7 +67,7 @@ impl Timeline {
     }
 
     fn carry_out_batch(self: &Arc<Self>, disk: &mut Disk, batch: &[DiskWork]) -> BatchOutcome {
-        let mut outcome = self.execute(disk, batch);
+        let mut outcome = self.shared.metrics.write_stage.measure(|| self.execute(disk, batch));
         let mut inner = self.lock();
         self.finish(&mut inner, disk, &batch[..outcome.done], outcome.event.take());
         if let Some(reason) = &outcome.undecodable {
@@ -103,6 +103,7 @@ impl Timeline {
                 }
             }
             if let DiskWork::Write { at, wal, .. } = work {
+                self.shared.metrics.write_stage.add_wal(wal.len() as u64);
                 self.lock_tail().push(*at, wal.clone(), Lsn(self.pageserver_at.load(Ordering::Relaxed)));
             }
             total.done += 1;

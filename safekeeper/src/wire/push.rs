@@ -65,15 +65,14 @@ pub async fn serve(
         }
     };
     let _present = Present::count(&metrics.proposers);
-    let wants_generations = super::is_on(connection.startup(), "ogel.generations");
+    let wanted = ["ogel.generations", "ogel.rate_limits"].map(|option| super::is_on(connection.startup(), option));
     let reader = connection.into_blocking()?;
     let _hang_up = HangUp(reader.socket().clone());
     let (result, ended) = oneshot::channel();
     let runtime = Handle::current();
     let thread = thread::Builder::new().name("push".into()).stack_size(STACK_BYTES).spawn(move || {
         let _entered = runtime.enter();
-        let _session_is_gone =
-            result.send(Push::new(reader, timeline, feedback, wants_generations, gate).and_then(Push::run));
+        let _session_is_gone = result.send(Push::new(reader, timeline, feedback, wanted, gate).and_then(Push::run));
     });
     match thread {
         Ok(_) => ended.await.unwrap_or(Err(WireError::Closed)),
@@ -127,13 +126,16 @@ impl Push {
         reader: BlockingReader,
         timeline: Arc<Timeline>,
         feedback: Option<Arc<ReplicaFeedback>>,
-        wants_generations: bool,
+        [wants_generations, wants_rate_limits]: [bool; 2],
         (gate, knows_code): (Arc<WriteGate>, bool),
     ) -> Result<Self, WireError> {
         reader.socket().set_read_timeout(Some(LOOK_AROUND))?;
         let (id, outbox) = timeline.connect(reader.socket().clone());
         if wants_generations {
             outbox.tell_generations();
+        }
+        if wants_rate_limits {
+            outbox.tell_rate_limits();
         }
         Ok(Self {
             _feedback: feedback.map(|feedback| feedback.subscribe(timeline.key(), outbox.clone())),

@@ -18,6 +18,7 @@ use super::{
     reader_messages::{FromReader, put_history, put_keepalive, xlog_data_head},
 };
 use crate::{
+    archive::ReadAhead,
     metrics::{Metrics, Present},
     timeline::{FlushReader, Position, Timeline},
 };
@@ -62,6 +63,7 @@ pub struct Reader {
     /// Somebody waits for WAL up to here.
     needed: Lsn,
     batching: Batching,
+    read_ahead: ReadAhead,
     _woken_by_flushes: Option<FlushReader>,
 }
 
@@ -103,6 +105,7 @@ impl Reader {
             last_sent: now,
             needed: Lsn::INVALID,
             batching: Batching::default(),
+            read_ahead: ReadAhead::default(),
             _woken_by_flushes: woken_by_flushes,
         }
     }
@@ -164,6 +167,7 @@ impl Reader {
                 }
                 continue;
             }
+            self.read_ahead = ReadAhead::default();
             self.flush(writer).await?;
             tokio::select! {
                 frame = reader.read_frame() => match frame? {
@@ -233,7 +237,7 @@ impl Reader {
         cuts: u64,
         writer: &mut MessageWriter,
     ) -> Result<Result<(), ServerMessage>, WireError> {
-        let wal = match self.timeline.read(self.sent, until, READ_BYTES).await {
+        let wal = match self.timeline.read(self.sent, until, READ_BYTES, &mut self.read_ahead).await {
             Ok(_) if matches!(self.kind, Kind::Peer(_)) && (self.timeline.cuts() != cuts || cuts % 2 == 1) => {
                 let text = "the WAL is being truncated; data that was already read may be invalid";
                 return Ok(Err(ServerMessage::error(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, text)));
