@@ -15,7 +15,8 @@ pub const PEERS: Job = Job::routine("peers", "could not connect to another safek
 pub const REPAIR: Job = Job::critical("repair", "could not repair corrupt WAL");
 pub const STARTUP_SCAN: Job = Job::critical("startup_scan", "could not search the data directory for unarchived WAL");
 
-/// Reports the timelines that wait for disk space or their quota, and the backlog of the archive, until shutdown begins.
+/// Reports the timelines that wait for disk space or their quota, and the backlog of the archive, until
+/// shutdown begins.
 pub async fn watch_disk_space(registry: Arc<Registry>, shutdown: Shutdown) {
     while timeout(INTERVAL, shutdown.wait()).await.is_err() {
         let (open, shared) = (registry.open_timelines(), registry.shared());

@@ -199,8 +199,13 @@ async fn a_gap_is_filled_only_if_the_segment_after_it_is_ours() {
     it.node.wait_state(timeline(1), "commit_lsn", it.wal.end()).await;
     let mut other = it.wal.range(segment(2), segment(3)).to_vec();
     other[1000] ^= 1;
-    let it = it.restart().await;
-    outage.end(&it, &[(it.object(segment(2)), &packed::pack(&other).unwrap())]);
+    let object = it.object(segment(2));
+    it.node.stop().await;
+    fs::remove_file(&it.remote).unwrap();
+    fs::rename(outage.away, &it.remote).unwrap();
+    fs::create_dir_all(object.parent().unwrap()).unwrap();
+    fs::write(object, packed::pack(&other).unwrap()).unwrap();
+    it.node = Node::start_flags(&it.folder, 1, Ports::take().await, &[], &[&remote_flag(&it.remote)]).await;
     wait_difference(&it).await;
     assert_eq!(names(it.objects("wal")).len(), 1, "nothing is added before or after it");
     fs::write(it.object(segment(2)), packed::pack(it.wal.range(segment(2), segment(3))).unwrap()).unwrap();
@@ -230,7 +235,7 @@ async fn only_a_proposer_that_asks_is_sent_rate_limits() {
     let node = Node::start_flags(&folder, 1, Ports::take().await, &[], &flags).await;
     let mut it = Archiving { node, folder, remote, wal: Wal::new() };
     assert_eq!(it.node.create(timeline(1), &it.wal, &node::with_strangers(it.node.member)).await.0, 201);
-    let _outage = Outage::begin(&it);
+    let outage = Outage::begin(&it);
     let mut released = TestProposer::elect(&it.node, timeline(1), 1).await;
     it.push(&mut released, 11).await;
     let options = it.node.options(timeline(1)).setting("ogel.rate_limits", "on");
@@ -238,6 +243,7 @@ async fn only_a_proposer_that_asks_is_sent_rate_limits() {
     assert!(matches!(limit, Some(quorum::AcceptorMessage::RateLimit(Some(_)))), "{limit:?}");
     // This panics if it receives anything but answers.
     it.push(&mut released, 1).await;
+    outage.end(&it, &[]);
 }
 
 #[tokio::test]

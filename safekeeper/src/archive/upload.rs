@@ -155,7 +155,8 @@ impl Archive {
         Ok(())
     }
 
-    /// Puts packed WAL there; false when there is something else already, be it the same WAL packed by another version of zstd.
+    /// Puts packed WAL there; false when there is something else already, be it the same WAL packed by another
+    /// version of zstd.
     async fn put(&self, threads: &Background, object: &WalObject, packed: Bytes) -> Result<bool, ArchiveError> {
         let stored_bytes = packed.len() as u64;
         let (store, key) = (self.store.clone(), object.key(Form::Packed));

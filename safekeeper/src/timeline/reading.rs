@@ -19,8 +19,9 @@ use crate::{
 const FLOOR_AGE: Duration = Duration::from_secs(600);
 
 impl Timeline {
-    /// WAL from `from` on: at most `max_bytes`, not beyond `until`; what is not here any more comes from the object store, in pieces
-    /// that it chooses. The caller knows that `[from, until)` was written. What lies beyond commit_lsn may be cut meanwhile: compare [`Timeline::cuts`] from before `until` was learnt with that after the read.
+    /// WAL from `from` on: at most `max_bytes`, not beyond `until`; what is not here any more comes from the object
+    /// store, in pieces that it chooses. The caller knows that `[from, until)` was written. What lies beyond commit_lsn
+    /// may be cut meanwhile: compare [`Timeline::cuts`] from before `until` was learnt with that after the read.
     /// `NotFound`: it lies below the floor, and is gone for good.
     pub async fn read(
         self: &Arc<Self>,
