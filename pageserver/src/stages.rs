@@ -5,74 +5,35 @@
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::atomic::AtomicU64,
     time::{Duration, Instant},
 };
 
-use ogel_service::metrics::{
-    metrics::{counter::Counter, family::Family},
-    registry::{Registry, Unit},
+use ogel_service::{
+    metrics::registry::Registry,
+    serial_stage::{SerialStage, SerialStages, thread_cpu_time},
 };
 use parking_lot::Mutex;
 
-type Seconds = Counter<f64, AtomicU64>;
-type ByStage<M> = Family<[(&'static str, &'static str); 1], M>;
-
-/// The counters of one stage.
-#[derive(Debug, Clone, Default)]
-pub struct Stage {
-    pub seconds: Seconds,
-    pub cpu_seconds: Seconds,
-    pub wal_bytes: Counter,
-}
-
 #[derive(Debug, Clone, Default)]
 pub struct Stages {
-    pub ingest: Stage,
-    pub flush: Stage,
-    pub root_push: Stage,
+    pub ingest: SerialStage,
+    pub flush: SerialStage,
+    pub root_push: SerialStage,
 }
 
 impl Stages {
     pub fn register(registry: &mut Registry) -> Self {
-        let (seconds, cpu_seconds, wal_bytes): (ByStage<Seconds>, ByStage<Seconds>, ByStage<Counter>) =
-            Default::default();
-        let help = "Time that cannot be parallelized, including waits for the disk and the object store, by stage";
-        registry.register_with_unit("stage", help, Unit::Seconds, seconds.clone());
-        let help = "CPU time that cannot be parallelized, by stage";
-        registry.register_with_unit("stage_cpu", help, Unit::Seconds, cpu_seconds.clone());
-        registry.register_with_unit("stage_wal", "WAL that has passed each stage", Unit::Bytes, wal_bytes.clone());
-        let stage = |name| Stage {
-            seconds: seconds.get_or_create_owned(&[("stage", name)]),
-            cpu_seconds: cpu_seconds.get_or_create_owned(&[("stage", name)]),
-            wal_bytes: wal_bytes.get_or_create_owned(&[("stage", name)]),
-        };
+        let stages = SerialStages::default();
+        stages.register(registry);
+        let stage = |name| stages.stage(name);
         Self { ingest: stage("ingest"), flush: stage("flush"), root_push: stage("root_push") }
     }
 }
 
-impl Stage {
-    /// Counts a job that has ended. Call it on the thread that started `timer`.
-    pub fn record(&self, timer: SerialTimer, wal_bytes: u64) {
-        self.add(timer.total());
-        self.wal_bytes.inc_by(wal_bytes);
-    }
-
-    /// Counts the time during which `task` occupies a thread, whichever thread that is.
-    pub async fn measure<T>(&self, task: impl Future<Output = T>) -> T {
-        let mut task = pin!(task);
-        poll_fn(|context| {
-            let (poll, time) = timed(|| task.as_mut().poll(context));
-            self.add(time);
-            poll
-        })
-        .await
-    }
-
-    fn add(&self, time: Time) {
-        self.seconds.inc_by(time.wall.as_secs_f64());
-        self.cpu_seconds.inc_by(time.cpu.as_secs_f64());
-    }
+/// Counts the time during which `task` occupies a thread, whichever thread that is.
+pub async fn measure_task<T>(stage: &SerialStage, task: impl Future<Output = T>) -> T {
+    let mut task = pin!(task);
+    poll_fn(|context| stage.measure(|| task.as_mut().poll(context))).await
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -107,13 +68,6 @@ impl Stopwatch {
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Time) {
     let stopwatch = Stopwatch::start();
     (work(), stopwatch.elapsed())
-}
-
-fn thread_cpu_time() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the pointer is valid for the call. After a failure the time stays zero.
-    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
 /// Calculates how long a job would take with an unlimited number of threads.
@@ -158,9 +112,12 @@ impl SerialTimer {
         result
     }
 
-    fn total(self) -> Time {
+    /// Counts the job, which has ended. Call it on the thread that started the timer.
+    pub fn record(self, stage: &SerialStage, wal_bytes: u64) {
         let Sections { parallel, serial, longest_part } = self.sections.into_inner();
-        self.job.elapsed().minus(parallel).plus(serial).plus(longest_part)
+        let time = self.job.elapsed().minus(parallel).plus(serial).plus(longest_part);
+        stage.add_time(time.cpu, time.wall);
+        stage.add_wal(wal_bytes);
     }
 }
 
@@ -175,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_job_counts_its_serial_work_and_its_longest_part() {
-        let (stage, timer) = (Stage::default(), SerialTimer::start());
+        let (stage, timer) = (SerialStage::default(), SerialTimer::start());
         compute_for(10);
         timer.parallel(|| {
             std::thread::scope(|scope| {
@@ -184,7 +141,7 @@ mod tests {
                 timer.part(|| compute_for(30));
             });
         });
-        stage.record(timer, 7);
+        timer.record(&stage, 7);
         let cpu_s = stage.cpu_seconds.get();
         assert!((0.070..0.095).contains(&cpu_s) && stage.seconds.get() >= 0.070, "{stage:?}");
     }

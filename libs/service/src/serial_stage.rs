@@ -40,11 +40,14 @@ impl SerialStages {
 }
 
 /// The counters of one stage.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct SerialStage {
-    cpu_seconds: Counter<f64, AtomicU64>,
-    seconds: Counter<f64, AtomicU64>,
-    wal_bytes: Counter,
+    /// CPU time that cannot be parallelized.
+    pub cpu_seconds: Counter<f64, AtomicU64>,
+    /// Elapsed time, including waits for the disk and the object store.
+    pub seconds: Counter<f64, AtomicU64>,
+    /// WAL that has passed through the stage.
+    pub wal_bytes: Counter,
 }
 
 impl SerialStage {

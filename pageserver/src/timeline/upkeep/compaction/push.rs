@@ -59,7 +59,7 @@ impl Worker<'_> {
         self.publish(stack, Reason::Push, &edit, &merged, (files, Some(early)))?;
         if is_root {
             let wal_bytes = recipe.lsns.end.bytes_since(recipe.lsns.start);
-            timeline.environment.metrics.stages.root_push.record(timer, wal_bytes);
+            timer.record(&timeline.environment.metrics.stages.root_push, wal_bytes);
         }
         Ok(())
     }
