@@ -34,7 +34,7 @@ XLogRecPtr	ogel_start_lsn = InvalidXLogRecPtr;
 int			ogel_page_server_timeout = 0;
 int			ogel_request_timeout = 30000;
 int			ogel_relsize_cache_size = 65536;
-int			ogel_lwlsn_cache_size = 131072;
+int			ogel_lwlsn_cache_size = -1;
 int			ogel_file_cache_max_size = -1;
 int			ogel_hot_pages = 32768;
 int			ogel_readahead = 64;
@@ -171,8 +171,8 @@ define_limits(void)
 							PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.lwlsn_cache_size",
 							"Number of page ranges whose last-written LSN is cached in shared memory.",
-							NULL,
-							&ogel_lwlsn_cache_size, 131072, 16, 64 * 1024 * 1024,
+							"-1 means one for each shared buffer, and at least 131072.",
+							&ogel_lwlsn_cache_size, -1, -1, 64 * 1024 * 1024,
 							PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("ogel.file_cache_max_size",
 							"Largest size to which the local file cache can be set while the server runs.",

@@ -12,10 +12,15 @@
  * this server made.  Any doubt rounds up, which costs waiting, never data.
  *
  * The table has a fixed size and is set-associative: an entry's hash names
- * its set, and a set that overflows gives up its lowest LSN to the global
- * floor, under which every answer lies no more.  Nothing is allocated, so
- * truncation may call in from a critical section.  The floor starts at
- * ogel.start_lsn: what earlier servers of the branch wrote lies below it.
+ * its set.  A set that overflows raises its own floor to the lowest LSN that it
+ * drops, and no answer from that set is below its floor.  One floor for all
+ * sets would follow the fullest one, and make every read wait for recent WAL.
+ * The table's floor starts at ogel.start_lsn: what earlier servers of the
+ * branch wrote lies below it.  Nothing is allocated, so truncation may call in
+ * from a critical section.
+ *
+ * An entry also records which pages of its range were written.  So a page that
+ * was prefetched stays usable when its neighbor is written.
  *
  * Besides page ranges there are two kinds of entry per fork: one for its size
  * and existence, and one that holds for all its pages (truncation, removal).
@@ -27,6 +32,7 @@
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
 #include "access/xlogrecovery.h"
+#include "change_count.h"
 #include "common/hashfn.h"
 #include "guc.h"
 #include "lwlsn.h"
@@ -43,18 +49,28 @@
 #define RANGE_SIZE			((uint32) 0xFFFFFFFF)
 #define RANGE_ALL_PAGES		((uint32) 0xFFFFFFFE)
 
+#define ANY_PAGE			PG_UINT32_MAX
+
 #define WAYS				8
+
+/* By default, the table has one entry per shared buffer, within these limits. */
+#define MIN_DEFAULT_ENTRIES	131072
+#define MAX_DEFAULT_ENTRIES	(16 * 1024 * 1024)
 
 typedef struct LwlsnEntry
 {
 	RelFork		key;
 	uint32		range;
+	uint32		pages;			/* a bit for each one written since the entry
+								 * exists */
 	XLogRecPtr	lsn;			/* invalid = free */
 } LwlsnEntry;
 
 typedef struct LwlsnSet
 {
 	slock_t		mutex;
+	ChangeCount changes;
+	XLogRecPtr	floor;
 	LwlsnEntry	entries[WAYS];
 } LwlsnSet;
 
@@ -70,7 +86,11 @@ static LwlsnTable *table = NULL;
 static uint32
 set_count(void)
 {
-	return pg_nextpower2_32(Max(ogel_lwlsn_cache_size / WAYS, 1));
+	int			entries = ogel_lwlsn_cache_size;
+
+	if (entries < 0)
+		entries = Min(Max(NBuffers, MIN_DEFAULT_ENTRIES), MAX_DEFAULT_ENTRIES);
+	return pg_nextpower2_32(Max(entries / WAYS, 1));
 }
 
 Size
@@ -145,77 +165,112 @@ raise_floor(XLogRecPtr lsn)
 		;
 }
 
+static LwlsnEntry *
+find(LwlsnSet *set, const RelFork *key, uint32 range)
+{
+	for (LwlsnEntry *entry = set->entries; entry < set->entries + WAYS; entry++)
+		if (entry->range == range && entry->lsn != InvalidXLogRecPtr &&
+			memcmp(&entry->key, key, sizeof(RelFork)) == 0)
+			return entry;
+	return NULL;
+}
+
+/* Caller holds the set's mutex. */
 static void
-remember(const RelFork *key, uint32 range, XLogRecPtr lsn)
+insert(LwlsnSet *set, const RelFork *key, uint32 range, uint32 pages, XLogRecPtr lsn)
+{
+	LwlsnEntry *oldest = set->entries;
+
+	for (LwlsnEntry *entry = set->entries + 1; entry < set->entries + WAYS; entry++)
+		if (entry->lsn < oldest->lsn)
+			oldest = entry;
+	set->floor = Max(set->floor, Min(oldest->lsn, lsn));
+	if (lsn <= set->floor)
+		return;
+	oldest->key = *key;
+	oldest->range = range;
+	oldest->pages = pages;
+	oldest->lsn = lsn;
+}
+
+static void
+remember(const RelFork *key, uint32 range, uint32 pages, XLogRecPtr lsn)
 {
 	LwlsnSet   *set = set_of(key, range);
-	LwlsnEntry *victim = NULL;
+	LwlsnEntry *entry;
 
 	lsn = lsn_record_end(lsn);
 	if (lsn <= pg_atomic_read_u64(&table->floor))
 		return;
 
 	SpinLockAcquire(&set->mutex);
-	for (int i = 0; i < WAYS; i++)
+	change_begin(&set->changes);
+	if ((entry = find(set, key, range)) != NULL)
 	{
-		LwlsnEntry *entry = &set->entries[i];
-
-		if (entry->range == range && entry->lsn != InvalidXLogRecPtr &&
-			memcmp(&entry->key, key, sizeof(RelFork)) == 0)
-		{
-			entry->lsn = Max(entry->lsn, lsn);
-			SpinLockRelease(&set->mutex);
-			return;
-		}
-		if (victim == NULL || entry->lsn < victim->lsn)
-			victim = entry;
+		entry->pages |= pages;
+		entry->lsn = Max(entry->lsn, lsn);
 	}
-	/* before the entry goes: a reader looks at the set first */
-	raise_floor(victim->lsn);
-	victim->key = *key;
-	victim->range = range;
-	victim->lsn = lsn;
+	else
+		insert(set, key, range, pages, lsn);
+	change_end(&set->changes);
 	SpinLockRelease(&set->mutex);
+}
+
+static XLogRecPtr
+read_set(LwlsnSet *set, const RelFork *key, uint32 range, uint32 pages)
+{
+	const LwlsnEntry *entry = find(set, key, range);
+
+	return entry != NULL && (entry->pages & pages) != 0 ? Max(entry->lsn, set->floor) : set->floor;
+}
+
+/* Every miss of a relation looks up its RANGE_ALL_PAGES, so this usually takes no lock. */
+static XLogRecPtr
+lookup_pages(const RelFork *key, uint32 range, uint32 pages)
+{
+	LwlsnSet   *set = set_of(key, range);
+	uint32		changes = unlocked_read_begin(&set->changes);
+	XLogRecPtr	lsn = read_set(set, key, range, pages);
+	XLogRecPtr	floor;
+
+	if (!unlocked_read_is_valid(&set->changes, changes))
+	{
+		SpinLockAcquire(&set->mutex);
+		lsn = read_set(set, key, range, pages);
+		SpinLockRelease(&set->mutex);
+	}
+	floor = pg_atomic_read_u64(&table->floor);
+	return Max(lsn, floor);
 }
 
 static XLogRecPtr
 lookup(const RelFork *key, uint32 range)
 {
-	LwlsnSet   *set = set_of(key, range);
-	XLogRecPtr	lsn = InvalidXLogRecPtr;
+	return lookup_pages(key, range, ANY_PAGE);
+}
 
-	SpinLockAcquire(&set->mutex);
-	for (int i = 0; i < WAYS; i++)
-	{
-		LwlsnEntry *entry = &set->entries[i];
-
-		if (entry->range == range && entry->lsn != InvalidXLogRecPtr &&
-			memcmp(&entry->key, key, sizeof(RelFork)) == 0)
-		{
-			lsn = entry->lsn;
-			break;
-		}
-	}
-	SpinLockRelease(&set->mutex);
-	return Max(lsn, pg_atomic_read_u64(&table->floor));
+static uint32
+bit_of(BlockNumber blocknum)
+{
+	return (uint32) 1 << (blocknum % PAGES_PER_RANGE);
 }
 
 void
 lwlsn_set_page(const RelFork *key, BlockNumber blocknum, XLogRecPtr lsn)
 {
-	remember(key, blocknum / PAGES_PER_RANGE, lsn);
+	remember(key, blocknum / PAGES_PER_RANGE, bit_of(blocknum), lsn);
 }
 
 void
 lwlsn_set_size(const RelFork *key, XLogRecPtr lsn)
 {
-	remember(key, RANGE_SIZE, lsn);
+	remember(key, RANGE_SIZE, ANY_PAGE, lsn);
 }
 
 void
 lwlsn_set_all_pages(const RelFork *key, XLogRecPtr lsn)
 {
-	remember(key, RANGE_ALL_PAGES, lsn);
+	remember(key, RANGE_ALL_PAGES, ANY_PAGE, lsn);
 }
 
 void
@@ -256,7 +311,10 @@ lwlsn_for_pages(const RelFork *key, const BlockNumber *blocks, int nblocks)
 XLogRecPtr
 lwlsn_of_page(const RelFork *key, BlockNumber blocknum)
 {
-	return Max(lookup(key, RANGE_ALL_PAGES), lookup(key, blocknum / PAGES_PER_RANGE));
+	XLogRecPtr	all = lookup(key, RANGE_ALL_PAGES);
+	XLogRecPtr	own = lookup_pages(key, blocknum / PAGES_PER_RANGE, bit_of(blocknum));
+
+	return Max(all, own);
 }
 
 XLogRecPtr
