@@ -30,6 +30,7 @@
 #include "file_cache.h"
 #include "first_pages.h"
 #include "free_numbers.h"
+#include "gin_prefetch.h"
 #include "guc.h"
 #include "hot_pages.h"
 #include "interrupts.h"
@@ -343,6 +344,8 @@ read_logged(const RelFork *key, BlockNumber first, void **buffers, uint64 wanted
 		if ((remote >> i & 1) && PageIsNew((Page) buffers[i]))
 			remote &= ~(UINT64CONST(1) << i);
 	file_cache_write_answers(key, first, buffers, remote, versions, passing ? ADMIT_IF_FREE : ADMIT_AT_SECOND_MISS);
+	if (wanted == 1)
+		gin_prefetch_after_miss(key, first, buffers[0]);
 }
 
 /* What is read of the block without the page server?  False when nothing. */
