@@ -179,7 +179,7 @@ receive(PageAnswer *answer, char **message, WaitKind kind)
 
 	if (!page_connection_receive(message, &size, kind))
 		return false;
-	if (page_answer_decode(*message, size, page_connection_has_tls(), answer))
+	if (page_answer_decode(*message, size, page_connection_is_reliable(), answer))
 		return true;
 	page_message_free(*message);
 	page_connection_close("the response is corrupt or violates the page service protocol");

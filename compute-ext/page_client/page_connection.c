@@ -221,7 +221,7 @@ establish(const char *local_socket, TimestampTz deadline)
 		"ogel compute", "UTF8", is_tls ? "verify-full" : "disable", "disable",
 		is_tls ? "direct" : "", ogel_page_server_ca, "disable",
 		"10", "5", "3", "30000", page_token(),
-	is_tls ? "-c visible_marks=on -c optional_checksums=on" : "-c visible_marks=on", NULL};
+	is_tls || local_socket ? "-c visible_marks=on -c optional_checksums=on" : "-c visible_marks=on", NULL};
 
 	if (local_socket == NULL)
 		address_generation = page_address_generation();
@@ -389,10 +389,11 @@ page_connection_number(void)
 	return connection_number;
 }
 
+/* TLS detects corruption by itself, and a Unix socket has no network that could cause any. */
 bool
-page_connection_has_tls(void)
+page_connection_is_reliable(void)
 {
-	return PQsslInUse(conn);
+	return PQsslInUse(conn) || PQhost(conn)[0] == '@';
 }
 
 void

@@ -33,6 +33,6 @@ extern void page_connection_answered(void);
 extern bool page_connection_ready(void);
 extern uint64 page_connection_number(void);
 
-extern bool page_connection_has_tls(void);
+extern bool page_connection_is_reliable(void);
 
 #endif							/* OGEL_PAGE_CONNECTION_H */

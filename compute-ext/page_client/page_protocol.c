@@ -14,7 +14,7 @@
  * The checksum covers all that comes before it.  Without it a bit that flips
  * on the way could make the page of another block, or of no block at all, out
  * of an answer: TCP's own sum misses one such packet in some thousands.
- * TLS detects that by itself, so with it an answer may have zero instead.
+ * With TLS or on a Unix socket, an answer may have zero instead.
  *
  * Answers are not trusted: every size is checked before it is used.
  *
@@ -148,7 +148,7 @@ take_pages(Reader *reader, PageAnswer *answer)
  * the result points into data.
  */
 bool
-page_answer_decode(const char *data, size_t size, bool has_tls, PageAnswer *answer)
+page_answer_decode(const char *data, size_t size, bool is_reliable, PageAnswer *answer)
 {
 	Reader		reader = {data, size, false};
 	uint32		checksum;
@@ -159,7 +159,7 @@ page_answer_decode(const char *data, size_t size, bool has_tls, PageAnswer *answ
 		return false;
 	reader.left -= sizeof(checksum);
 	memcpy(&checksum, data + reader.left, sizeof(checksum));
-	if (!(has_tls && checksum == 0) && pg_ntoh32(checksum) != checksum_of(data, reader.left))
+	if (!(is_reliable && checksum == 0) && pg_ntoh32(checksum) != checksum_of(data, reader.left))
 		return false;
 	answer->tag = take(&reader, 1);
 	answer->id = take(&reader, 8);

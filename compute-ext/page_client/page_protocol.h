@@ -74,6 +74,6 @@ typedef struct PageAnswer
 } PageAnswer;
 
 extern int	page_request_encode(const PageRequest *request, char *buffer);
-extern bool page_answer_decode(const char *data, size_t size, bool has_tls, PageAnswer *answer);
+extern bool page_answer_decode(const char *data, size_t size, bool is_reliable, PageAnswer *answer);
 
 #endif							/* OGEL_PAGE_PROTOCOL_H */
