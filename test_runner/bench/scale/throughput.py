@@ -127,7 +127,18 @@ def with_ratios(label: str, runs: dict[str, Any]) -> dict[str, Any]:
             figures = ("tps", "p99_ms", "cpu_ms_per_tx")
             ours["ratios"] = {name: ours["summary"][name] / stock[name] for name in figures if stock[name]}
             show(f"{system} / {Stock.name}, {label}", ours["ratios"])
-    return runs | {"ratios": runs[OgelBase.name]["ratios"]}
+    return runs | {"ratios": runs[OgelBase.name]["ratios"]} | miss_costs(label, runs)
+
+
+def miss_costs(label: str, runs: dict[str, Any]) -> dict[str, Any]:
+    """With `--caches both`, divides the additional CPU time of the small caches by their additional misses."""
+    small, *default = (run["summary"] for system, run in runs.items() if system != Stock.name)
+    if not default or (misses := small["pages_per_tx"] - default[0]["pages_per_tx"]) <= 0:
+        return {}
+    names = ("postgres_cpu_ms_per_tx", "pageserver_cpu_ms_per_tx")
+    costs = {"cpu_us_per_miss": 1000 * sum(small[name] - default[0][name] for name in names) / misses}
+    show(f"{OgelBase.name}, {label}", costs)
+    return costs
 
 
 def compare(systems: list[System], workload: Workload) -> dict[str, Any]:
