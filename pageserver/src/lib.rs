@@ -16,6 +16,7 @@ pub mod config;
 pub mod continuity;
 mod doorkeeper;
 pub mod failpoints;
+pub mod histogram;
 pub mod history;
 pub mod keyspace;
 pub mod layer;

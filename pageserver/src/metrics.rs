@@ -5,17 +5,12 @@ use std::{collections::HashSet, sync::Arc};
 use ogel_ids::TenantId;
 use ogel_object_store::StoreMetrics;
 use ogel_service::metrics::{
-    metrics::{
-        counter::Counter,
-        family::Family,
-        gauge::Gauge,
-        histogram::{Histogram, exponential_buckets},
-    },
+    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::exponential_buckets},
     registry::{Registry, Unit},
 };
 use parking_lot::Mutex;
 
-use crate::stages::Stages;
+use crate::{histogram::Histogram, stages::Stages};
 
 /// Tenants that get a label of their own; all others are `other`.
 const MAX_TENANT_LABELS: usize = 100;
