@@ -10,14 +10,18 @@
 //! - `upgrade`: the data directory of a newer PostgreSQL becomes a timeline.
 //! - `pagestream`: requests of a connection, answered in order.
 //! - `read_pool`: threads for what is not in memory.
+//! - `own_thread`: a thread for a stream whose reads mostly wait for the disk.
+//! - `rare_event`: waits for the shutdown or a revocation without a lock per request.
 
 mod answer;
 pub mod command;
 mod export;
 mod follow;
 mod listener;
+mod own_thread;
 mod pagestream;
 pub mod protocol;
+mod rare_event;
 mod read_pool;
 mod session;
 mod upgrade;

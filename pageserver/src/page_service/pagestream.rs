@@ -2,13 +2,13 @@
 //!
 //! Requests that have arrived together are answered together: pages that consecutive requests ask for at the same LSN
 //! are one read of the layers, and all answers go out by one flush. What is in memory is read on the network thread;
-//! what is not, on the [`ReadPool`].
+//! what is not, on the [`ReadPool`] or on the stream's [`OwnThread`].
 
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ogel_ids::{Lsn, Term};
-use ogel_pgwire::{Connection, FrontendMessage, MessageWriter, ServerMessage, WireError, sqlstate};
+use ogel_pgwire::{Connection, FrontendMessage, MessageReader, MessageWriter, ServerMessage, WireError, sqlstate};
 use wal_decoder::{
     key::{PAGE_SIZE, RelFork},
     redo::PageRef,
@@ -17,7 +17,10 @@ use wal_decoder::{
 use super::{
     ReadPool,
     command::Dialect,
+    own_thread::OwnThread,
     protocol::{Answer, ErrorCode, RequestBody, RequestError, RequestHeader, open_seal, put_error, put_seal},
+    rare_event::when_signaled,
+    read_pool::SMALL_PAGES,
 };
 use crate::{
     layer::{Io, PAGES_SIDE_BY_SIDE, bring_pages_near},
@@ -52,19 +55,31 @@ pub async fn run(
     writer.copy_both_response();
     writer.flush().await?;
     let memory = pageserver.metrics().cache(CacheLevel::Pages, timeline.tenant);
-    let claim = timeline.store().tenant().clone();
-    let mut tenant_closed = std::pin::pin!(claim.until_closed());
-    let source = Source { pageserver, pool, timeline, term, memory };
-    let mut stream = PageStream { source, writer, dialect };
+    let thread = OwnThread::default();
+    let source = Source { pageserver, pool, thread: &thread, timeline: &timeline, term, memory };
+    thread.run(pool, serve(reader, PageStream { source, writer, dialect })).await
+}
+
+async fn serve(reader: &mut MessageReader, mut stream: PageStream<'_>) -> Result<(), WireError> {
+    let (pageserver, timeline, dialect) = (stream.source.pageserver, stream.source.timeline, stream.dialect);
+    let mut ending = std::pin::pin!(when_signaled(async {
+        tokio::select! {
+            () = pageserver.shutdown.wait() => false,
+            () = timeline.store().tenant().until_closed() => true,
+        }
+    }));
     loop {
         let mut next = tokio::select! {
-            frame = reader.read_frame() => frame?,
-            () = pageserver.shutdown.wait() => return Ok(()),
-            () = &mut tenant_closed => {
+            biased;
+            is_moved = &mut ending => {
+                if !is_moved {
+                    return Ok(());
+                }
                 let code = sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
                 stream.writer.error(&ServerMessage::fatal(code, WaitError::Moved.to_string()));
                 return stream.writer.flush().await.and(Err(WireError::Closed));
             }
+            frame = reader.read_frame() => frame?,
         };
         if next.is_none() {
             return Ok(());
@@ -127,7 +142,8 @@ impl Asked {
 struct Source<'a> {
     pageserver: &'a Pageserver,
     pool: &'a ReadPool,
-    timeline: InUse,
+    thread: &'a OwnThread,
+    timeline: &'a InUse,
     term: Term,
     memory: CacheMetrics,
 }
@@ -144,7 +160,7 @@ type Refusal = (ErrorCode, String);
 impl Source<'_> {
     /// Where to read: after what the client knows of, not after what it may see.
     async fn position(&self, asked: &Asked) -> Result<Lsn, Refusal> {
-        let (header, timeline) = (&asked.header, &self.timeline);
+        let (header, timeline) = (&asked.header, self.timeline);
         timeline
             .wait_for(header.not_modified_since, self.term, self.pageserver.wait_lsn_timeout, &self.pageserver.shutdown)
             .await
@@ -182,21 +198,33 @@ impl Source<'_> {
             .flat_map(|(rel, blocks)| blocks.iter().map(move |block| PageId::Relation(PageRef { rel, block: *block })));
         let pages: Vec<PageId> = pages.collect();
         self.pageserver.metrics().batch_pages.observe(pages.len() as f64);
-        let began = Instant::now();
-        let timeline = self.timeline.clone();
-        let mut batch = match self.timeline.locate_pages(&pages, lsn, Io::MemoryOnly) {
+        let (began, is_small) = (Instant::now(), pages.len() <= SMALL_PAGES);
+        let io = if is_small && self.thread.is_active() { Io::LocalOnly } else { Io::MemoryOnly };
+        let note_read = |has_waited: bool| {
+            if is_small && io == Io::MemoryOnly {
+                self.thread.note_read(has_waited);
+            }
+        };
+        let mut batch = match self.timeline.locate_pages(&pages, lsn, io) {
             Err(error) if error.would_block() => {
+                note_read(true);
+                let timeline = self.timeline.clone();
                 return self.pool.run(pages.len(), move || timeline.gather_pages(&pages, lsn, Io::MayBlock)).await;
             }
             located => located?,
         };
-        match self.timeline.fetch_pages(&mut batch, Io::MemoryOnly) {
+        match self.timeline.fetch_pages(&mut batch, io) {
             Err(error) if error.would_block() => {
+                note_read(true);
+                let timeline = self.timeline.clone();
                 let fetch = move || timeline.fetch_pages(&mut batch, Io::MayBlock).map(|()| batch);
                 self.pool.run(pages.len(), fetch).await
             }
             other => {
-                self.memory.seconds.observe(began.elapsed().as_secs_f64());
+                note_read(false);
+                if io == Io::MemoryOnly {
+                    self.memory.seconds.observe(began.elapsed().as_secs_f64());
+                }
                 other.map(|()| batch)
             }
         }
@@ -256,7 +284,7 @@ impl PageStream<'_> {
     /// Answers requests for pages by one read; when that fails, each by its own, so that a damaged page is one
     /// request's only.
     async fn answer_pages(&mut self, asked: &[Asked], lsn: Lsn) -> Result<(), WireError> {
-        let timeline = self.source.timeline.clone();
+        let timeline = self.source.timeline;
         match self.source.gather(asked, lsn).await {
             Ok(batch) => self.put_pages(asked, lsn, timeline.make_pages(batch)).await?,
             Err(error) if asked.len() == 1 => self.refuse(&asked[0], lsn, &self.source.refusal(&error)),
@@ -327,7 +355,7 @@ impl PageStream<'_> {
     }
 
     async fn answer_other(&mut self, asked: &Asked, body: &RequestBody, lsn: Lsn) {
-        let found = match find(&self.source.timeline, body, lsn, Io::MemoryOnly) {
+        let found = match find(self.source.timeline, body, lsn, Io::MemoryOnly) {
             Err(error) if error.would_block() => {
                 let (timeline, body) = (self.source.timeline.clone(), body.clone());
                 self.source.pool.run(1, move || find(&timeline, &body, lsn, Io::MayBlock)).await

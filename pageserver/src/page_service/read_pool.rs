@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::timeout,
+};
 
 /// Reads of one line that wait for a disk at the same time, per processor, and at least and at most.
 const PER_PROCESSOR: usize = 4;
@@ -11,7 +14,7 @@ const BOUNDS: (usize, usize) = (8, 128);
 /// store's 64 requests, which claims and uploads need too.
 const LEAST_SMALL_THREADS: usize = 32;
 /// A read of more pages is taken for a scan.
-const SMALL_PAGES: usize = 4;
+pub const SMALL_PAGES: usize = 4;
 /// A scan waits no longer for its turn: the one in front of it may hang on the object store.
 const LONGEST_YIELD: Duration = Duration::from_secs(1);
 
@@ -21,8 +24,10 @@ const LONGEST_YIELD: Duration = Duration::from_secs(1);
 /// reads use as many threads as scans may, one scan goes on at a time: a step of it is as much work as many of those.
 pub struct ReadPool {
     small: Semaphore,
-    /// How many more threads small reads have than scans.
-    extra_small: usize,
+    /// For streams of small reads that have a thread of their own.
+    streams: Semaphore,
+    /// Scans yield while `small` and `streams` together have at most this many permits left.
+    crowded_permits: usize,
     scans: Semaphore,
     yielding_scan: Semaphore,
 }
@@ -32,10 +37,11 @@ impl ReadPool {
     pub fn new() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (processors * PER_PROCESSOR).clamp(BOUNDS.0, BOUNDS.1);
-        let extra_small = LEAST_SMALL_THREADS.saturating_sub(threads);
+        let small_threads = threads.max(LEAST_SMALL_THREADS);
         Self {
-            small: Semaphore::new(threads + extra_small),
-            extra_small,
+            small: Semaphore::new(small_threads),
+            streams: Semaphore::new(small_threads),
+            crowded_permits: 2 * small_threads - threads,
             scans: Semaphore::new(threads),
             yielding_scan: Semaphore::new(1),
         }
@@ -50,10 +56,15 @@ impl ReadPool {
         Self::on_thread(read).await
     }
 
+    /// The permission for a stream to occupy a thread, if one is free.
+    pub fn reserve_thread(&self) -> Option<SemaphorePermit<'_>> {
+        self.streams.try_acquire().ok()
+    }
+
     /// Runs a part of a scan, however short that part is.
     pub async fn run_scan<T: Send + 'static>(&self, read: impl FnOnce() -> T + Send + 'static) -> T {
         let _permit = self.scans.acquire().await;
-        let _turn = match self.small.available_permits() <= self.extra_small {
+        let _turn = match self.small.available_permits() + self.streams.available_permits() <= self.crowded_permits {
             true => timeout(LONGEST_YIELD, self.yielding_scan.acquire()).await.ok(),
             false => None,
         };

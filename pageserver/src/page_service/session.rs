@@ -14,7 +14,9 @@ use super::{
     command::{Command, CommandError},
     export, follow,
     listener::{Client, SHOW_LOCAL_SOCKET, show_local_socket},
-    pagestream, upgrade,
+    pagestream,
+    rare_event::when_signaled,
+    upgrade,
 };
 use crate::{basebackup, pageserver::Pageserver};
 
@@ -32,7 +34,7 @@ pub async fn run(client: Client, pageserver: &Pageserver, pool: &ReadPool) -> Re
     };
     tokio::select! {
         result = serve(connection, pageserver, pool, grant, local_socket.as_deref()) => result,
-        () = revoked => Ok(()),
+        () = when_signaled(revoked) => Ok(()),
     }
 }
 
