@@ -6,7 +6,7 @@
  * A writer holds the data's lock exclusively, and keeps the count odd while it
  * changes the data.  A reader's copy is valid if the count was even before,
  * and is the same afterward.  Otherwise the reader takes the lock.  So
- * processes that only read never write to the same cache line (hazard H151).
+ * processes that only read never write to the same cache line (hazard H149).
  *
  * If an error leaves the count odd, readers take the lock until the next
  * change has ended.

@@ -409,7 +409,7 @@ MUTATIONS = [
         "S13",
         "descriptors have no limit",
         f"{SRC}/layer/file/descriptor.rs",
-        "kept < MAX_KEPT",
+        "kept < max_kept()",
         "true",
         "number_of_descriptors",
     ),

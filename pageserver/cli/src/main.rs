@@ -75,7 +75,7 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
     if let Some(place) = &place {
         (config.node_id, config.data_dir) = (place.node_id, place.data_dir.clone());
     }
-    open_files::raise_limit();
+    pageserver::layer::file::set_descriptor_limit(open_files::raise_limit());
     let shutdown = Shutdown::on_signals().context("could not install signal handlers")?;
     ogel_service::task::spawn(warn_of_unknown_names(config.safekeepers.clone()));
     let (pg, http) = config.listen_addresses()?;

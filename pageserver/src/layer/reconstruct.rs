@@ -219,12 +219,25 @@ pub struct Scan {
     tombstones: Vec<Tombstone>,
     /// Disjoint, in order: nothing older than what was offered so far is visible there.
     settled: Vec<KeyRange>,
+    filter: Option<KeyFilter>,
 }
+
+type KeyFilter = Box<dyn Fn(&Key) -> bool + Send + Sync>;
 
 impl Scan {
     /// Nothing found yet.
     pub fn new(range: KeyRange, at: Lsn) -> Self {
-        Self { range, at, found: BTreeMap::new(), tombstones: Vec::new(), settled: Vec::new() }
+        Self { range, at, found: BTreeMap::new(), tombstones: Vec::new(), settled: Vec::new(), filter: None }
+    }
+
+    /// Limits the scan to the keys that `is_wanted` accepts. Chunks and values of other keys are not read.
+    pub fn only(self, is_wanted: impl Fn(&Key) -> bool + Send + Sync + 'static) -> Self {
+        Self { filter: Some(Box::new(is_wanted)), ..self }
+    }
+
+    /// Whether the key passes the filter of [`Scan::only`].
+    pub fn wants(&self, key: &Key) -> bool {
+        self.filter.as_ref().is_none_or(|is_wanted| is_wanted(key))
     }
 
     /// A layer that holds everything of these keys was offered: older layers are not looked at there.
@@ -262,7 +275,7 @@ impl Scan {
     /// Takes a version; the newest of each key wins, of equal ones the later. Within one key, newer layers must come first where ranges
     /// are settled.
     pub fn offer(&mut self, key: Key, lsn: Lsn, value: impl FnOnce() -> Bytes) {
-        if lsn > self.at || !self.range.contains(&key) || self.is_settled_at(&key) {
+        if lsn > self.at || !self.range.contains(&key) || !self.wants(&key) || self.is_settled_at(&key) {
             return;
         }
         match self.found.entry(key) {

@@ -139,7 +139,7 @@ impl LayerMap {
         if io == Io::MayBlock {
             load_indexes(groups.iter().flat_map(|(route, _)| route.files.iter().copied()))?;
         }
-        groups.iter().try_for_each(|(route, reads)| route.predict(reads, &mut prefetch, io))?;
+        groups.iter_mut().try_for_each(|(route, reads)| route.predict(reads, &mut prefetch, io))?;
         prefetch.read(io)?;
         let files_end = self.frozen.last().unwrap_or(&self.open).start;
         let work = |reads: &[Reconstruction]| {
@@ -151,9 +151,13 @@ impl LayerMap {
             let (pages, before) = (current.count() as u64, work(reads));
             route.locate(reads, &mut prefetch, io)?;
             let (layers, deltas) = work(reads);
-            if pages > 0 && deltas > before.1 {
+            // The costs are an estimate, so a read does not wait for another one to record its own.
+            if pages > 0
+                && deltas > before.1
+                && let Some(mut costs) = self.read_costs.try_lock()
+            {
                 let extra_reads = (layers - before.0).saturating_sub(pages);
-                self.read_costs.lock().charge(route.keys.start, extra_reads, deltas - before.1, io);
+                costs.charge(route.keys.start, extra_reads, deltas - before.1, io);
             }
         }
         Ok(())
@@ -169,7 +173,7 @@ impl LayerMap {
             files.retain(|file| file.header().keys.overlaps(&keys) && !scan.is_settled_in(keys));
             if self.tree.has_levels() && io == Io::MayBlock {
                 load_indexes(files.iter().copied())?;
-                files.iter().try_for_each(|file| file.predict_scan(keys, scan.at, &mut prefetch, io))?;
+                files.iter().try_for_each(|file| file.predict_scan(scan, keys, &mut prefetch, io))?;
                 prefetch.read(io)?;
             }
             files.iter().try_for_each(|file| file.scan(scan, keys, &mut prefetch, io))?;

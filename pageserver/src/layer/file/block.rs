@@ -113,6 +113,13 @@ pub(super) fn decode_index(block: &[u8]) -> Result<Vec<IndexEntry>, &'static str
     differences::entries(stored, raw_len).filter(|_| codec == DIFFERENCES).ok_or("could not decode an index block")
 }
 
+/// Like [`decode_index`], but returns only the first entry, and the entries of `key`.
+pub(super) fn decode_index_of(block: &[u8], key: &Key) -> Result<(IndexEntry, Vec<IndexEntry>), &'static str> {
+    let Checked { codec, raw_len, stored } = check(block)?;
+    let found = differences::entries_of(stored, raw_len, key);
+    found.filter(|_| codec == DIFFERENCES).ok_or("could not decode an index block")
+}
+
 /// A block whose checksum is right.
 struct Checked<'a> {
     codec: u8,

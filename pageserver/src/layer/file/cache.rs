@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quick_cache::{Weighter, sync::Cache};
 
-use super::PackedPage;
+use super::{PackedPage, chunk::Chunk};
 use crate::{doorkeeper::Doorkeeper, metrics::Metrics};
 
 /// (number of an opened file, offset of the block in it).
@@ -22,15 +22,27 @@ type BlockKey = (u64, u64);
 const PACKED: u64 = 1 << 63;
 /// Memory for places of blocks that is not worth a thought.
 const SMALL_TABLE_BYTES: usize = 256 << 10;
+/// The doorkeeper remembers about three times as many reads as the cache holds decoded chunks.
+const BYTES_PER_REMEMBERED_READ: u64 = 4096;
 
-type Blocks = Cache<BlockKey, Bytes, ByLength>;
+type Blocks = Cache<BlockKey, Cached, ByLength>;
+
+#[derive(Clone)]
+pub(super) enum Cached {
+    /// A decompressed block, or a page or a chunk as it is stored.
+    Bytes(Bytes),
+    Chunk(Arc<Chunk>),
+}
 
 #[derive(Clone)]
 struct ByLength;
 
-impl Weighter<BlockKey, Bytes> for ByLength {
-    fn weight(&self, _: &BlockKey, block: &Bytes) -> u64 {
-        block.len() as u64 + 64
+impl Weighter<BlockKey, Cached> for ByLength {
+    fn weight(&self, _: &BlockKey, cached: &Cached) -> u64 {
+        64 + match cached {
+            Cached::Bytes(block) => block.len() as u64,
+            Cached::Chunk(chunk) => chunk.memory_bytes() as u64,
+        }
     }
 }
 
@@ -61,6 +73,7 @@ impl BlockCache {
     pub fn counted(capacity_bytes: u64, metrics: Metrics) -> Self {
         let blocks = ArcSwap::from_pointee(empty(capacity_bytes));
         let (doorkeeper, next_file, closed_files) = (Doorkeeper::default(), AtomicU64::new(0), Mutex::default());
+        doorkeeper.set_window(capacity_bytes / BYTES_PER_REMEMBERED_READ);
         Self { blocks, doorkeeper, next_file, closed_files, metrics }
     }
 
@@ -77,6 +90,7 @@ impl BlockCache {
     /// Changes the memory that it may take.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.blocks.load().set_capacity(capacity_bytes);
+        self.doorkeeper.set_window(capacity_bytes / BYTES_PER_REMEMBERED_READ);
     }
 
     /// A number for a file that is opened.
@@ -105,22 +119,33 @@ impl BlockCache {
         }
     }
 
-    pub(super) fn get(&self, file: u64, offset: u64) -> Option<Bytes> {
+    pub(super) fn get_any(&self, file: u64, offset: u64) -> Option<Cached> {
         self.blocks.load().get(&(file, offset))
     }
 
+    pub(super) fn get(&self, file: u64, offset: u64) -> Option<Bytes> {
+        match self.get_any(file, offset)? {
+            Cached::Bytes(block) => Some(block),
+            Cached::Chunk(_) => None,
+        }
+    }
+
     pub(super) fn insert(&self, file: u64, offset: u64, block: Bytes) {
-        self.blocks.load().insert((file, offset), block);
+        self.blocks.load().insert((file, offset), Cached::Bytes(block));
+    }
+
+    pub(super) fn insert_chunk(&self, file: u64, offset: u64, chunk: Arc<Chunk>) {
+        self.blocks.load().insert((file, offset), Cached::Chunk(chunk));
     }
 
     /// A page as it is stored.
     pub(super) fn get_packed(&self, file: u64, offset: u64) -> Option<PackedPage> {
-        self.blocks.load().get(&(file, offset | PACKED)).map(PackedPage::cached)
+        self.get(file, offset | PACKED).map(PackedPage::cached)
     }
 
     pub(super) fn insert_packed(&self, file: u64, offset: u64, page: &PackedPage) {
         // A copy: what was read holds its neighbours too.
-        self.blocks.load().insert((file, offset | PACKED), Bytes::copy_from_slice(page.frame()));
+        self.insert(file, offset | PACKED, Bytes::copy_from_slice(page.frame()));
     }
 
     /// Notes that a scan reads this block, and says whether one did not long ago: then it is worth keeping.

@@ -44,19 +44,27 @@ pub(super) struct Chunk {
 
 impl Chunk {
     pub fn decode(stored: &Bytes, expected: &ChunkRef) -> Result<Self, &'static str> {
+        Self::decode_part(stored, expected, None)
+    }
+
+    /// With a key, the result has only that key's versions, and the blocks of other keys are not verified.
+    pub fn decode_part(stored: &Bytes, expected: &ChunkRef, only: Option<&Key>) -> Result<Self, &'static str> {
         const TRUNCATED: &str = "a data chunk of the layer file is truncated";
         let (len, rest) = stored.split_first_chunk().ok_or(TRUNCATED)?;
         let (index, body) = rest.split_at_checked(u16::from_be_bytes(*len).into()).ok_or(TRUNCATED)?;
-        let entries = block::decode_index(index)?;
+        let (first, entries) = match only {
+            Some(key) => block::decode_index_of(index, key).map(|(first, entries)| (Some(first), entries))?,
+            None => block::decode_index(index).map(|entries| (entries.first().copied(), entries))?,
+        };
         let is_expected = |first: &IndexEntry| {
             first.key == expected.key && [Lsn::INVALID, first.lsn].contains(&expected.continues_at)
         };
-        if !entries.first().is_some_and(is_expected) {
+        if !first.as_ref().is_some_and(is_expected) {
             return Err("a chunk does not match the layer's key index (locator)");
         }
         let mut blocks: Vec<(u64, Block)> = Vec::new();
         for entry in &entries {
-            let place = blocks.partition_point(|(offset, _)| *offset < entry.block.offset);
+            let place = place_of(&blocks, entry);
             if blocks.get(place).is_none_or(|(offset, _)| *offset != entry.block.offset) {
                 let bytes = body.get(entry.block.offset as usize..entry.block.end() as usize).ok_or(TRUNCATED)?;
                 blocks.insert(
@@ -75,6 +83,15 @@ impl Chunk {
         Ok(Self { entries, blocks })
     }
 
+    /// The memory that it takes, approximately.
+    pub fn memory_bytes(&self) -> usize {
+        let bytes = self.blocks.iter().map(|(_, block)| match block {
+            Block::Unpacked(bytes) => bytes.len(),
+            Block::Page(page) => page.frame().len(),
+        });
+        size_of_val(&self.entries[..]) + size_of_val(&self.blocks[..]) + bytes.sum::<usize>()
+    }
+
     /// The value of one of this chunk's entries. A page image may still be compressed.
     pub fn value(&self, entry: &IndexEntry) -> Value {
         self.find(entry).map_or_else(|page| Value::Packed(page.clone()), Value::Ready)
@@ -86,12 +103,21 @@ impl Chunk {
     }
 
     fn find(&self, entry: &IndexEntry) -> Result<Bytes, &PackedPage> {
-        match &self.blocks[self.blocks.partition_point(|(offset, _)| *offset < entry.block.offset)].1 {
+        match &self.blocks[place_of(&self.blocks, entry)].1 {
             Block::Unpacked(block) => {
                 Ok(block.slice(entry.offset as usize..entry.offset as usize + entry.len as usize))
             }
             Block::Page(page) => Err(page),
         }
+    }
+}
+
+/// The position that the entry's block has, or would have, among these. Deltas are all in the last one.
+#[inline]
+fn place_of(blocks: &[(u64, Block)], entry: &IndexEntry) -> usize {
+    match blocks {
+        [earlier @ .., (last, _)] if *last == entry.block.offset => earlier.len(),
+        _ => blocks.partition_point(|(offset, _)| *offset < entry.block.offset),
     }
 }
 

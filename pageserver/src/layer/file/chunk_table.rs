@@ -30,6 +30,35 @@ impl Group {
     }
 }
 
+/// Yields each chunk of a group: its distance in blocks from the first one, and its place.
+struct Members<'a> {
+    words: &'a [u64],
+    /// The position of the next chunk's field in `words`.
+    bit: usize,
+    left: u8,
+    /// The distance and the offset of the next chunk.
+    next: (u64, u64),
+    min_len: u32,
+    len_bits: u8,
+    gap_bits: u8,
+}
+
+impl Iterator for Members<'_> {
+    type Item = (u32, BlockRef);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.left = self.left.checked_sub(1)?;
+        let (word, bit) = (self.bit / 64, self.bit % 64);
+        let field = ((u128::from(self.words[word + 1]) << 64 | u128::from(self.words[word])) >> bit) as u64;
+        let (len, gap) = (field & !(u64::MAX << self.len_bits), field >> self.len_bits & !(u64::MAX << self.gap_bits));
+        let (blocks, place) = (self.next.0, BlockRef { offset: self.next.1, len: self.min_len + len as u32 });
+        self.next = (blocks + 1 + gap, place.offset + u64::from(place.len));
+        self.bit += usize::from(self.len_bits + self.gap_bits);
+        Some((blocks as u32, place))
+    }
+}
+
 pub(super) struct ChunkTable {
     groups: Box<[Group]>,
     /// Ends with padding, so that any field can be read from two words.
@@ -69,18 +98,16 @@ impl ChunkTable {
         size_of_val(&*self.groups) + size_of_val(&*self.words)
     }
 
-    /// Each chunk's distance in blocks from the first one, and its place.
-    fn members<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (u32, BlockRef)> {
-        let (words, width) = (&self.words[group.start as usize..], usize::from(group.len_bits + group.gap_bits));
-        let [len_mask, gap_mask] = [group.len_bits, group.gap_bits].map(|bits| (1_u64 << bits) - 1);
-        let (mut blocks, mut offset) = (0_u64, group.offset);
-        (0..usize::from(group.count)).map(move |number| {
-            let (word, bit) = (number * width / 64, number * width % 64);
-            let field = ((u128::from(words[word + 1]) << 64 | u128::from(words[word])) >> bit) as u64;
-            let member = (blocks as u32, BlockRef { offset, len: group.min_len + (field & len_mask) as u32 });
-            (blocks, offset) = (blocks + 1 + (field >> group.len_bits & gap_mask), member.1.end());
-            member
-        })
+    fn members(&self, group: &Group) -> Members<'_> {
+        Members {
+            words: &self.words[group.start as usize..],
+            bit: 0,
+            left: group.count,
+            next: (0, group.offset),
+            min_len: group.min_len,
+            len_bits: group.len_bits,
+            gap_bits: group.gap_bits,
+        }
     }
 
     fn groups_up_to(&self, key: Key, lsn: Lsn) -> usize {
@@ -91,7 +118,14 @@ impl ChunkTable {
     pub fn find(&self, key: Key, lsn: Lsn) -> Option<ChunkRef> {
         let group = self.groups[..self.groups_up_to(key, lsn)].last()?;
         let limit = key.blocks_after(&group.key).unwrap_or(u32::MAX);
-        Some(group.chunk(self.members(group).take_while(|(blocks, _)| *blocks <= limit).last()?))
+        let mut members = self.members(group);
+        let mut found = members.next()?;
+        while members.next.0 <= u64::from(limit)
+            && let Some(member) = members.next()
+        {
+            found = member;
+        }
+        Some(group.chunk(found))
     }
 
     pub fn previous(&self, chunk: &ChunkRef) -> Option<ChunkRef> {

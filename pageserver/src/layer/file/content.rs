@@ -62,9 +62,12 @@ impl Content {
     }
 
     /// See [`Source::read_all`].
-    pub fn read_all(requests: &[(&Content, &Range<u64>)], io: Io) -> impl Iterator<Item = Read> {
+    pub fn read_all<'a>(
+        requests: impl Iterator<Item = (&'a Content, &'a Range<u64>)> + Clone,
+        io: Io,
+    ) -> impl Iterator<Item = Read> {
         let stored: Vec<_> =
-            requests.iter().map(|(content, range)| (&content.source, content.stored_range(range))).collect();
+            requests.clone().map(|(content, range)| (&content.source, content.stored_range(range))).collect();
         let reads = Source::read_all(&stored, io).into_iter().zip(requests);
         reads.map(|(read, (content, range))| content.decrypt(read, range))
     }

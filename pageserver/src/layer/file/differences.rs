@@ -3,6 +3,8 @@
 //! Most entries have the key and the block of their neighbour, and a value right behind its value. zstd would have to
 //! search for that, and cannot tell that one offset follows from another.
 
+use std::cmp::Ordering;
+
 use ogel_ids::Lsn;
 
 use super::{block::IndexEntry, format::BlockRef};
@@ -17,6 +19,8 @@ const NEW_PLACE: u8 = 1 << 3;
 const NEW_LENGTH: u8 = 1 << 4;
 /// Flags and LSN.
 const MIN_ENTRY_BYTES: usize = 2;
+/// Few keys have more versions in one chunk.
+const USUAL_VERSIONS: usize = 16;
 
 const BEFORE_THE_FIRST: IndexEntry = IndexEntry {
     key: Key::from_bytes([0; KEY_SIZE]),
@@ -79,6 +83,25 @@ pub(super) fn entries(stored: &[u8], raw_len: usize) -> Option<Vec<IndexEntry>> 
     Some(entries)
 }
 
+/// The first entry, and the entries of `key`. Later ones are not decoded.
+pub(super) fn entries_of(stored: &[u8], raw_len: usize, key: &Key) -> Option<(IndexEntry, Vec<IndexEntry>)> {
+    let count = entry_count(stored, raw_len).filter(|count| *count > 0)?;
+    let (mut rest, mut entry) = (Unread(stored), BEFORE_THE_FIRST);
+    let (mut first, mut found) = (entry, Vec::with_capacity(count.min(USUAL_VERSIONS)));
+    for number in 0..count {
+        rest.change(&mut entry)?;
+        if number == 0 {
+            first = entry;
+        }
+        match entry.key.cmp(key) {
+            Ordering::Less => {}
+            Ordering::Equal => found.push(entry),
+            Ordering::Greater => break,
+        }
+    }
+    Some((first, found))
+}
+
 /// A wrong length must not cost memory.
 fn entry_count(stored: &[u8], raw_len: usize) -> Option<usize> {
     let count = raw_len / IndexEntry::SIZE;
@@ -114,6 +137,7 @@ pub(super) struct Unread<'a>(pub &'a [u8]);
 
 impl<'a> Unread<'a> {
     /// Makes an entry the next one.
+    #[inline(always)]
     fn change(&mut self, entry: &mut IndexEntry) -> Option<()> {
         let flags = self.byte().filter(|flags| flags & !(KIND | NEW_KEY | NEW_PLACE | NEW_LENGTH) == 0)?;
         entry.kind = VersionKind::from_number(flags & KIND)?;
@@ -135,27 +159,34 @@ impl<'a> Unread<'a> {
         Some(())
     }
 
+    #[inline(always)]
     fn byte(&mut self) -> Option<u8> {
-        self.0.split_off_first().copied()
+        let [byte, rest @ ..] = self.0 else { return None };
+        self.0 = rest;
+        Some(*byte)
     }
 
     pub fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         self.0.split_off(..len)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn number(&mut self) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
+        let (mut number, mut shift) = (0, 0);
+        loop {
             let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f).checked_mul(1 << shift)?;
+            if shift == u64::BITS - 1 && byte > 1 {
+                return None;
+            }
+            number |= u64::from(byte & 0x7f) << shift;
             if byte < 0x80 {
                 return Some(number);
             }
+            shift += 7;
         }
-        None
     }
 
+    #[inline(always)]
     fn moved(&mut self, old: u64) -> Option<u64> {
         self.number().map(|step| old.wrapping_add((step >> 1) ^ (step & 1).wrapping_neg()))
     }
@@ -196,6 +227,16 @@ mod tests {
                 prop_assert_eq!(unpack(&stored, wrong), None);
             }
             prop_assert_eq!(unpack(&stored, raw.len()), Some(raw));
+        }
+
+        #[test]
+        fn the_entries_of_one_key_are_found(mut entries in vec(entry(), 1..40), other in entry()) {
+            entries.sort_by_key(|entry| entry.key);
+            let (stored, raw_len) = (pack(&entries), entries.len() * IndexEntry::SIZE);
+            for key in entries.iter().chain([&other]).map(|entry| entry.key) {
+                let expected = entries.iter().filter(|entry| entry.key == key).copied().collect();
+                prop_assert_eq!(entries_of(&stored, raw_len, &key), Some((entries[0], expected)));
+            }
         }
 
         #[test]

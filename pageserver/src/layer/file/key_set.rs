@@ -77,7 +77,25 @@ impl KeySet {
     }
 
     pub fn contains(&self, key: &Key) -> bool {
-        self.first_from(key) == Some(*key)
+        let (high, low) = split(key);
+        let Some(container) = self.containers_from(key).first() else { return false };
+        if container.high != high || low < container.first {
+            return false;
+        }
+        // The next member is not needed, and may be far away in a sparse bitmap.
+        match (self.content(container), usize::from(low - container.first)) {
+            ((Form::Bitmap, bits), bit) => bits[bit / 8] >> (bit % 8) & 1 == 1,
+            _ => self.first_in(container, low) == Some(low),
+        }
+    }
+
+    /// Whether `is_wanted` accepts a member within `keys`.
+    pub fn any_in(&self, keys: KeyRange, is_wanted: impl Fn(&Key) -> bool) -> bool {
+        let members = self.containers_from(&keys.start).iter().flat_map(|container| {
+            let next = |low: &u16| (*low < container.last).then(|| self.first_in(container, low + 1))?;
+            std::iter::successors(Some(container.first), next).map(|low| join(container.high, low))
+        });
+        members.take_while(|key| *key < keys.end).any(|key| key >= keys.start && is_wanted(&key))
     }
 
     pub fn intersects(&self, keys: KeyRange) -> bool {
@@ -119,12 +137,18 @@ impl KeySet {
         }
     }
 
-    /// The smallest member at or above `key`.
-    fn first_from(&self, key: &Key) -> Option<Key> {
+    /// The containers whose last member is at or above `key`.
+    fn containers_from(&self, key: &Key) -> &[Container] {
         let (high, low) = split(key);
         let wanted = (u128::from_be_bytes(high), low);
         let place = self.containers.partition_point(|other| (u128::from_be_bytes(other.high), other.last) < wanted);
-        let container = self.containers.get(place)?;
+        &self.containers[place..]
+    }
+
+    /// The smallest member at or above `key`.
+    fn first_from(&self, key: &Key) -> Option<Key> {
+        let (high, low) = split(key);
+        let container = self.containers_from(key).first()?;
         let from = if container.high == high { low.max(container.first) } else { container.first };
         Some(join(container.high, self.first_in(container, from)?))
     }
@@ -269,6 +293,8 @@ mod tests {
                 let (start, end) = (key(block), key(block + 5));
                 prop_assert_eq!(set.contains(&start), expected.contains(&start));
                 prop_assert_eq!(set.intersects(KeyRange { start, end }), expected.range(start..end).next().is_some());
+                let is_odd = |key: &Key| key.as_bytes()[KEY_SIZE - 1] % 2 == 1;
+                prop_assert_eq!(set.any_in(KeyRange { start, end }, is_odd), expected.range(start..end).any(is_odd));
             }
         }
     }

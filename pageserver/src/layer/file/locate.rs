@@ -8,6 +8,8 @@ use super::{
     LayerError, LayerFile, LayerKind, Prefetch, StoredValue,
     block::{IndexEntry, RootEntry},
     cursor::Cursor,
+    locator::ChunkRef,
+    reader::Index,
 };
 use crate::{
     keyspace::{KEY_SIZE, Key, KeyRange},
@@ -16,6 +18,24 @@ use crate::{
         reconstruct::{Reconstruction, Scan},
     },
 };
+
+/// What the index of a file says about one read.
+#[derive(Clone, Copy)]
+pub struct Probe {
+    pub(super) tombstone: Option<Lsn>,
+    pub(super) newest: Option<ChunkRef>,
+}
+
+impl Probe {
+    pub(super) fn new(index: &Index, read: &Reconstruction) -> Self {
+        // A tombstone applies even if the file has no version of the key.
+        let tombstone = index.tombstones.newest_on(read.key(), read.at());
+        Self {
+            tombstone,
+            newest: index.locator.as_ref().and_then(|locator| locator.newest_chunk(read.key(), read.at())),
+        }
+    }
+}
 
 impl LayerFile {
     /// Locates the versions that the reads of `keys` (those that this file serves) need and this file holds. Index
@@ -39,18 +59,46 @@ impl LayerFile {
             return Ok(());
         }
         let (index, mut cursor) = (self.index(io)?, None);
-        let first = after.map_or(Lsn::INVALID, |after| Lsn(after.0 + 1));
         for read in reads {
-            // A tombstone applies even if the file has no version of the key.
-            let tombstone = index.tombstones.newest_on(read.key(), read.at()).filter(|lsn| *lsn >= first);
-            let oldest = tombstone.unwrap_or(first);
-            match &index.locator {
-                Some(locator) => self.locate_in_chunks(locator, read, oldest, prefetch, io)?,
-                None => self.locate_one(&index.root, read, oldest, &mut cursor, io)?,
+            let probe = Probe::new(&index, read);
+            if index.locator.is_some() {
+                self.locate_probed(probe, read, after, prefetch, io)?;
+            } else {
+                self.locate_with(probe, read, after, |read, oldest| {
+                    self.locate_one(&index.root, read, oldest, &mut cursor, io)
+                })?;
             }
-            if tombstone.is_some() || self.header().kind == LayerKind::Image {
-                read.finish();
-            }
+        }
+        Ok(())
+    }
+
+    /// [`LayerFile::locate_after`] for one read, with the result of [`LayerFile::predict`].
+    pub fn locate_probed<'a>(
+        self: &'a Arc<Self>,
+        probe: Probe,
+        read: &mut Reconstruction,
+        after: Option<Lsn>,
+        prefetch: &mut Prefetch<'a>,
+        io: Io,
+    ) -> Result<(), LayerError> {
+        self.locate_with(probe, read, after, |read, oldest| {
+            probe.newest.map_or(Ok(()), |newest| self.locate_in_chunks(newest, read, oldest, prefetch, io))
+        })
+    }
+
+    /// `offer` takes the LSN of the oldest version that the read may get from this file.
+    fn locate_with(
+        &self,
+        probe: Probe,
+        read: &mut Reconstruction,
+        after: Option<Lsn>,
+        offer: impl FnOnce(&mut Reconstruction, Lsn) -> Result<(), LayerError>,
+    ) -> Result<(), LayerError> {
+        let first = after.map_or(Lsn::INVALID, |after| Lsn(after.0 + 1));
+        let tombstone = probe.tombstone.filter(|lsn| *lsn >= first);
+        offer(read, tombstone.unwrap_or(first))?;
+        if tombstone.is_some() || self.header().kind == LayerKind::Image {
+            read.finish();
         }
         Ok(())
     }
@@ -136,7 +184,7 @@ impl LayerFile {
             let index = self.index_block(entry.block, io)?;
             for place in 0..index.len() / IndexEntry::SIZE {
                 let entry = IndexEntry::decode(&index, place).map_err(|what| self.damaged(what))?;
-                if entry.lsn > scan.at || !keys.contains(&entry.key) {
+                if entry.lsn > scan.at || !keys.contains(&entry.key) || !scan.wants(&entry.key) {
                     continue;
                 }
                 if let Some(before) =

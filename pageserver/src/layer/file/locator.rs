@@ -29,6 +29,11 @@ impl ChunkRef {
         self.continues_at != Lsn::INVALID && self.key == *key
     }
 
+    /// All keys of the previous chunk are below this one.
+    pub fn end_of_previous(&self) -> Key {
+        if self.continues(&self.key) { self.key.next() } else { self.key }
+    }
+
     pub fn position(&self) -> (Key, Lsn) {
         (self.key, self.continues_at)
     }
@@ -99,12 +104,14 @@ impl Locator {
         self.present.memory_bytes() + self.initialized.memory_bytes() + self.table.memory_bytes()
     }
 
-    /// The chunks that can contain versions of `key` at or below `at`, newest first.
-    pub fn chunks_of(&self, key: Key, at: Lsn) -> impl Iterator<Item = ChunkRef> {
-        let newest = self.present.contains(&key).then(|| self.table.find(key, at));
-        std::iter::successors(newest.flatten(), move |later| {
-            later.continues(&key).then(|| self.table.previous(later))?
-        })
+    /// The chunk with the newest version of `key` at or below `at`, if the file can have one.
+    pub fn newest_chunk(&self, key: &Key, at: Lsn) -> Option<ChunkRef> {
+        self.present.contains(key).then(|| self.table.find(*key, at))?
+    }
+
+    /// The chunk with the versions of `key` that precede those in `later`.
+    pub fn older_chunk(&self, key: &Key, later: &ChunkRef) -> Option<ChunkRef> {
+        later.continues(key).then(|| self.table.previous(later))?
     }
 
     /// The chunks that can contain versions of `keys`, in file order.
@@ -119,8 +126,7 @@ impl Locator {
     pub fn chunks_for(&self, wanted: &[KeyRange]) -> Vec<ChunkRef> {
         let (Some(first), Some(last)) = (wanted.first(), wanted.last()) else { return Vec::new() };
         let all = self.chunks_in(KeyRange { start: first.start, end: last.end });
-        let end_before = |next: &ChunkRef| if next.continues(&next.key) { next.key.next() } else { next.key };
-        let spans = all.iter().zip(all.iter().skip(1).map(end_before).chain([last.end]));
+        let spans = all.iter().zip(all.iter().skip(1).map(ChunkRef::end_of_previous).chain([last.end]));
         let has_wanted = |keys: KeyRange| keys.parts_within(wanted).any(|part| self.present.intersects(part));
         spans
             .filter(|(chunk, end)| has_wanted(KeyRange { start: chunk.key, end: *end }))

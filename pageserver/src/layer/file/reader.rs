@@ -13,6 +13,8 @@ use bytes::Bytes;
 use super::{
     BlockCache, FORMAT_VERSION, LayerError, LayerHeader, PackedPage, RemoteLayer,
     block::{self, IndexEntry, RootEntry},
+    cache::Cached,
+    chunk::Chunk,
     content::Content,
     fetch::FileRange,
     format::{BlockRef, FOOTER_SIZE, Footer, FormatError, HEADER_SIZE, is_chunked},
@@ -159,6 +161,14 @@ impl LayerFile {
         let index = Arc::new(index);
         self.index.store(Some(index.clone()));
         Ok(index)
+    }
+
+    /// Unlike [`LayerFile::index`], this does not write to a reference count that all readers of the file share.
+    pub(super) fn with_index<T>(&self, io: Io, work: impl FnOnce(&Index) -> T) -> Result<T, LayerError> {
+        match &*self.index.load() {
+            Some(index) => Ok(work(index)),
+            None => self.index(io).map(|index| work(&index)),
+        }
     }
 
     /// Loads the root or locator of a local file. An error is left to the first read. Blocks.
@@ -347,6 +357,32 @@ impl LayerFile {
         self.cache.insert(self.number, place.offset, bytes);
     }
 
+    /// Caches a chunk of a local file decoded, which saves CPU time. A remote one stays as it is stored, so that more
+    /// of them fit.
+    pub(super) fn cache_chunk(&self, place: BlockRef, stored: Bytes, decoded: &Arc<Chunk>) {
+        if self.is_local() {
+            self.cache.insert_chunk(self.number, place.offset, decoded.clone());
+        } else {
+            self.cache(place, stored);
+        }
+    }
+
+    pub(super) fn cached_chunk(&self, place: BlockRef) -> Option<Cached> {
+        let found = self.cache.get_any(self.number, place.offset);
+        self.count_lookup(found.as_ref().map(|_| place.len as usize));
+        found
+    }
+
+    fn count_lookup(&self, found_bytes: Option<usize>) {
+        match found_bytes {
+            Some(bytes) => {
+                self.counted.blocks.hits.inc();
+                self.counted.blocks.read_bytes.inc_by(bytes as u64);
+            }
+            None => _ = self.counted.blocks.misses.inc(),
+        }
+    }
+
     pub(super) fn number(&self) -> u64 {
         self.number
     }
@@ -354,21 +390,14 @@ impl LayerFile {
     /// A block, when it is in the cache.
     pub(super) fn cached(&self, place: BlockRef) -> Option<Bytes> {
         let found = self.cache.get(self.number, place.offset);
-        match &found {
-            Some(block) => {
-                self.counted.blocks.hits.inc();
-                self.counted.blocks.read_bytes.inc_by(block.len() as u64);
-            }
-            None => _ = self.counted.blocks.misses.inc(),
-        }
+        self.count_lookup(found.as_ref().map(Bytes::len));
         found
     }
 
     /// A page as it is stored, when it is in the cache.
     pub(super) fn cached_page(&self, place: BlockRef) -> Option<PackedPage> {
         let page = self.cache.get_packed(self.number, place.offset)?;
-        self.counted.blocks.hits.inc();
-        self.counted.blocks.read_bytes.inc_by(page.frame().len() as u64);
+        self.count_lookup(Some(page.frame().len()));
         Some(page)
     }
 
@@ -434,24 +463,27 @@ impl LayerFile {
     pub(super) fn read_ranges(ranges: &[FileRange<'_>], io: Io) -> Vec<Result<Bytes, LayerError>> {
         let Some((first, _)) = ranges.first() else { return Vec::new() };
         let began = Instant::now();
-        let requests: Vec<_> = ranges.iter().map(|(file, range)| (&file.content, range)).collect();
-        let results: Vec<_> = Content::read_all(&requests, io).collect();
+        let requests = ranges.iter().map(|(file, range)| (&file.content, range));
+        let reads = Content::read_all(requests, io);
+        let seconds = began.elapsed().as_secs_f64();
+        let mut results = Vec::with_capacity(ranges.len());
+        for (read, (file, _)) in reads.zip(ranges) {
+            results.push(read.map(|(bytes, origin)| {
+                file.count(origin, bytes.len(), seconds);
+                bytes
+            }));
+        }
         if results.iter().all(Result::is_ok) {
             first.cache.metrics().read_rounds.inc();
         }
-        let counted = results.into_iter().zip(ranges).map(|(result, (file, _))| {
-            let (bytes, origin) = result?;
-            file.count(origin, bytes.len(), began);
-            Ok(bytes)
-        });
-        counted.collect()
+        results
     }
 
     /// Reads for compaction. This neither counts as a use of the file nor triggers its download. Blocks.
     pub(super) fn read_once(&self, range: Range<u64>) -> Result<Bytes, LayerError> {
         let began = Instant::now();
         let (bytes, origin) = self.content.read_once(&range)?;
-        self.count(origin, bytes.len(), began);
+        self.count(origin, bytes.len(), began.elapsed().as_secs_f64());
         Ok(bytes)
     }
 
@@ -459,11 +491,11 @@ impl LayerFile {
     fn read_ends(&self, start: u64) -> Result<(Bytes, Bytes), LayerError> {
         let began = Instant::now();
         let (head, tail, origin) = self.content.read_ends(HEADER_SIZE as u64, start)?;
-        self.count(origin, head.len() + tail.len(), began);
+        self.count(origin, head.len() + tail.len(), began.elapsed().as_secs_f64());
         Ok((head, tail))
     }
 
-    fn count(&self, origin: Origin, bytes: usize, began: Instant) {
+    fn count(&self, origin: Origin, bytes: usize, seconds: f64) {
         let level = match origin {
             Origin::Local => &self.counted.local,
             Origin::Remote => {
@@ -473,7 +505,7 @@ impl LayerFile {
         };
         level.hits.inc();
         level.read_bytes.inc_by(bytes as u64);
-        level.seconds.observe(began.elapsed().as_secs_f64());
+        level.seconds.observe(seconds);
     }
 
     pub(super) fn damaged_at(&self, what: &str, offset: u64) -> LayerError {

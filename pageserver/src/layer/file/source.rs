@@ -111,6 +111,15 @@ impl Local {
         }
     }
 
+    /// The state of a file, without opening it.
+    fn find(path: &Path, size_bytes: u64) -> Local {
+        match path.metadata() {
+            Ok(found) if found.len() != size_bytes => Local::Missing,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Local::Missing,
+            _ => Local::Closed,
+        }
+    }
+
     fn of(file: &Arc<File>) -> Local {
         Descriptor::keep(file).map_or(Local::Closed, Local::Open)
     }
@@ -159,7 +168,8 @@ impl Source {
 
     /// An object, and the local file if there is one of the right size.
     pub fn remote(path: PathBuf, size_bytes: u64, layer: RemoteLayer) -> Source {
-        let (local, _) = Local::open(&path, size_bytes);
+        // Most layers of a timeline that is opened are history, which nobody reads.
+        let local = if layer.uploaded { Local::find(&path, size_bytes) } else { Local::open(&path, size_bytes).0 };
         let remote = Remote {
             used_s: AtomicU32::new(layer.reader.started.elapsed().as_secs() as u32),
             reader: layer.reader,
@@ -232,7 +242,11 @@ impl Source {
     /// The bytes from `start` up to `end`. With [`Io::MemoryOnly`] those that the system has in its memory.
     pub fn read(self: &Arc<Self>, start: u64, end: u64, io: Io) -> Result<(Bytes, Origin), LayerError> {
         if let Some(remote) = &self.remote {
-            remote.used_s.store(remote.reader.started.elapsed().as_secs() as u32, Ordering::Relaxed);
+            // All readers of the file share this cache line, so it is written only once per second.
+            let now_s = remote.reader.started.elapsed().as_secs() as u32;
+            if remote.used_s.load(Ordering::Relaxed) != now_s {
+                remote.used_s.store(now_s, Ordering::Relaxed);
+            }
         }
         let (bytes, origin) = self.read_once(start..end, io)?;
         if origin == Origin::Remote {

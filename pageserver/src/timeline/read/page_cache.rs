@@ -53,6 +53,10 @@ use crate::{
 
 /// What an entry costs beside its page, by estimate.
 const ENTRY_COST_BYTES: usize = 256;
+/// The doorkeeper remembers eight times as many reads as the cache holds pages.
+const BYTES_PER_REMEMBERED_READ: u64 = 1024;
+/// Finding out whether the cache is full locks all of its shards, so only one in this many insertions does it.
+const FULLNESS_CHECK_INTERVAL: u64 = 64;
 const FRESH: u64 = 0;
 const OPEN: u64 = u64::MAX;
 
@@ -107,6 +111,10 @@ type Entries = Cache<EntryKey, Arc<Entry>, ByLength>;
 
 fn entries(capacity_bytes: u64) -> Arc<Entries> {
     Arc::new(Cache::with_weighter((capacity_bytes / 8192).max(16) as usize, capacity_bytes, ByLength))
+}
+
+fn is_nearly_full(entries: &Entries) -> bool {
+    entries.weight() >= entries.capacity() / 10 * 9
 }
 
 /// The process's page cache: `total_bytes` for all tenants.
@@ -186,13 +194,9 @@ impl PageCache {
     /// Holds at most this much.
     pub fn new(total_bytes: u64, metrics: Metrics) -> Self {
         let shares = Shares { total_bytes, shared: entries(total_bytes), tenants: HashMap::new() };
-        Self {
-            shares: Mutex::new(shares),
-            next_space: Arc::default(),
-            doorkeeper: Arc::default(),
-            frames: Frames::default(),
-            metrics,
-        }
+        let doorkeeper = Arc::<Doorkeeper>::default();
+        doorkeeper.set_window(total_bytes / BYTES_PER_REMEMBERED_READ);
+        Self { shares: Mutex::new(shares), next_space: Arc::default(), doorkeeper, frames: Frames::default(), metrics }
     }
 
     /// For a timeline that is opened.
@@ -205,6 +209,8 @@ impl PageCache {
             place: RwLock::new(Place { epoch: u64::MAX, space: 0 }),
             erased: AtomicU64::new(0),
             used: AtomicBool::new(false),
+            insertions: AtomicU64::new(0),
+            is_full: AtomicBool::new(false),
         }
     }
 
@@ -249,6 +255,7 @@ impl PageCache {
             return Err(BudgetError::BelowBudgets { asked_bytes: total_bytes, budget_bytes });
         }
         shares.total_bytes = total_bytes;
+        self.doorkeeper.set_window(total_bytes / BYTES_PER_REMEMBERED_READ);
         shares.shared.set_capacity(total_bytes - budget_bytes);
         Ok(())
     }
@@ -323,6 +330,8 @@ pub(in crate::timeline) struct TimelinePages {
     erased: AtomicU64,
     /// Whether anything was ever put in.
     used: AtomicBool,
+    insertions: AtomicU64,
+    is_full: AtomicBool,
 }
 
 /// Where the entries are: found out again when the tenant's share has changed.
@@ -388,6 +397,11 @@ impl TimelinePages {
         self.with(|_, space| self.doorkeeper.note(space, key.as_bytes()))
     }
 
+    /// Whether an insertion recently had to evict another page.
+    pub fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Relaxed)
+    }
+
     /// Keeps the page that a read at `read_at` found. `unwritten`: whether no version above `read_at` has been put into any layer.
     pub fn insert(&self, key: &Key, version: Lsn, read_at: Lsn, page: &[u8], unwritten: impl FnOnce() -> bool) {
         if read_at.0 == OPEN {
@@ -400,6 +414,9 @@ impl TimelinePages {
         let (page, holder) = (KeptPage::new(frame), tenant.clone());
         let entry = Arc::new(Entry { version, read_at, state: AtomicU64::new(FRESH), page, holder });
         let inserted = self.with(|entries, space| {
+            if self.insertions.fetch_add(1, Ordering::Relaxed).is_multiple_of(FULLNESS_CHECK_INTERVAL) {
+                self.is_full.store(is_nearly_full(entries), Ordering::Relaxed);
+            }
             let place = (space, *key);
             // A look into the past does not push out what is newer.
             let newest = entries.peek(&place).is_none_or(|held| held.read_at <= read_at);
@@ -421,7 +438,7 @@ impl TimelinePages {
         // A bit of its own for each minute, so that what is left stays spread over all relations.
         let goes = |key: &Key| crc32c::crc32c(key.as_bytes()).rotate_right(minute) & 1 == 1;
         self.with(|entries, own| {
-            if entries.weight() >= entries.capacity() / 10 * 9 {
+            if is_nearly_full(entries) {
                 entries.retain(|(space, key), _| *space != own || !goes(key));
             }
         });

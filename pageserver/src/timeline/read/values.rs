@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ogel_ids::{Lsn, TimelineId};
 use wal_decoder::{
-    key::{PAGE_SIZE, RelFork, SlruKind},
+    key::{Fork, PAGE_SIZE, RelFork, SlruKind},
     redo::RedoError,
 };
 
@@ -120,9 +120,12 @@ impl Timeline {
 
     /// All values of a range of keys that hold images only.
     pub fn scan(&self, range: KeyRange, at: Lsn, io: Io) -> Result<BTreeMap<Key, Bytes>, ReadError> {
-        let mut scan = Scan::new(range, at);
+        self.run_scan(Scan::new(range, at), io)
+    }
+
+    fn run_scan(&self, mut scan: Scan, io: Io) -> Result<BTreeMap<Key, Bytes>, ReadError> {
         let layers = self.pin_layers();
-        self.check_readable(at)?;
+        self.check_readable(scan.at)?;
         layers.lineage().scan(&mut scan, io)?;
         Ok(scan.finish())
     }
@@ -144,16 +147,20 @@ impl Timeline {
     /// Sizes of all forks of a database, in one tablespace or (0) in all.
     pub fn relations(&self, spc: u32, db: u32, at: Lsn, io: Io) -> Result<Vec<(RelFork, u32)>, ReadError> {
         let range = if spc == 0 { KeyRange::all_rel_sizes() } else { KeyRange::database_sizes(spc, db) };
-        let mut sizes = self.relation_sizes(range, at, io)?;
-        sizes.retain(|(rel, _)| rel.rel.db == db);
-        Ok(sizes)
+        let in_database = move |key: &Key| key.as_rel_size().is_some_and(|rel| rel.rel.db == db);
+        sizes_of(&self.run_scan(Scan::new(range, at).only(in_database), io)?)
+    }
+
+    /// The init forks of all unlogged relations.
+    pub fn init_forks(&self, at: Lsn, io: Io) -> Result<Vec<RelFork>, ReadError> {
+        let is_init_fork = |key: &Key| key.as_rel_size().is_some_and(|rel| rel.fork == Fork::Init);
+        let sizes = self.run_scan(Scan::new(KeyRange::all_rel_sizes(), at).only(is_init_fork), io)?;
+        Ok(sizes.keys().filter_map(Key::as_rel_size).collect())
     }
 
     /// Sizes of all forks in a range of their keys.
     pub fn relation_sizes(&self, range: KeyRange, at: Lsn, io: Io) -> Result<Vec<(RelFork, u32)>, ReadError> {
-        let sizes = self.scan(range, at, io)?;
-        let known = sizes.iter().filter_map(|(key, value)| Some((key.as_rel_size()?, key, value)));
-        known.map(|(rel, key, value)| Ok((rel, number_value(key, value)?))).collect()
+        sizes_of(&self.scan(range, at, io)?)
     }
 
     /// Bytes of all relations of a database, in one tablespace or (0) in all.
@@ -161,6 +168,11 @@ impl Timeline {
         let relations = self.relations(spc, db, at, io)?;
         Ok(relations.iter().map(|(_, blocks)| u64::from(*blocks) * PAGE_SIZE as u64).sum())
     }
+}
+
+fn sizes_of(values: &BTreeMap<Key, Bytes>) -> Result<Vec<(RelFork, u32)>, ReadError> {
+    let known = values.iter().filter_map(|(key, value)| Some((key.as_rel_size()?, key, value)));
+    known.map(|(rel, key, value)| Ok((rel, number_value(key, value)?))).collect()
 }
 
 fn number_value(key: &Key, value: &[u8]) -> Result<u32, ReadError> {

@@ -1,7 +1,14 @@
 //! Which files a read visits, and which ones a move prefetches.
 
 use super::*;
-use crate::layer::file::LayerFile;
+use crate::{
+    keyspace::KeyRange,
+    layer::{
+        VersionKind,
+        file::{BlockCache, LayerFile, Packing, Prefetch, write_file},
+        reconstruct::Scan,
+    },
+};
 
 #[test]
 fn a_tombstone_applies_although_its_layer_lacks_the_page() {
@@ -40,12 +47,36 @@ fn a_page_that_the_local_image_of_a_branch_lacks_comes_from_the_ancestor() {
 #[test]
 fn open_layers_share_a_limited_number_of_descriptors() {
     ogel_service::open_files::raise_limit();
+    crate::layer::file::set_descriptor_limit(8000);
     let world = World::new(None);
     let file = world.timelines[0].stored_layers()[0].file.clone();
     let open = |_| LayerFile::open(file.path(), file.header(), world.environment.block_cache.clone()).unwrap();
-    let (layers, path) = ((0..3500).map(open).collect::<Vec<_>>(), file.path().canonicalize().unwrap());
+    let (layers, path) = ((0..4500).map(open).collect::<Vec<_>>(), file.path().canonicalize().unwrap());
     let targets = std::fs::read_dir("/proc/self/fd").unwrap().flatten().flat_map(|entry| entry.path().read_link());
-    assert!((1..layers.len()).contains(&targets.filter(|target| *target == path).count()));
+    assert!((3100..layers.len()).contains(&targets.filter(|target| *target == path).count()));
+}
+
+#[test]
+fn a_scan_of_some_sizes_reads_only_their_chunks() {
+    let (world, bytes) = (World::new(None), 7_u32.to_be_bytes());
+    let mut header = *world.timelines[0].stored_layers()[0].file.header();
+    (header.keys, header.lsns.end) = (KeyRange::ALL, Lsn::MAX);
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("sizes.layer");
+    write_file(&path, &header, Packing::FastV3, |writer| {
+        (0..20_000).try_for_each(|rel| writer.version(size_key(rel), header.lsns.end, VersionKind::Image, &bytes))
+    })
+    .unwrap();
+    let scan = |every: u32| {
+        let cache = Arc::new(BlockCache::new(1 << 20));
+        let file = LayerFile::open(&path, &header, cache.clone()).unwrap();
+        let is_wanted = move |key: &Key| key.as_rel_size().unwrap().rel.rel.is_multiple_of(every);
+        let mut scan = Scan::new(KeyRange::all_rel_sizes(), Lsn::MAX).only(is_wanted);
+        let before = cache.metrics().read_rounds.get();
+        file.scan(&mut scan, KeyRange::ALL, &mut Prefetch::default(), Io::MayBlock).unwrap();
+        (scan.finish().len(), cache.metrics().read_rounds.get() - before)
+    };
+    assert_eq!([scan(5_000), scan(1)], [(4, 4), (20_000, 20_000_u64.div_ceil(256))]);
 }
 
 fn is_prefetched(timeline: &Timeline, name: LayerName) -> bool {
