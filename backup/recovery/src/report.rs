@@ -23,7 +23,7 @@ pub struct Report {
     pub projects: Vec<Project>,
     /// Branches whose own changes are lost.
     remade: Vec<String>,
-    /// Branches that have all their pages, but not the WAL of the last ones.
+    /// Branches that lack the WAL of their last restored pages. `problems` says if later commits are lost too.
     without_last_wal: Vec<String>,
     /// Passwords that work but cannot be shown.
     passwords_unknown: usize,
@@ -138,8 +138,8 @@ impl Report {
         }
         if !self.without_last_wal.is_empty() {
             lines.push(format!(
-                "These branches have all their data, but not the WAL of their last commits. Their replication slots \
-                 are invalidated: {}.",
+                "These branches lack the WAL of their last restored commits. Their replication slots are \
+                 invalidated: {}.",
                 self.without_last_wal.join(", ")
             ));
         }
