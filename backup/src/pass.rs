@@ -29,6 +29,7 @@ const LOOKS: u32 = 8;
 const PARALLEL_TENANTS: usize = 4;
 /// This much is copied in about a second, so it is first tried without a hold.
 const UNHELD_BYTES: u64 = 64 << 20;
+const LOST_HINT: &str = "hint: run `ogel recover`; a soft-deleted branch counts until it is deleted with --permanent";
 
 pub struct Pass<'a, S> {
     pub carrier: &'a Carrier,
@@ -153,7 +154,8 @@ impl<S: Safekeepers> Pass<'_, S> {
             inventory.add_problems(problems);
             for timeline in vanished.into_iter().filter(|timeline| alive.contains(&(id, *timeline))) {
                 let what = self.fall_back(id, timeline, &mut tenant);
-                let message = format!("the primary object store has lost timeline {id}/{timeline}: {what}");
+                let message =
+                    format!("the primary object store has lost timeline {id}/{timeline}: {what}; {LOST_HINT}");
                 inventory.add_problems([(Some(timeline), message)]);
             }
             let is_rootless = |all: &BTreeMap<TimelineId, Entry>, entry: &Entry| {
@@ -291,7 +293,10 @@ impl<S: Safekeepers> Pass<'_, S> {
         match holder.during(self.copy_timeline(subject, &mut outcome.tenant.claims, &holder)).await {
             Ok(Some(entry)) => {
                 if let (Some(told), None) = (subject.stored_lsn, entry.stored_lsn) {
-                    let lack = format!("the primary object store lacks WAL of timeline {id}/{timeline} before {told}");
+                    let lack = format!(
+                        "the primary object store lacks WAL of timeline {id}/{timeline} before {told}; hint: if the \
+                         store was rolled back, run `ogel recover`, then connect to the branch"
+                    );
                     outcome.problems.push((Some(timeline), lack));
                 }
                 if let (None, Some(gap)) = (subject.stored_lsn, &entry.wal_gap) {

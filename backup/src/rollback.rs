@@ -40,9 +40,9 @@ impl Rollback {
     pub fn describe(&self) -> String {
         let Self { detected_at, last_abandoned_backup: backup } = self;
         format!(
-            "a rollback of the cluster's object store was detected at {detected_at}: the backup of {backup} contains \
-             changes that the cluster has lost, and later backups omit them; hint: to recover them, restore that backup \
-             into a new directory (--at {backup}) before that backup is pruned"
+            "a rollback of the cluster's object store was detected at {detected_at}: the backup of {backup} may \
+             contain changes that the cluster has lost, which later backups omit; hint: to recover them, restore that \
+             backup into a new directory (--at {backup}) before that backup is pruned"
         )
     }
 }

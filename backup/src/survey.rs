@@ -197,8 +197,10 @@ impl Subject<'_> {
         }
         let end = wal_names::archive_end(objects.keys(), manifest.disk_consistent_lsn, size);
         objects.retain(|key, _| wal_names::end_of(key, size).is_some());
-        let wal_gap = wal_names::cut_at_gap(&mut objects, manifest.disk_consistent_lsn, size);
-        let stored_lsn = self.stored_lsn.filter(|told| *told <= end.unwrap_or(manifest.start_lsn));
+        // No branch reads the last WAL of a retired timeline, which a recovery may have given up.
+        let needs_wal = manifest.ceiling() > manifest.disk_consistent_lsn;
+        let wal_gap = wal_names::cut_at_gap(&mut objects, manifest.disk_consistent_lsn, size).filter(|_| needs_wal);
+        let stored_lsn = self.stored_lsn.filter(|told| !needs_wal || *told <= end.unwrap_or(manifest.start_lsn));
         objects.extend(notes);
         objects.extend(self.log(loaded.places()).await?);
         let layer = |name| layout::layer(tenant, timeline, name);

@@ -3,22 +3,35 @@
 //! The pageserver ingests only committed WAL, the archive contains only committed WAL, and a safekeeper's commit
 //! position was true when it was set. A majority has flushed committed WAL and never truncates it. So if the WAL of a
 //! majority ends before one of these positions, it was rolled back.
+//!
+//! The opposite is detected too: the layers end before the oldest WAL that still exists, because the object store and
+//! the pageserver's disk have lost later ones (H143).
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
-use ogel_ids::Lsn;
-use ogel_object_store::StoreError;
-use ogel_pgwire::Endpoint;
+use anyhow::{Context, ensure};
+use futures::future::join_all;
+use ogel_ids::{Lsn, TenantId, TimelineId};
+use ogel_object_store::{ObjectStore, StoreError};
+use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError, sqlstate};
 use ogel_storage_api::continuity::{Continuity, WalLoss};
+use tokio::time::timeout;
 
 use crate::{
-    branch::quorum_position::{Poll, poll},
+    branch::{
+        quorum_position::{Poll, poll},
+        wal_of,
+    },
     remote::archived_wal::ArchivedWal,
     timeline::Timeline,
 };
 
 /// How long a safekeeper is awaited after a majority has responded. It may be the only one that has later commits.
-const GRACE: Duration = Duration::from_secs(1);
+pub(crate) const GRACE: Duration = Duration::from_secs(1);
+/// For a listing of the archive, and for a safekeeper's first WAL.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNDEFINED_FILE: &str = "58P01";
 
 /// What is known about the continuity of an open timeline.
 #[derive(Debug, Clone, Copy, Default)]
@@ -29,6 +42,8 @@ pub struct ContinuityState {
     pub committed_lsn: Lsn,
     /// The end of the archived WAL when it was last listed.
     archive_end: Lsn,
+    /// Committed WAL at this position was found neither in the archive nor on a safekeeper.
+    missing_lsn: Option<Lsn>,
     /// The epoch of the connections to the safekeepers in which a primary has last passed the complete check.
     pub(crate) verified_epoch: Option<u64>,
 }
@@ -46,6 +61,21 @@ impl Timeline {
         Ok(archive)
     }
 
+    /// [`Timeline::survey`], which also finds out whether the WAL that is still to be ingested exists.
+    pub async fn survey_with_probe(&self, safekeepers: &[Endpoint]) -> Continuity {
+        let found = self.survey(safekeepers).await;
+        if !found.has_quorum || found.loss.is_some_and(|loss| loss != WalLoss::WalMissing) {
+            return found;
+        }
+        let (store, wanted) = (self.store().store(), self.last_record_lsn()..found.safekeeper_commit_lsn);
+        match missing_wal(store, safekeepers, (self.tenant, self.id), self.wal_segment_size.into(), wanted).await {
+            Ok(lsn) if std::mem::replace(&mut self.continuity.lock().missing_lsn, lsn) != lsn => {}
+            // The ingest reports an outage.
+            _ => return found,
+        }
+        self.survey(safekeepers).await
+    }
+
     /// Compares the safekeepers' WAL with what is known to be committed, and records the result.
     pub async fn survey(&self, safekeepers: &[Endpoint]) -> Continuity {
         let (key, members) = ((self.tenant, self.id), safekeepers.len());
@@ -57,8 +87,9 @@ impl Timeline {
             // A running primary may have committed between the responses. Only later ones prove anything.
             polled = poll(safekeepers, key, GRACE, false).await;
         }
-        let loss = loss(&polled, committed_lsn, members);
         let mut state = self.continuity.lock();
+        let is_wal_missing = state.missing_lsn.is_some_and(|lsn| self.last_record_lsn() <= lsn);
+        let loss = loss(&polled, committed_lsn, members).or(is_wal_missing.then_some(WalLoss::WalMissing));
         if loss == Some(WalLoss::RolledBack) && state.loss != loss && !self.is_retired() {
             tracing::error!(
                 tenant = %self.tenant, timeline = %self.id, %committed_lsn,
@@ -74,6 +105,51 @@ impl Timeline {
             has_quorum: 2 * polled.positions.len() > members,
             unavailable: members - polled.positions.len() - polled.without,
         }
+    }
+}
+
+/// The first position in `wanted` whose WAL neither the archive nor a safekeeper has. Fails if that is not certain.
+pub(crate) async fn missing_wal(
+    store: &ObjectStore,
+    safekeepers: &[Endpoint],
+    id: (TenantId, TimelineId),
+    segment_size_bytes: u64,
+    wanted: Range<Lsn>,
+) -> anyhow::Result<Option<Lsn>> {
+    if wanted.is_empty() {
+        return Ok(None);
+    }
+    let listing = timeout(PROBE_TIMEOUT, ArchivedWal::list(store, id, segment_size_bytes));
+    let lsn = listing.await.context("timed out listing the archived WAL")??.end_from(wanted.start);
+    if lsn >= wanted.end {
+        return Ok(None);
+    }
+    // A safekeeper removes its oldest WAL first, so one that has this position has the later ones.
+    let probes = safekeepers.iter().map(|address| timeout(PROBE_TIMEOUT, has_wal(address, id, lsn)));
+    let answers: Vec<bool> = join_all(probes).await.into_iter().flatten().flatten().collect();
+    if answers.contains(&true) {
+        return Ok(None);
+    }
+    ensure!(2 * answers.len() > safekeepers.len(), "too few safekeepers reported whether they have the WAL at {lsn}");
+    Ok(Some(lsn))
+}
+
+async fn has_wal(address: &Endpoint, (tenant, timeline): (TenantId, TimelineId), lsn: Lsn) -> Result<bool, WireError> {
+    let options = ConnectOptions::new(address.clone())
+        .parameter("replication", "true")
+        .parameter("application_name", "pageserver")
+        .setting("ogel.tenant", tenant)
+        .setting("ogel.timeline", timeline);
+    let receive = async {
+        let client = Client::connect(&options).await?;
+        let (mut reader, _writer) = client.copy_both(&format!("START_REPLICATION PHYSICAL {lsn} TIMELINE 1")).await?;
+        while wal_of(reader.receive().await?.ok_or(WireError::Closed)?).is_none() {}
+        Ok(true)
+    };
+    let unreadable = [UNDEFINED_FILE, sqlstate::DATA_CORRUPTED];
+    match receive.await {
+        Err(WireError::Server(refusal)) if unreadable.contains(&refusal.sqlstate.as_str()) => Ok(false),
+        received => received,
     }
 }
 

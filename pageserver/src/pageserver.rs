@@ -10,7 +10,8 @@
 //! - `tenants`: whose each tenant is. `handover`: a tenant changes its pageserver; `warm`: its files come ahead of it.
 //!   `node`: what the control plane is told of this process.
 //! - `rollback`: refuses a primary whose safekeepers have lost committed WAL.
-//! - `rebuild`: a tenant is reopened after a layer was corrupted before its upload.
+//! - `store_rollback`: uploads again what a rollback of the object store has lost.
+//! - `rebuild`: a tenant is reopened after such a rollback, or after a layer was corrupted before its upload.
 
 mod absorption;
 mod activity;
@@ -27,6 +28,7 @@ mod news;
 mod node;
 mod rebuild;
 mod rollback;
+mod store_rollback;
 mod stored;
 mod tenants;
 mod warm;
@@ -64,7 +66,7 @@ use crate::{
     config::Config,
     layer::file::{BlockCache, Packing, RemoteReader},
     metrics::Metrics,
-    remote::{claim::Claimant, layout},
+    remote::{claim::Claimant, layout, local::LocalRecords},
     template::Templates,
     tenant_config::TenantConfig,
     timeline::{
@@ -124,6 +126,8 @@ pub struct Pageserver {
     timelines: RwLock<BTreeMap<(TenantId, TimelineId), TableSlot>>,
     ingests: Mutex<JoinSet<()>>,
     pub store: ObjectStore,
+    /// `None` on a follower, whose store is replaced with each backup.
+    local_records: Option<Arc<LocalRecords>>,
     pub(crate) restore_id: RestoreId,
     pub(crate) tenants: Tenants,
     disk_limits: DiskLimits,
@@ -220,6 +224,7 @@ impl Pageserver {
             let pageserver = Arc::new(Pageserver {
                 node_id: NodeId(config.node_id),
                 restore_id: RestoreId::new(store.clone()),
+                local_records: (!config.follows_copies).then(|| LocalRecords::new(store.clone(), folder.path()).into()),
                 verifier: config.auth.verifier()?,
                 wait_lsn_timeout: config.wait_lsn_timeout(),
                 shutdown,
@@ -257,12 +262,16 @@ impl Pageserver {
                 background: Background::start("merges", StepBack::Far)
                     .context("could not start the compaction threads")?,
             });
-            durable_file::create_folders(&pageserver.folder.path().join(layout::TENANTS))?;
-            let _mostly_not_there = std::fs::remove_dir_all(pageserver.staging_folder());
+            pageserver.prepare_directory()?;
             pageserver.start_jobs();
             Ok(pageserver)
         }
         .boxed()
+    }
+
+    fn prepare_directory(&self) -> std::io::Result<()> {
+        let _mostly_not_there = std::fs::remove_dir_all(self.staging_folder());
+        durable_file::create_folders(&self.folder.path().join(layout::TENANTS))
     }
 
     fn start_jobs(self: &Arc<Self>) {
@@ -270,6 +279,7 @@ impl Pageserver {
         self.shutdown.spawn_lasting(Job::continuous("claims"), self.clone().run_claims());
         self.shutdown.spawn_lasting(health::MONITOR, self.clone().run_monitor());
         self.shutdown.spawn_lasting(health::CONTINUITY, self.clone().run_surveys());
+        self.shutdown.spawn_lasting(health::STORE_ROLLBACK, self.clone().run_store_checks());
     }
 
     fn claimant(&self) -> Claimant {

@@ -1,18 +1,23 @@
 """Disks return to an older state. The cluster never forks its history unnoticed, and `ogel recover` continues it."""
 
 import json
+import os
 import shutil
+import signal
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, freeze, wait_until
 from harness.project import Project
+from scenarios.deployments import run_with_repository
 
 SAFEKEEPERS = ["safekeeper-1", "safekeeper-2", "safekeeper-3"]
 COUNT = "SELECT count(*) FROM t"
@@ -214,21 +219,140 @@ def test_h4_a_branch_that_one_safekeeper_missed_survives_the_loss_of_another(sho
     assert shop.sql(COUNT, branch="dev") == [(106,)]
 
 
-def test_a_branch_whose_wal_was_lost_with_the_store_is_not_reported_as_intact(
-    shop: Project, store: Path, tmp_path: Path
-) -> None:
-    cluster, timeline = shop.cluster, shop.timeline()
-    ((segment,),) = shop.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+def store_layers(project: Project, branch: str = "main") -> None:
+    project.cluster.http("pageserver", f"{project.timeline_path(branch)}/checkpoint", "POST")
+
+
+def commit_and_remove_wal(project: Project) -> None:
+    """Adds one row. Afterward the layers are needed to reach it, because the safekeepers lack the earlier WAL."""
+    ((segment,),) = project.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    project.sql("SELECT pg_logical_emit_message(true, 'pad', repeat('x', 17000000))")
+    add_rows(project, 1)
+    store_layers(project)
+    files = f"safekeeper-*/tenants/*/timelines/{project.timeline()}/{segment}*"
+    wait_until(lambda: not any(project.cluster.dir.glob(files)), "the safekeepers remove the segment")
+
+
+@contextmanager
+def frozen(cluster: Cluster) -> Iterator[None]:
+    """Pauses the services that write to the store."""
+    pids = [cluster.node(name)["process"]["pid"] for name in ["control-plane", "pageserver", *SAFEKEEPERS]]
+    try:
+        freeze(*pids)
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+def claims(store: Path) -> dict[str, str]:
+    """The writer of each ownership record."""
+    return {str(path): json.loads(path.read_text())["writer"] for path in store.glob("tenants/*/generations/*")}
+
+
+def local_directory(project: Project, branch: str = "main") -> Path:
+    (directory,) = project.cluster.dir.glob(f"pageserver/tenants/*/timelines/{project.timeline(branch)}")
+    return directory
+
+
+def test_h143_the_pageserver_repairs_a_store_that_was_rolled_back(shop: Project, store: Path, tmp_path: Path) -> None:
+    cluster = shop.cluster
     cluster.ogel("down")
     copy(store, tmp_path / "older")
     start(shop)
-    shop.sql("SELECT pg_logical_emit_message(true, 'pad', repeat('x', 34000000))")
-    add_rows(shop, 1)
-    cluster.http("pageserver", f"{shop.timeline_path()}/checkpoint", "POST")
-    files = f"safekeeper-*/tenants/*/timelines/{timeline}/{segment}*"
-    wait_until(lambda: not any(cluster.dir.glob(files)), "the safekeepers remove the segment")
+    commit_and_remove_wal(shop)
+    shop.ogel("branch", "create", "dev")
+    add_rows(shop, 2, "dev")
+    late = Project(cluster, "late")
+    late.sql("CREATE TABLE t AS SELECT 1 AS a")
+    manifests = store / late.timeline_path().replace("/v1/tenant", "tenants").replace("timeline", "timelines")
+    suspend(shop, "dev")
+    suspend(late)
     cluster.ogel("down")
+    abandoned = claims(store)
     copy(tmp_path / "older", store)
     start(shop)
-    done = cluster.run("--json", "recover", "shop")
-    assert done.returncode == 1, done.stdout
+    wait_until(lambda: any(manifests.glob("manifest/*.base")), "a project that nobody uses is uploaded again")
+    assert recover(cluster) == {}
+    # H144: no lost generation has a second writer.
+    assert {claims(store)[name] for name in abandoned} <= {*abandoned.values(), "rollback"}
+
+    # The same while all services run. This time the store keeps the ownership record of the running process.
+    with frozen(cluster):
+        copy(store, tmp_path / "older")
+    add_rows(shop, 10)
+    store_layers(shop)
+    with frozen(cluster):
+        copy(tmp_path / "older", store)
+    before = len(claims(store))
+    add_rows(shop, 20)
+    with suppress(HTTPError):  # the upload ends when the tenant is reopened
+        store_layers(shop)
+    wait_until(lambda: len(claims(store)) > before, "the next upload notices the rollback")
+    assert shop.sql(COUNT) == [(131,)]
+
+    cluster.ogel("down")
+    shutil.rmtree(cluster.dir / "pageserver")
+    start(shop)
+    assert [shop.sql(COUNT), shop.sql(COUNT, branch="dev"), late.sql(COUNT)] == [[(131,)], [(103,)], [(1,)]]
+
+
+def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by_force(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, directory = shop.cluster, local_directory(shop)
+    cluster.ogel("down")
+    copy(store, tmp_path / "older")
+    start(shop)
+    commit_and_remove_wal(shop)
+    shop.ogel("branch", "create", "dev")
+    dev = local_directory(shop, "dev")
+    suspend(shop)
+    cluster.ogel("down")
+    lost = {path.name for path in store.rglob("*.layer")} - {path.name for path in tmp_path.glob("older/**/*.layer")}
+    next(path for path in sorted(directory.glob("layers/*")) if path.name in lost).unlink()  # as an eviction does
+    shutil.rmtree(dev)
+    copy(tmp_path / "older", store)
+    files = set(directory.rglob("*"))
+    start(shop)
+    assert recover(cluster, "--force", status=1).keys() == {"main", "dev"}
+    assert set(directory.rglob("*")) == files
+    jobs = [job for service in json.loads(cluster.run("--json", "status").stdout)["jobs"] for job in service["jobs"]]
+    assert [job["failure"] is not None for job in jobs if job["name"] == "store_rollback"] == [True]
+
+    # Now only the safekeepers know of the later commits.
+    directory.rename(tmp_path / "given up")
+    assert {name: one["cause"] for name, one in recover(cluster, status=1).items()} == {
+        "main": "wal_missing",
+        "dev": None,
+    }
+    assert ("rollback", "shop/main") in failures(cluster)
+    done = cluster.run("--json", "store", "check")
+    assert done.returncode == 1
+    assert [Path(one["object"]).name for one in json.loads(done.stdout)["branches"]["problems"]] == [dev.name]
+    shop.ogel("branch", "delete", "dev", "--permanent", "--yes")
+    assert recover(cluster, "--force")["main"]["is_recovered"]
+    add_rows(shop, 5)
+    assert shop.sql(COUNT) == [(105,)]
+    repository = tmp_path / "repository"
+    command = ["ogel", "--dir", str(cluster.dir), "store", "copy"]
+    wait_until(lambda: run_with_repository(repository, *command).returncode == 0, "backups succeed again")
+
+
+@pytest.mark.slow
+def test_h143_evicted_layers_are_rebuilt_from_the_wal_of_the_safekeepers(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, directory = shop.cluster, local_directory(shop)
+    cluster.ogel("down")
+    copy(store, tmp_path / "older")
+    start(shop)
+    add_rows(shop, 1)
+    shop.ogel("branch", "create", "dev")
+    cluster.ogel("down")
+    for path in directory.glob("layers/*"):
+        path.unlink()
+    copy(tmp_path / "older", store)
+    start(shop)
+    assert shop.sql(COUNT) == shop.sql(COUNT, branch="dev") == [(101,)]
+    assert recover(cluster) == {}

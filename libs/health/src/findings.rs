@@ -9,7 +9,7 @@ use ogel_api::{
     pageservers::Pageserver,
     platform::Troubled,
     storage::{
-        continuity::{RECOVERY_HINT, Rollback},
+        continuity::{MISSING_WAL_HINT, RECOVERY_HINT, Rollback},
         restore::{Writes, is_overdue, stop_of},
     },
 };
@@ -178,6 +178,13 @@ pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
 
 fn of_rollbacks(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
     let found = facts.rollbacks.iter().filter(|_| !facts.is_follower).filter_map(|one| {
+        if one.is_wal_missing {
+            let detail = format!(
+                "the object store was rolled back: WAL was committed up to {}, but a part of it no longer exists",
+                one.committed_lsn
+            );
+            return Some(finding(Failed, "rollback", facts.branches.get(&one.timeline)?, detail, MISSING_WAL_HINT));
+        }
         let detail = format!(
             "its safekeepers were rolled back: a majority lacks WAL that was committed up to {}, so it accepts no writes",
             one.committed_lsn

@@ -6,7 +6,7 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{print, say};
+use super::{print, say, store::missing_branches};
 use crate::{
     cluster::Cluster,
     errors,
@@ -51,6 +51,16 @@ pub async fn run(layout: &Layout, &Args { deep }: &Args, json: bool) -> anyhow::
             command.status().await.with_context(|| format!("could not run {program}"))?.code()
         };
         worst = worst.max(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(2));
+    }
+    // With status 2 the store could not be read at all.
+    if worst < 2 {
+        let missing = missing_branches::find(layout, &cluster).await.context("could not look for missing branches")?;
+        worst = worst.max((!missing.is_empty()).into());
+        if !json && !missing.is_empty() {
+            let lines = missing.iter().map(|one| format!("{:<8} {}: {}", one.kind, one.object, one.what));
+            print(false, &Value::Null, |_| lines.collect::<Vec<_>>().join("\n"));
+        }
+        answer["branches"] = json!({ "problems": missing });
     }
     if json {
         answer["good"] = (worst == 0).into();

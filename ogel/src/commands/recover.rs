@@ -17,9 +17,9 @@ use crate::{
 };
 
 const AFTER_HELP: &str = "\
-Checks every branch and snapshot, and changes only those whose safekeepers cannot continue them. They keep their \
-connection strings, their history, and every commit that the pageserver, the object store or a safekeeper still has. \
-The command is safe to repeat.
+Checks every branch and snapshot, uploads what a rollback of the object store has lost, and changes only those that \
+the safekeepers cannot continue. They keep their connection strings, their history, and every commit that the \
+pageserver, the object store or a safekeeper still has. The command is safe to repeat.
 
 Exit status: 0 if all are intact or recovered; otherwise 1.";
 
@@ -88,6 +88,7 @@ fn describe(project: &str, branch: &BranchRecovery) -> Vec<String> {
     let finding = match branch.cause {
         Some(WalLoss::RolledBack) => format!("{state}, because its safekeepers were rolled back"),
         Some(WalLoss::QuorumLost) => format!("{state}, because a majority of the safekeepers lacks it"),
+        Some(WalLoss::WalMissing) => format!("{state}, because the object store has lost WAL that it needs"),
         None => "not checked".to_owned(),
     };
     let mut lines = vec![format!("{kind} {project}/{}: {finding}", branch.name)];

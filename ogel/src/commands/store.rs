@@ -1,5 +1,6 @@
 //! `ogel store`: what is in the object store, for whom, and what it costs.
 
+pub(super) mod missing_branches;
 mod statement;
 
 use std::process::{ExitCode, Stdio};

@@ -8,6 +8,7 @@ use std::{
 
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_object_store::{ObjectInfo, ObjectStore, StoreError, item::Item};
+use ogel_storage_api::continuity::WalLoss;
 
 use crate::{
     failpoints,
@@ -73,7 +74,8 @@ impl Pageserver {
             return Ok(timeline.published().durable().await?);
         }
         // Ingest reads at the head, so none may be left to do, now or after a restart.
-        if let Err(error) = super::point::catch_up(self, timeline).await
+        if timeline.continuity().loss != Some(WalLoss::WalMissing)
+            && let Err(error) = super::point::catch_up(self, timeline).await
             // Safekeepers that have lost WAL commit nothing more (H140).
             && timeline.survey(self.safekeepers()).await.loss.is_none()
         {

@@ -48,6 +48,11 @@ impl StoredLayer {
     pub fn condemn(&self) {
         self.dead.store(true, Ordering::Relaxed);
     }
+
+    /// The edit that removed it has not become durable, so its file stays.
+    pub fn reprieve(&self) {
+        self.dead.store(false, Ordering::Relaxed);
+    }
 }
 
 impl Drop for StoredLayer {

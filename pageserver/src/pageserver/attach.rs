@@ -8,17 +8,18 @@ use std::{collections::BTreeSet, path::Path, sync::Arc};
 
 use anyhow::Context;
 use futures::{FutureExt, future::BoxFuture};
-use ogel_ids::{TenantId, TimelineId};
+use ogel_ids::{Generation, TenantId, TimelineId};
 use ogel_object_store::{StoreError, item::Item};
 
 use super::{
     OrderError, Pageserver, TimelineSlot, TimelineUnavailable,
+    store_rollback::RepairError,
     tenants::{Ownership, Tenant},
 };
 use crate::{
     layer::file::LayerError,
     manifest::Manifest,
-    remote::{AttachError, TenantStore, TimelineStore, UploadError, at_rest, claim::Insistence, layout},
+    remote::{AttachError, NewestClaim, TenantStore, TimelineStore, UploadError, at_rest, claim::Insistence, layout},
     timeline::{Ancestor, CONTROL_FILE, InUse, LAYERS_FOLDER, ReadError, Timeline, WAL_PREFIX_FILE, remove_leftovers},
 };
 
@@ -52,7 +53,19 @@ impl From<AttachError> for Trouble {
         match error {
             AttachError::Damaged { .. } => Trouble::Lasting(error.to_string()),
             AttachError::Elsewhere { .. } | AttachError::AnotherFolder { .. } => Trouble::Elsewhere(error.to_string()),
-            AttachError::Store(_) | AttachError::AnotherStore { .. } => Trouble::Passing(error.to_string()),
+            AttachError::Store(_) | AttachError::AnotherStore { .. } | AttachError::RolledBack { .. } => {
+                Trouble::Passing(error.to_string())
+            }
+        }
+    }
+}
+
+impl From<RepairError> for Trouble {
+    fn from(error: RepairError) -> Self {
+        match error {
+            RepairError::Attach(error) => error.into(),
+            // The operator may put the current store back at any time.
+            other => Trouble::Passing(other.to_string()),
         }
     }
 }
@@ -168,14 +181,56 @@ impl Pageserver {
     ) -> Result<(TimelineStore, Manifest), Trouble> {
         let is_unknown = matches!(entry.ownership(), Ownership::Unknown);
         if is_unknown && self.store.list_all(&layout::manifests(tenant, id)).await?.is_empty() {
-            return Err(Trouble::Unknown); // a claim would be left behind for every wrong id
+            match &self.local_records {
+                Some(records) if self.is_store_outdated(records, (tenant, id)).await? => {}
+                _ => return Err(Trouble::Unknown), // a claim would be left behind for every wrong id
+            }
         }
         let tenant_store = self.claim_if_ours(entry, tenant).await?;
         let (folder, closer) = (self.timelines_folder(tenant).join(id.to_string()), tenant_store.clone());
         match ogel_service::task::spawn_blocking(move || at_rest::take(&folder, &closer, id)).await.unwrap_or_default()
         {
             Some((last, manifest)) => Ok((TimelineStore::reopen(&tenant_store, last, &manifest), manifest)),
-            None => TimelineStore::open(&tenant_store, id).await?.ok_or(Trouble::Unknown),
+            None => Box::pin(self.load_stored(&tenant_store, id)).await,
+        }
+    }
+
+    async fn load_stored(
+        &self,
+        claim: &Arc<TenantStore>,
+        id: TimelineId,
+    ) -> Result<(TimelineStore, Manifest), Trouble> {
+        let stored = TimelineStore::load(claim, id).await?;
+        if let Some(records) = &self.local_records
+            && let Some(manifest) = self.upload_lost_state(records, (claim, id), stored.as_ref()).await?
+        {
+            return Ok(TimelineStore::begin_log(claim, manifest).await?);
+        }
+        Ok(TimelineStore::continue_log(claim, stored.ok_or(Trouble::Unknown)?).await?)
+    }
+
+    /// The newest claim of a tenant, which is never older than the last one of this data directory (H144).
+    pub(super) async fn newest_claim(
+        &self,
+        tenant: TenantId,
+        expected: Option<Generation>,
+    ) -> Result<NewestClaim, AttachError> {
+        match &self.local_records {
+            Some(records) => Box::pin(records.newest_claim(tenant, expected)).await,
+            None => NewestClaim::find_near(&self.store, tenant, expected).await,
+        }
+    }
+
+    /// Claims the generation after `newest`.
+    pub(super) async fn claim_next(
+        &self,
+        tenant: TenantId,
+        newest: NewestClaim,
+        insistence: Insistence,
+    ) -> Result<Arc<TenantStore>, AttachError> {
+        match &self.local_records {
+            Some(records) => Box::pin(records.claim(tenant, newest, self.claimant(), insistence)).await,
+            None => TenantStore::attach_behind(&self.store, tenant, newest, self.claimant(), insistence).await,
         }
     }
 
@@ -188,8 +243,8 @@ impl Pageserver {
             Ownership::Elsewhere(why) => return Err(OrderError::Elsewhere(why)),
             Ownership::Unknown => {}
         }
-        let claimed = TenantStore::attach(&self.store, tenant, self.claimant(), Insistence::IfOurs).await;
-        let claimed = claimed.map_err(OrderError::from);
+        let newest = self.newest_claim(tenant, None).await?;
+        let claimed = self.claim_next(tenant, newest, Insistence::IfOurs).await.map_err(OrderError::from);
         match &claimed {
             Ok(claim) => self.adopt(entry, claim.clone()),
             Err(OrderError::Elsewhere(why)) => entry.set_ownership(Ownership::Elsewhere(why.clone())),
@@ -213,10 +268,11 @@ impl Pageserver {
         is_new: bool,
     ) -> Result<InUse, Trouble> {
         let folder = self.timelines_folder(manifest.tenant).join(manifest.timeline.to_string());
-        let (checked, known) = (folder.clone(), manifest.clone());
+        let (checked, known, log) = (folder.clone(), manifest.clone(), store.clone());
         let prepare = move || {
             // The folder is a cache, so nobody waits until it is durable.
             std::fs::create_dir_all(checked.join(LAYERS_FOLDER))?;
+            log.record_locally(&known);
             remove_leftovers(&checked, &known)
         };
         ogel_service::task::spawn_blocking(prepare)

@@ -22,7 +22,7 @@ use tokio::runtime::Handle;
 use super::Pageserver;
 use crate::{
     layer::{desc::LayerName, file::descriptors_are_scarce, stored::StoredLayer},
-    remote::{AttachError, missing_layers},
+    remote::{AttachError, local::small_objects, missing_layers},
     timeline::LAYERS_FOLDER,
 };
 
@@ -300,7 +300,16 @@ impl Pageserver {
                 break;
             }
             let (tenant, timeline, local) = (folder.tenant, folder.timeline, layer_files(&folder.path));
-            match Handle::current().block_on(missing_layers(&self.store, (tenant, timeline), &local)) {
+            let only_copies = async {
+                match &self.local_records {
+                    // An outdated manifest does not name the latest files (H143).
+                    Some(records) if self.is_store_outdated(records, (tenant, timeline)).await? => {
+                        Ok(local.iter().map(|(name, _)| *name).collect())
+                    }
+                    _ => missing_layers(&self.store, (tenant, timeline), &local).await,
+                }
+            };
+            match Handle::current().block_on(only_copies) {
                 Ok(missing) => {
                     if !missing.is_empty() {
                         tracing::error!(%tenant, %timeline, layers = ?missing, "layers are missing from the object store; keeping their local files");
@@ -330,6 +339,9 @@ impl Pageserver {
             let removed = files(&folder.path).and_then(|mut files| {
                 files.retain(|(path, _)| layer_name(path).is_none_or(|name| !kept.contains(&name)));
                 files.iter().try_for_each(|(path, _)| fs::remove_file(path))?;
+                if kept.is_empty() {
+                    small_objects::remove(&self.timelines_folder(folder.tenant).join(folder.timeline.to_string()))?;
+                }
                 if entry.claim().is_none() && kept.is_empty() {
                     // A former owner never hears that the timeline was deleted. All of its folder is a cache.
                     fs::remove_dir_all(self.timelines_folder(folder.tenant).join(folder.timeline.to_string()))?;
@@ -350,7 +362,7 @@ impl Pageserver {
 }
 
 /// Folders whose names are ids.
-fn named_folders<T: std::str::FromStr>(folder: &Path) -> Vec<T> {
+pub(super) fn named_folders<T: std::str::FromStr>(folder: &Path) -> Vec<T> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }

@@ -62,7 +62,7 @@ impl From<AttachError> for OrderError {
 impl Pageserver {
     /// The newest claim in the store.
     pub async fn owner(&self, id: TenantId) -> Result<Owner, OrderError> {
-        Ok(NewestClaim::find(&self.store, id).await?.owner())
+        Ok(self.newest_claim(id, None).await?.owner())
     }
 
     /// Claims the generation after the one named, and opens the timelines of the order.
@@ -114,7 +114,7 @@ impl Pageserver {
     ) -> Result<(bool, Owner), AttachError> {
         let _attaching = tenant.attaching.lock().await;
         let held = tenant.claim();
-        let newest = NewestClaim::find_from(&self.store, id, after).await?;
+        let newest = self.newest_claim(id, Some(after)).await?;
         if held.as_ref().is_some_and(|held| held.generation > after && newest.is(held)) {
             return Ok((true, newest.owner())); // the order is repeated
         }
@@ -124,8 +124,7 @@ impl Pageserver {
         }
         tenant.warming.stop();
         self.close_tenant(tenant, id, Ownership::Unknown).await;
-        let claim =
-            TenantStore::attach_behind(&self.store, id, newest, self.claimant(), Insistence::After(after)).await?;
+        let claim = self.claim_next(id, newest, Insistence::After(after)).await?;
         self.adopt(tenant, claim.clone());
         self.metrics().tenants_taken.inc();
         Ok((true, claim.owner()))
@@ -215,7 +214,7 @@ impl Pageserver {
                 () = self.shutdown.wait() => return,
             }
             tokio::select! {
-                () = self.rebuild_corrupt_tenants() => {}
+                () = self.rebuild_tenants() => {}
                 () = self.shutdown.wait() => return,
             }
         }

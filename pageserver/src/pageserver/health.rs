@@ -20,6 +20,11 @@ pub const WAL_TRIM: Job = Job::routine("wal_trim", "could not delete obsolete ar
 pub const LAYER_DELETION: Job =
     Job::routine("layer_deletion", "could not delete obsolete layers from the object store");
 pub const ABSORPTION: Job = Job::routine("absorption", "could not absorb a deleted ancestor, so its data is not freed");
+pub const JOURNAL: Job = Job::routine(
+    "journal",
+    "could not record the manifest locally, so a rollback of the object store may lose commits",
+);
+pub const STORE_ROLLBACK: Job = Job::critical("store_rollback", "could not repair the object store");
 pub const EVICTION: Job = Job::critical("eviction", "could not evict layers from the local disk");
 pub const ENCRYPTION: Job = Job::routine("encryption", "could not encrypt older objects");
 const OPEN: Job = Job::critical("open", "could not open the timeline");
@@ -101,7 +106,7 @@ impl Pageserver {
         UPLOAD.set_backlog(backlog(|one| one.store().status().queued_bytes));
         COMPACTION.set_backlog(backlog(Timeline::overdue_compaction_bytes));
         let subjects = std::cell::LazyCell::new(|| open.iter().map(subject).collect::<HashSet<_>>());
-        for job in [ABSORPTION, COMPACTION, FLUSH, WAL_TRIM, LAYER_DELETION] {
+        for job in [ABSORPTION, COMPACTION, FLUSH, JOURNAL, WAL_TRIM, LAYER_DELETION] {
             job.retain(|subject| subjects.contains(subject));
         }
     }

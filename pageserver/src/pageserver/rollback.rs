@@ -50,8 +50,9 @@ impl Pageserver {
     pub fn rollbacks(&self) -> Rollbacks {
         let rollback = |timeline: Arc<Timeline>| {
             let state = timeline.continuity();
-            let rollback = Rollback { timeline: timeline.id, committed_lsn: state.committed_lsn };
-            (state.loss == Some(WalLoss::RolledBack)).then_some(rollback)
+            let is_wal_missing = state.loss == Some(WalLoss::WalMissing);
+            let rollback = Rollback { timeline: timeline.id, committed_lsn: state.committed_lsn, is_wal_missing };
+            (is_wal_missing || state.loss == Some(WalLoss::RolledBack)).then_some(rollback)
         };
         Rollbacks { timelines: self.active_timelines().into_iter().filter_map(rollback).collect() }
     }
@@ -62,7 +63,7 @@ impl Pageserver {
             let mut surveys = Vec::new();
             for timeline in self.active_timelines().into_iter().filter(|timeline| needs_survey(timeline)) {
                 let safekeepers = self.safekeepers.clone();
-                surveys.push(async move { _ = timeline.survey(&safekeepers).await });
+                surveys.push(async move { _ = timeline.survey_with_probe(&safekeepers).await });
             }
             tokio::select! {
                 () = stream::iter(surveys).buffer_unordered(PARALLEL_SURVEYS).collect::<()>() => {}

@@ -48,6 +48,14 @@ impl ArchivedWal {
         self.objects.last_key_value().map_or(Lsn::INVALID, |(_, (end, _))| *end)
     }
 
+    /// The first position from `lsn` on that the archive lacks.
+    pub fn end_from(&self, mut lsn: Lsn) -> Lsn {
+        while let Some((end, _)) = self.object_at(lsn) {
+            lsn = *end;
+        }
+        lsn
+    }
+
     /// Whether the segment that contains `lsn` may be missing only because its upload has not ended (H145).
     pub fn may_be_pending(&self, lsn: Lsn) -> bool {
         let size = self.segment_size_bytes;

@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
+use bytes::Bytes;
 use ogel_object_store::{ObjectStore, StoreError};
 
 use crate::layer::{
-    file::{LayerError, has_checksum},
+    file::{LayerError, LayerHeader, examine, has_checksum},
     stored::StoredLayer,
 };
 
@@ -41,6 +43,26 @@ pub async fn upload_file(store: &ObjectStore, key: &str, path: &Path, checksum: 
 pub(super) async fn upload_layer(store: &ObjectStore, key: &str, layer: &StoredLayer) -> Result<(), LayerUploadError> {
     let checksum = *layer.checksum.get().expect("a new layer has a checksum");
     upload_file(store, key, layer.file.path(), checksum).await
+}
+
+/// The bytes of a local file, if every block is intact, and it has the header and the size that the manifest gives.
+pub(crate) async fn read_verified(
+    store: &ObjectStore,
+    object: &str,
+    path: &Path,
+    (header, size_bytes): (&LayerHeader, u64),
+) -> anyhow::Result<Option<Bytes>> {
+    let stored = match tokio::fs::read(path).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        read => Bytes::from(read.with_context(|| format!("could not read layer file {}", path.display()))?),
+    };
+    let content = match store.decrypt(object, stored.clone()).await {
+        Err(StoreError::Undecryptable { .. }) => return Ok(None),
+        content => content?,
+    };
+    let examined = ogel_service::task::spawn_blocking(move || examine(&content, |_| {})).await?;
+    let is_intact = examined.is_ok_and(|found| found.problems.is_empty() && found.header == *header);
+    Ok((is_intact && stored.len() as u64 == size_bytes).then_some(stored))
 }
 
 async fn verify(path: &Path, checksum: u32) -> Result<(), LayerUploadError> {

@@ -7,6 +7,7 @@
 //! - [`TenantStore`]: a tenant that this process has claimed. Every object name carries its generation.
 //! - [`manifest_log`]: base and edit objects of a timeline's manifest.
 //! - [`at_rest`]: the manifest of one that was closed.
+//! - [`local`]: what the data directory records about the store, to notice its rollback.
 //! - [`TimelineStore`]: the upload queue of a timeline. Order: layers, then the edit that names them, then the newest
 //!   generation is looked up again, and only then is anything acknowledged, advertised or deleted (H24).
 //! - [`archived_wal`]: reads the WAL that safekeepers have archived.
@@ -31,6 +32,7 @@ mod early_upload;
 pub mod encryption;
 mod layer_upload;
 pub mod layout;
+pub mod local;
 pub mod manifest_log;
 mod missing_layers;
 mod newest_claim;
@@ -42,6 +44,7 @@ pub mod wal_floor;
 
 pub use claim::Fenced;
 pub use early_upload::EarlyUpload;
+pub(crate) use layer_upload::read_verified;
 pub use layer_upload::{CorruptLayer, LayerUploadError, upload_file};
 pub use missing_layers::missing_layers;
 pub use newest_claim::NewestClaim;

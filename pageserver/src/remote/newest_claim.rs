@@ -43,6 +43,22 @@ impl NewestClaim {
         }
     }
 
+    /// [`NewestClaim::find_from`] if a generation is expected, otherwise [`NewestClaim::find`].
+    pub async fn find_near(
+        store: &ObjectStore,
+        tenant: TenantId,
+        expected: Option<Generation>,
+    ) -> Result<Self, AttachError> {
+        match expected {
+            Some(expected) => Self::find_from(store, tenant, expected).await,
+            None => Self::find(store, tenant).await,
+        }
+    }
+
+    pub(super) fn writer(&self) -> Option<&str> {
+        self.0.as_ref().map(|(_, claim)| claim.writer.as_str())
+    }
+
     pub fn owner(&self) -> Owner {
         self.0.as_ref().map_or_else(Owner::default, |(generation, claim)| Owner {
             generation: *generation,

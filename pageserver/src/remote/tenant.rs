@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use ogel_ids::{FolderId, Generation, Lsn, NodeId, TenantId, TimelineId};
+use ogel_ids::{FolderId, Generation, Lsn, NodeId, ObjectStoreId, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectStore, StoreError,
     encryption::{Scope, envelope::Encryptor},
@@ -20,6 +20,7 @@ use super::{
     NewestClaim, UploadError,
     claim::{Claim, Claimant, Decision, Fenced, Insistence},
     layout,
+    local::LocalRecords,
     newest_claim::read_claim,
     standing::Standing,
 };
@@ -41,6 +42,10 @@ pub struct TenantStore {
     standing: watch::Sender<Standing>,
     /// The store lacked a layer that was to be read: a successor may have deleted it.
     has_missed_layer: AtomicBool,
+    /// With the identity of the store in which the claim was made.
+    local_records: OnceLock<(Arc<LocalRecords>, ObjectStoreId)>,
+    /// The store has lost objects of this generation, so the tenant must be reopened in a new one (H143).
+    is_rolled_back: AtomicBool,
 }
 
 /// Why a tenant cannot be attached.
@@ -93,6 +98,12 @@ pub enum AttachError {
         /// Its address.
         store: String,
         /// Our claim.
+        key: String,
+    },
+    /// The store has returned to an older state.
+    #[error("the object store was rolled back: its object {key} is missing; the pageserver is repairing it")]
+    RolledBack {
+        /// An object that was durable.
         key: String,
     },
 }
@@ -169,8 +180,44 @@ impl TenantStore {
                 fenced: OnceLock::new(),
                 standing: watch::Sender::new(Standing::begin(may_have_predecessor)),
                 has_missed_layer: AtomicBool::new(false),
+                local_records: OnceLock::new(),
+                is_rolled_back: AtomicBool::new(false),
             }));
         }
+    }
+
+    /// Has its timelines keep local records, and returns the claim. Call it before any of them is opened.
+    pub(super) fn record_in(&self, records: Arc<LocalRecords>, store: ObjectStoreId) -> Claim {
+        self.local_records.get_or_init(|| (records, store));
+        // If the store and this disk are both rolled back, the generation repeats. Its layer names must not (H144).
+        self.next_layer.store(crc32c::crc32c(self.writer().as_bytes()) >> 1, Ordering::Relaxed);
+        self.claim.clone()
+    }
+
+    pub(super) fn local_records(&self) -> Option<(&Arc<LocalRecords>, ObjectStoreId)> {
+        self.local_records.get().map(|(records, store)| (records, *store))
+    }
+
+    pub fn note_rollback(&self) {
+        if !self.is_rolled_back.swap(true, Ordering::Relaxed) {
+            tracing::warn!(tenant = %self.tenant, "the object store was rolled back; reopening the tenant");
+            self.local_records().inspect(|(records, _)| records.request_check());
+        }
+    }
+
+    pub fn is_rolled_back(&self) -> bool {
+        self.is_rolled_back.load(Ordering::Relaxed)
+    }
+
+    /// The error for an object of this generation that is missing. If the store is still the same, it was rolled back.
+    pub(super) async fn note_lost(&self, key: String) -> AttachError {
+        if let Some((records, store)) = self.local_records()
+            && records.is_store(store).await.unwrap_or(false)
+        {
+            self.note_rollback();
+            return AttachError::RolledBack { key };
+        }
+        AttachError::AnotherStore { store: self.store.url().to_owned(), key }
     }
 
     /// Whether somebody has ever claimed this tenant.
@@ -215,8 +262,7 @@ impl TenantStore {
         let claim_of = |generation| read_claim(&self.store, self.tenant, generation);
         match tokio::try_join!(claim_of(self.generation), claim_of(next)) {
             Ok((ours, _)) if ours.as_ref().is_none_or(|ours| ours.writer != self.claim.writer) => {
-                let (store, key) = (self.store.url().to_owned(), layout::claim(self.tenant, self.generation));
-                Err(ConfirmError::Unknown(AttachError::AnotherStore { store, key }))
+                Err(ConfirmError::Unknown(Box::pin(self.note_lost(layout::claim(self.tenant, self.generation))).await))
             }
             Ok((_, None)) => Ok(()),
             Ok((_, Some(claim))) => Err(ConfirmError::Fenced(self.note_fenced(claim.node_id, next).clone())),

@@ -24,6 +24,7 @@ use super::{
     differential::RecentEdits,
     layer_upload::upload_layer,
     layout::{self, LogPlace},
+    local::recorder::{Entry, Recorder},
     manifest_log::{self, GENERATIONS_ASKED, GENERATIONS_ASKED_OF_MOVABLE, Loaded, UnreadableBase},
     orphans,
     tenant::ConfirmError,
@@ -119,11 +120,14 @@ struct Shared {
     remote_consistent: AtomicU64,
     /// Held during the search for orphans, which gives up if an inherited layer is missing.
     orphan_search: Arc<tokio::sync::Mutex<()>>,
+    recorder: Option<Arc<Recorder>>,
     runtime: tokio::runtime::Handle,
 }
 
 struct Queue {
     last: LogPlace,
+    /// The last object that is durable.
+    settled: LogPlace,
     items: VecDeque<Arc<Item>>,
     recent: RecentEdits,
     pushed: u64,
@@ -146,6 +150,7 @@ struct Item {
     /// Layers that no reader comes to any more; once this is durable, no restart either.
     gone: Vec<GoneLayer>,
     disk_consistent: Lsn,
+    entry: Option<Arc<Entry>>,
 }
 
 impl Item {
@@ -187,13 +192,25 @@ impl TimelineStore {
         tenant: &Arc<TenantStore>,
         timeline: TimelineId,
     ) -> Result<Option<(Self, Manifest)>, AttachError> {
-        let Some(Loaded { manifest, last, .. }) = Self::load(tenant, timeline).await? else { return Ok(None) };
-        if last.generation == tenant.generation {
-            if last.sequence == 0 {
-                tenant.confirm().await?; // the attempt that wrote the base may have ended before it knew
-            }
-            return Ok(Some((Self::new(tenant, timeline, last, manifest.disk_consistent_lsn), manifest)));
+        let Some(loaded) = Self::load(tenant, timeline).await? else { return Ok(None) };
+        Self::continue_log(tenant, loaded).await.map(Some)
+    }
+
+    /// [`TimelineStore::open`] with the result of [`TimelineStore::load`].
+    pub async fn continue_log(tenant: &Arc<TenantStore>, loaded: Loaded) -> Result<(Self, Manifest), AttachError> {
+        let Loaded { manifest, last, .. } = loaded;
+        if last.generation != tenant.generation {
+            return Self::begin_log(tenant, manifest).await;
         }
+        if last.sequence == 0 {
+            tenant.confirm().await?; // the attempt that wrote the base may have ended before it knew
+        }
+        Ok((Self::new(tenant, manifest.timeline, last, manifest.disk_consistent_lsn), manifest))
+    }
+
+    /// Makes a manifest the first base of this generation, and deletes what earlier ones have left.
+    pub async fn begin_log(tenant: &Arc<TenantStore>, manifest: Manifest) -> Result<(Self, Manifest), AttachError> {
+        let timeline = manifest.timeline;
         let (this, place) = Self::write_first_base(tenant, &manifest).await?;
         if tenant.is_movable() {
             // After the loss of a pageserver many computes wait for this at once.
@@ -213,12 +230,12 @@ impl TimelineStore {
             tenant.store.rush().give_way().await;
             deletion::retry(&tenant, timeline, || orphans::clear(&tenant, &first_base)).await;
         });
-        Ok(Some((this, manifest)))
+        Ok((this, manifest))
     }
 
     /// A successor clears our logs away. To an owner that does not know of it, the timeline would seem to be missing or
     /// damaged.
-    async fn load(tenant: &TenantStore, timeline: TimelineId) -> Result<Option<Loaded>, AttachError> {
+    pub async fn load(tenant: &TenantStore, timeline: TimelineId) -> Result<Option<Loaded>, AttachError> {
         let (store, ours) = (&tenant.store, tenant.generation);
         let listed = manifest_log::list(store, tenant.tenant, timeline).await?;
         let asked = if tenant.is_movable() { GENERATIONS_ASKED_OF_MOVABLE } else { GENERATIONS_ASKED };
@@ -274,6 +291,7 @@ impl TimelineStore {
     fn new(tenant: &Arc<TenantStore>, timeline: TimelineId, last: LogPlace, remote_consistent: Lsn) -> Self {
         let queue = Queue {
             last,
+            settled: last,
             items: VecDeque::new(),
             recent: RecentEdits::default(),
             pushed: 0,
@@ -288,8 +306,16 @@ impl TimelineStore {
             queued_bytes: AtomicU64::new(0),
             remote_consistent: AtomicU64::new(remote_consistent.0),
             orphan_search: Arc::default(),
+            recorder: Recorder::new(tenant, timeline),
             runtime: tokio::runtime::Handle::current(),
         }))
+    }
+
+    /// Records the manifest in the timeline's directory, which must exist. Call it before the first edit. Blocks.
+    pub fn record_locally(&self, manifest: &Manifest) {
+        if let Some(recorder) = &self.0.recorder {
+            recorder.begin(self.last_queued(), manifest);
+        }
     }
 
     /// The claimed tenant.
@@ -371,12 +397,18 @@ impl TimelineStore {
             (ends_log || place == before_base).then(|| queue.recent.encode_base(before_base.next(), after)).transpose();
         // The edit fails with its base, because a log that ends directly before a base cannot be continued.
         let bytes = base.as_ref().map(|_| Bytes::from(edit.encode())).map_err(Clone::clone);
-        queue.push(|place| Item { place, bytes, layers, gone, disk_consistent });
+        let recorder = self.0.recorder.as_ref();
+        let entry = recorder.zip(bytes.as_ref().ok()).map(|(recorder, bytes)| {
+            let key_numbers = layers.iter().map(|layer| layer.layer.desc.key_number).collect();
+            recorder.entry((place, bytes.clone()), after, key_numbers, &gone)
+        });
+        queue.push(|place| Item { place, bytes, layers, gone, disk_consistent, entry });
         let number = queue.pushed;
         if let Ok(Some(base)) = base {
             let (bytes, layers, gone) = (Ok(base.into()), Vec::new(), Vec::new());
             queue.last = before_base;
-            queue.push(|place| Item { place, bytes, layers, gone, disk_consistent });
+            let entry = recorder.map(|one| one.entry((before_base.next(), Bytes::new()), after, [].into(), &[]));
+            queue.push(|place| Item { place, bytes, layers, gone, disk_consistent, entry });
         }
         self.0
             .queued_bytes
@@ -452,7 +484,7 @@ impl TimelineStore {
         let _attempt = UPLOAD.begin(Subject(self.0.tenant.tenant, self.0.timeline));
         // A successor may have deleted the timeline. Layers would stay for ever, and a base would make it exist again.
         if was_held_up || self.0.tenant.is_movable() || batch.iter().any(|item| item.place.is_base()) {
-            self.0.tenant.confirm().await?;
+            self.confirm_log(batch).await?;
         }
         let (store, tenant, timeline) = (self.store(), self.0.tenant.tenant, self.0.timeline);
         let folder = store.folder_identity();
@@ -471,7 +503,12 @@ impl TimelineStore {
             store.put_new(&layout::manifest(tenant, timeline, item.place), bytes).await?;
         }
         failpoints::reach(failpoints::UPLOAD_EDITS_DONE);
-        self.0.tenant.confirm().await?;
+        let confirmed = self.confirm_log(batch).await;
+        if let Err(ConfirmError::Unknown(AttachError::RolledBack { .. })) = confirmed {
+            // They follow a gap, which would make the older log unreadable.
+            store.delete_all(batch.iter().map(|item| layout::manifest(tenant, timeline, item.place))).await?;
+        }
+        confirmed?;
         if store.folder_identity() != folder {
             // The first objects may be in the other one.
             return Err(Failure::Passing(format!("the directory of {} was replaced during an upload", store.url())));
@@ -479,10 +516,32 @@ impl TimelineStore {
         Ok(())
     }
 
+    /// Confirms that the tenant is ours, and that the store still has the object before the batch (H143).
+    async fn confirm_log(&self, batch: &[Arc<Item>]) -> Result<(), ConfirmError> {
+        let tenant = &self.0.tenant;
+        if batch.first().and_then(|item| item.entry.as_ref()).is_none_or(|entry| entry.is_deleting()) {
+            return tenant.confirm().await;
+        }
+        let key = layout::manifest(tenant.tenant, self.0.timeline, self.0.queue.lock().settled);
+        let (confirmed, found) = tokio::join!(tenant.confirm(), self.store().head(&key));
+        confirmed?;
+        match found {
+            Ok(_) => Ok(()),
+            Err(StoreError::NotFound { .. }) => {
+                tenant.confirm().await?; // a successor deletes our log
+                Err(ConfirmError::Unknown(tenant.note_lost(key).await))
+            }
+            Err(error) => Err(ConfirmError::Unknown(error.into())),
+        }
+    }
+
     /// What a durable and confirmed batch allows.
     async fn settle(&self, batch: &[Arc<Item>]) {
         let Some(last) = batch.last() else { return };
         failpoints::reach(failpoints::UPLOAD_CONFIRMED);
+        if let Some(recorder) = &self.0.recorder {
+            recorder.record(batch.iter().filter_map(|item| item.entry.clone()).collect()).await;
+        }
         self.0.remote_consistent.fetch_max(last.disk_consistent.0, Ordering::AcqRel);
         failpoints::reach(failpoints::UPLOAD_ADVERTISED);
         batch.iter().flat_map(|item| &item.layers).for_each(|layer| layer.layer.file.mark_uploaded());
@@ -491,7 +550,7 @@ impl TimelineStore {
         {
             let mut queue = self.0.queue.lock();
             queue.items.drain(..batch.len());
-            queue.error = None;
+            (queue.settled, queue.error) = (last.place, None);
         }
         self.0.progress.send_modify(|progress| progress.done += batch.len() as u64);
         let gone = batch.iter().flat_map(|item| &item.gone).cloned();

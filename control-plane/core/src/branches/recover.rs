@@ -4,6 +4,7 @@
 //! the old timeline again, so a disk that returns later cannot contradict the new WAL. Unlike a reset, this discards no
 //! state: the branch keeps its history, and may be protected.
 
+use axum::http::StatusCode;
 use control_plane_catalog::{
     Branch, Endpoint, Project, Record, Snapshot, Unfinished, find, imports::StoredImport, operation_log,
     problem::Problem, start_failures,
@@ -11,7 +12,7 @@ use control_plane_catalog::{
 use jiff::Timestamp;
 use ogel_api::{
     recover::{BranchRecovery, ProjectRecovery, RecoverProject},
-    storage::continuity::Salvage,
+    storage::continuity::{MISSING_WAL_HINT, Salvage, WalLoss},
 };
 use ogel_ids::{TenantId, TimelineId};
 use rusqlite::Transaction;
@@ -38,6 +39,16 @@ struct Attempt<'a> {
 fn hand_over(tx: &Transaction<'_>, tenant: TenantId, old: TimelineId, new: TimelineId) -> Result<(), Problem> {
     Unfinished { timeline: old, tenant, endpoint: None }.save(tx)?;
     Unfinished::forget(tx, new)
+}
+
+fn lost_timeline(subject: &BranchRecovery) -> Problem {
+    let kind = if subject.is_snapshot { "snapshot" } else { "branch" };
+    Problem::not_now(format!(
+        "neither the object store nor the pageserver has its data, because the store was rolled back to before its \
+         creation or last reset; hint: put the current state of the store back, or restore a backup; to give it up, \
+         run `ogel {kind} delete {} --permanent`, or delete the project if it is the default branch",
+        subject.name
+    ))
 }
 
 impl Restorer {
@@ -71,7 +82,10 @@ impl Restorer {
         };
         let report = &mut attempt.report;
         (report.name, report.is_snapshot) = (name.clone(), matches!(subject, Subject::Snapshot(_)));
-        let found = self.storage.continuity(attempt.project.tenant, timeline).await?;
+        let found = match self.storage.continuity(attempt.project.tenant, timeline).await {
+            Err(problem) if problem.status == StatusCode::NOT_FOUND => return Err(lost_timeline(report)),
+            found => found?,
+        };
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
         match found.loss {
             None if found.has_quorum => {
@@ -83,6 +97,12 @@ impl Restorer {
                      safekeepers, with empty directories if their disks are lost",
                 ));
             }
+            Some(WalLoss::WalMissing) if !attempt.options.force => {
+                let lsn = found.committed_lsn;
+                return Err(Problem::not_now(format!(
+                    "WAL was committed up to {lsn}, but a part of it no longer exists; hint: {MISSING_WAL_HINT}"
+                )));
+            }
             Some(_) if found.unavailable > 0 && !attempt.options.force => {
                 return Err(Problem::not_now(
                     "a safekeeper is unavailable, and may have later commits; hint: start it, or give up those \
@@ -91,7 +111,9 @@ impl Restorer {
             }
             Some(_) => {}
         }
-        report.kept_lsn = Some(found.committed_lsn);
+        // In a dry run, it is not known how much of the WAL before a gap can be ingested.
+        let is_known = found.loss != Some(WalLoss::WalMissing) || !attempt.options.dry_run;
+        report.kept_lsn = is_known.then_some(found.committed_lsn);
         report.discarded_lsn = Some(found.safekeeper_flush_lsn).filter(|end| *end > found.committed_lsn);
         match subject {
             _ if attempt.options.dry_run => Ok(()),

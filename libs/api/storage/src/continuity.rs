@@ -10,6 +10,9 @@ pub const PRIMARY_OPTION: &str = "primary";
 pub const OUTDATED_WAL: &str = "72000";
 /// The advice for a timeline that the safekeepers cannot continue.
 pub const RECOVERY_HINT: &str = "start all safekeepers, then run `ogel recover`; see docs/troubleshooting.md#rollback";
+/// The advice for [`WalLoss::WalMissing`].
+pub const MISSING_WAL_HINT: &str = "put the current state of the object store back, or restore a backup; `ogel recover \
+                                    --force` gives up the later commits; see docs/troubleshooting.md#rollback";
 /// Where a pageserver returns its [`Rollbacks`].
 pub const ROLLBACKS_PATH: &str = "/v1/rollbacks";
 
@@ -21,6 +24,8 @@ pub enum WalLoss {
     RolledBack,
     /// A majority does not have the timeline.
     QuorumLost,
+    /// The layers end before the oldest WAL that the safekeepers and the object store still have.
+    WalMissing,
 }
 
 /// `GET …/timeline/TL/continuity`
@@ -65,4 +70,7 @@ pub struct Rollback {
     pub timeline: TimelineId,
     /// WAL was committed up to here, but a majority of the safekeepers ends before it.
     pub committed_lsn: Lsn,
+    /// The safekeepers are current, but the object store was rolled back: see [`WalLoss::WalMissing`].
+    #[serde(default)]
+    pub is_wal_missing: bool,
 }

@@ -10,13 +10,16 @@ use ogel_service::http::{
 };
 use ogel_storage_api::continuity::{Continuity, ROLLBACKS_PATH, Rollbacks, Salvage};
 
-use super::{Routes, Server, find, not_listed};
+use super::{Routes, Server, find, ids, not_listed, unavailable};
 
 pub(super) fn routes() -> Routes {
     let timeline = |rest: &str| format!("/v1/tenant/{{tenant}}/timeline/{{timeline}}/{rest}");
     Routes::default()
         .at(ROLLBACKS_PATH, get("List the open timelines whose safekeepers were rolled back.", rollbacks))
-        .at(&timeline("continuity"), get("Check that the safekeepers have all committed WAL.", continuity))
+        .at(
+            &timeline("continuity"),
+            get("Repair a rolled-back object store, and check that all committed WAL exists.", continuity),
+        )
         .at(
             &timeline("salvage"),
             post("Ingest and flush all committed WAL of the archive and the safekeepers.", salvage),
@@ -31,9 +34,11 @@ async fn continuity(
     State(pageserver): Server,
     Path((tenant, timeline)): Path<(String, String)>,
 ) -> Result<Json<Continuity>, ApiError> {
+    let (tenant_id, timeline_id) = ids(&tenant, &timeline)?;
+    pageserver.repair_store(tenant_id, timeline_id).await.map_err(|error| unavailable(&error))?;
     let timeline = find(&pageserver, &tenant, &timeline).await?;
     timeline.archived_wal().await.map_err(not_listed)?;
-    Ok(Json(timeline.survey(pageserver.safekeepers()).await))
+    Ok(Json(timeline.survey_with_probe(pageserver.safekeepers()).await))
 }
 
 async fn salvage(

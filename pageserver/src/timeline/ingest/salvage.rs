@@ -12,7 +12,7 @@ use ogel_ids::{Lsn, Term};
 use ogel_object_store::StoreError;
 use ogel_pgwire::Endpoint;
 use ogel_service::Shutdown;
-use ogel_storage_api::continuity::Salvage;
+use ogel_storage_api::continuity::{Salvage, WalLoss};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, oneshot},
@@ -51,8 +51,12 @@ impl Timeline {
     /// Ingests what any safekeeper has committed, then the archived WAL beyond it, and flushes the result.
     pub async fn salvage(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> Result<Salvage, StoreError> {
         let archive = self.archived_wal().await?;
-        let commit_lsn = self.survey(safekeepers).await.safekeeper_commit_lsn;
-        let from_safekeeper = self.ingest_until(commit_lsn, shutdown).await;
+        let found = self.survey_with_probe(safekeepers).await;
+        let commit_lsn = found.safekeeper_commit_lsn;
+        let from_safekeeper = match found.loss {
+            Some(WalLoss::WalMissing) => Err(anyhow!("neither the safekeepers nor the object store have it")),
+            _ => self.ingest_until(commit_lsn, shutdown).await,
+        };
         let from_archive = self.ingest_and_flush(&archive).await;
         let outcome = from_archive.and(if self.last_record_lsn() >= commit_lsn { Ok(()) } else { from_safekeeper });
         Ok(Salvage {

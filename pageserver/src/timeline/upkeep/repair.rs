@@ -1,13 +1,11 @@
 //! Restores a missing or corrupt layer object from the local file.
 
-use anyhow::{Context, bail, ensure};
-use bytes::Bytes;
+use anyhow::{bail, ensure};
 use ogel_object_store::{ObjectStore, StoreError};
 
 use crate::{
-    layer::{file::examine, stored::StoredLayer},
     manifest::TimelineState,
-    remote::ConfirmError,
+    remote::{ConfirmError, read_verified},
     timeline::Timeline,
 };
 
@@ -22,8 +20,9 @@ impl Timeline {
         let found = self.stored_layers().into_iter().find(|layer| self.store.layer_key(layer.desc.name) == object);
         // The upload queue is responsible for a file that cannot be evicted yet.
         let Some(layer) = found.filter(|layer| layer.file.evictable_idle_s().is_some()) else { return Ok(false) };
-        let Some(stored) = self.read_verified(&layer, object).await? else { return Ok(false) };
         let (store, tenant) = (self.store.store(), self.store.tenant());
+        let expected = (layer.file.header(), layer.desc.size_bytes);
+        let Some(stored) = read_verified(store, object, layer.file.path(), expected).await? else { return Ok(false) };
         if has_content(store, object, &stored).await? {
             return Ok(true);
         }
@@ -41,22 +40,6 @@ impl Timeline {
         self.environment.metrics.repaired_layers.inc();
         tracing::warn!(object, "restored a missing or corrupt layer in the object store from the local disk");
         Ok(true)
-    }
-
-    /// The bytes of the local file, if every block is intact and the header matches the manifest.
-    async fn read_verified(&self, layer: &StoredLayer, object: &str) -> anyhow::Result<Option<Bytes>> {
-        let path = layer.file.path();
-        let stored = match tokio::fs::read(path).await {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            read => Bytes::from(read.with_context(|| format!("could not read layer file {}", path.display()))?),
-        };
-        let content = match self.store.store().decrypt(object, stored.clone()).await {
-            Err(StoreError::Undecryptable { .. }) => return Ok(None),
-            content => content?,
-        };
-        let examined = ogel_service::task::spawn_blocking(move || examine(&content, |_| {})).await?;
-        let is_intact = examined.is_ok_and(|found| found.problems.is_empty() && found.header == *layer.file.header());
-        Ok((is_intact && stored.len() as u64 == layer.desc.size_bytes).then_some(stored))
     }
 }
 
