@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from random import Random
 
 import scenarios.operations  # noqa: F401 (registers the operations)
@@ -13,6 +14,7 @@ from scenarios.checks import SCHEMA, check_catalog
 from scenarios.deployments import DEPLOYMENTS
 from scenarios.operations.backups import restore_all_backups
 from scenarios.operations.data import check_slot, write_to
+from scenarios.operations.rollbacks import roll_back_after_wal_removal
 from scenarios.registry import OPERATIONS
 from scenarios.scenario import NotApplicable, Scenario
 
@@ -40,6 +42,10 @@ def run(
     try:
         set_up(scenario, names)
         counts = Counter(step(scenario, names, log) for _ in range(steps))
+        if "roll_back_directories" in names:
+            log("roll_back_after_wal_removal")
+            with suppress(NotApplicable):
+                roll_back_after_wal_removal(scenario)
         log("final check")
         for branch in scenario.model.branches:
             scenario.verify(branch)

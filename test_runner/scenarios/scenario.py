@@ -35,6 +35,8 @@ class Scenario:
         self.publisher: Publisher | None = None
         # The start time of each backup, and the state that it must contain.
         self.backups: list[tuple[str, Model]] = []
+        # A rollback of the object store may have lost archived WAL, which every later restore reports.
+        self.may_lack_wal = False
         self.numbers = count(1)
         # For the test's own files; it is removed with the cluster.
         self.dir = deployment.cluster.dir / "scenario"

@@ -51,7 +51,8 @@ def check_restore(s: Scenario, store: Path, expected: Model, is_damaged: bool, *
             done = target.cluster.run("--json", *command, *options)
             s.log(f"ogel restore exits with status {done.returncode}")
             if not (is_damaged and done.returncode == 1):
-                answer_of(done)
+                if not (s.may_lack_wal and done.returncode == 1):
+                    answer_of(done)
                 target.wait_until_ready()
                 check_catalog(target, expected)
                 for branch in expected.branches:

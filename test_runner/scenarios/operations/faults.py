@@ -121,11 +121,19 @@ def roll_back_volumes(s: Scenario) -> None:
         for node in nodes:
             deployment.resume(node)
     s.model.crash_computes()
+    recover_and_verify(s)
+
+
+def recover_and_verify(s: Scenario, *options: str) -> None:
+    """Runs `ogel recover` until it succeeds, and compares all branches with the model."""
+    deployment = s.deployment
     recovered: set[str] = set()
 
     def recover() -> bool:
-        done = deployment.cluster.run("--json", "recover")
+        done = deployment.cluster.run("--json", "recover", *options)
         s.log(f"ogel recover exits with status {done.returncode}")
+        if done.returncode != 0:
+            s.log(" ".join((done.stdout or done.stderr).split()))
         for project in json.loads(done.stdout or '{"projects": []}')["projects"]:
             if project["project"] == deployment.project:
                 recovered.update(one["name"] for one in project["branches"] if one["is_recovered"])
