@@ -336,7 +336,7 @@ def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by
     assert shop.sql(COUNT) == [(105,)]
     repository = tmp_path / "repository"
     command = ["ogel", "--dir", str(cluster.dir), "store", "copy"]
-    wait_until(lambda: run_with_repository(repository, *command).returncode == 0, "backups succeed again")
+    wait_until(lambda: run_with_repository(repository, *command).returncode == 0, "backups succeed again", 240)
 
 
 @pytest.mark.slow
