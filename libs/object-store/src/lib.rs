@@ -31,6 +31,7 @@ mod open;
 mod overwrite;
 mod probe;
 mod provider;
+mod request_limit;
 mod retry;
 mod rush;
 mod second;

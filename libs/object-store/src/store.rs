@@ -13,15 +13,13 @@ use object_store::{
     GetOptions, GetResult, GetResultPayload, PutPayload, list::PaginatedListStore, multipart::MultipartStore,
     path::Path,
 };
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 
 use crate::{
     ObjectInfo, Provider, Rush, StoreError, StoreMetrics, behind::Behind, checksums::Checksums, encryption::Keyring,
-    error::Failure, folder::Folder, retry, settings::Settings, transfer,
+    error::Failure, folder::Folder, request_limit::RequestLimit, retry, settings::Settings, transfer,
 };
 
-/// Requests under way at once, of one process.
-const MAX_REQUESTS: usize = 64;
 /// Address of a store in memory.
 pub(crate) const MEMORY_URL: &str = "memory:";
 
@@ -39,7 +37,7 @@ pub(crate) struct Inner {
     pub(crate) prefix: Path,
     metrics: StoreMetrics,
     pub(crate) timeout: Duration,
-    requests: Semaphore,
+    requests: RequestLimit,
     rush: Rush,
     pub(crate) probed: OnceCell<()>,
     /// Pauses are divided by this: 1, but for tests with faults.
@@ -58,7 +56,7 @@ impl ObjectStore {
             prefix: self.inner.prefix.clone(),
             metrics: self.inner.metrics.clone(),
             timeout: self.inner.timeout,
-            requests: Semaphore::new(MAX_REQUESTS),
+            requests: RequestLimit::of_this_machine(),
             rush: Rush::default(),
             probed: OnceCell::new(),
             haste: 50,
@@ -130,7 +128,7 @@ impl ObjectStore {
             prefix: Path::from(prefix),
             metrics,
             timeout,
-            requests: Semaphore::new(MAX_REQUESTS),
+            requests: RequestLimit::of_this_machine(),
             rush: Rush::default(),
             probed: OnceCell::new(),
             haste: 1,
@@ -401,7 +399,7 @@ impl ObjectStore {
         limit: Duration,
         run: &impl Fn() -> F,
     ) -> Result<T, Failure> {
-        let _place = self.inner.requests.acquire().await.expect("the semaphore is never closed");
+        let _permits = self.inner.requests.admit(operation, size_bytes).await;
         let started = Instant::now();
         let result = in_time(limit, self.with_faults(operation, key, run)).await.and_then(|result| result);
         let kind = result.as_ref().err().map(Failure::kind);
