@@ -28,6 +28,7 @@ const FORGET_THE_MACHINES: &str = "
     DELETE FROM pageserver;
     DELETE FROM served;
     DELETE FROM move;
+    UPDATE secondary SET pageserver = NULL;
     DELETE FROM import;
     UPDATE masking SET baseline = NULL, due_at = (unixepoch() + every_s) * 1000000;
     UPDATE habit SET planned_at = NULL, look_at = NULL;

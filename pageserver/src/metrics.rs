@@ -99,7 +99,7 @@ pub struct Metrics {
     pub tenants_let_go: Counter,
     /// Tenants whose uploads rest now.
     pub paused_tenants: Gauge,
-    /// Layer bytes fetched ahead of a move.
+    /// Layer bytes fetched ahead of a move, or as a secondary.
     pub warmed_bytes: Counter,
     /// Pages in the requests that were answered together.
     pub batch_pages: Histogram,
@@ -192,7 +192,7 @@ impl Metrics {
         let warmed = m.warmed_bytes.clone();
         registry.register_with_unit(
             "layers_warmed",
-            "Layer files prefetched for tenants that are moving to this pageserver",
+            "Layer files prefetched for a move to this pageserver, or as a secondary",
             Unit::Bytes,
             warmed,
         );

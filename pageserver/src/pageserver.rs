@@ -8,7 +8,7 @@
 //! - `attach`: timelines come from the object store and are made in it. `eviction`: the local disk stays within its
 //!   limits.
 //! - `tenants`: whose each tenant is. `handover`: a tenant changes its pageserver; `warm`: its files come ahead of it.
-//!   `node`: what the control plane is told of this process.
+//!   `node`: what the control plane is told of this process. `secondary`: the layers of another pageserver's tenant.
 //! - `rollback`: refuses a primary whose safekeepers have lost committed WAL.
 //! - `store_rollback`: uploads again what a rollback of the object store has lost.
 //! - `rebuild`: a tenant is reopened after such a rollback, or after a layer was corrupted before its upload.
@@ -24,10 +24,12 @@ mod eviction;
 mod handover;
 pub mod health;
 mod identity;
+mod layer_usage;
 mod news;
 mod node;
 mod rebuild;
 mod rollback;
+mod secondary;
 mod store_rollback;
 mod stored;
 mod tenants;
@@ -55,12 +57,14 @@ use ogel_service::{
 use parking_lot::RwLock;
 use tokio::{sync::Mutex, task::JoinSet};
 
+pub use self::handover::OrderError;
 use self::{
     eviction::{ClosedSizes, DiskLimits},
+    layer_usage::LargeTimelines,
     news::News,
+    secondary::Secondaries,
     tenants::Tenants,
 };
-pub use self::{handover::OrderError, warm::WarmError};
 use crate::{
     basebackup::provenance::RestoreId,
     config::Config,
@@ -132,6 +136,8 @@ pub struct Pageserver {
     pub(crate) tenants: Tenants,
     disk_limits: DiskLimits,
     closed_sizes: ClosedSizes,
+    large_timelines: LargeTimelines,
+    secondaries: Secondaries,
     retention: Retention,
     /// How long archived WAL stays that nobody needs; `None`: for ever.
     pub wal_margin: Option<Duration>,
@@ -250,6 +256,8 @@ impl Pageserver {
                     free_bytes: mib(config.disk_free_mb),
                 },
                 closed_sizes: ClosedSizes::default(),
+                large_timelines: LargeTimelines::default(),
+                secondaries: Secondaries::default(),
                 retention: Retention {
                     window: Duration::from_secs(config.retention_s),
                     wal_bytes: config.retention_bytes,

@@ -1,4 +1,8 @@
-"""A pageserver with many awake projects is killed: how long the first and the last of them wait for their pages."""
+"""A pageserver with many awake projects is killed: how long the first and the last of them wait for their pages.
+
+With `--secondary-mb`, it instead compares the reads that go to the object store after a failover under writes, with a
+cold pageserver and with a warm secondary.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +20,12 @@ import psycopg
 from harness import metrics
 from harness.cluster import row, wait_until
 from harness.far_store import far_store
+from harness.secondary import Counters
 from harness.servers import Servers
 
 GOAL_S = 10
+# A warm secondary may send this share of a cold pageserver's reads to the store.
+MAX_REMOTE_SHARE = 0.05
 # The table has twice as many pages as the compute has buffers, so no scan of it ends without a pageserver.
 SETTINGS = {"shared_buffers": "1MB", "ogel.file_cache_size": "0", "autovacuum": "off"}
 PAGES = 256
@@ -87,6 +94,40 @@ def mean_get_ms(servers: Servers, name: str) -> float:
     return 1000 * values[f'{metric}_sum{{operation="get"}}'] / values[f'{metric}_count{{operation="get"}}']
 
 
+def reads_after_failover(options: argparse.Namespace, has_secondary: bool) -> dict[str, float]:
+    servers = Servers(pageservers=2)
+    try:
+        if options.store_ms:
+            (servers.dir / "remote").mkdir()
+            servers.env["pageserver"] = far_store(servers.dir / "remote", options.store_ms)
+        project = Counters(servers.start(), options.secondary_mb)
+        if has_secondary:
+            servers.ogel("pageserver", "secondary", "shop", "on", "--no-wait")
+            project.await_secondary()
+        began = time.monotonic()
+        _, reads = project.fail_over(options.updates)
+        return {"remote_reads": reads, "seconds": time.monotonic() - began}
+    except BaseException:
+        print(servers.logs_tail(), file=sys.stderr)
+        raise
+    finally:
+        servers.remove()
+
+
+def compare_secondary(options: argparse.Namespace) -> None:
+    results = {"cold": reads_after_failover(options, False), "warm": reads_after_failover(options, True)}
+    assert results["cold"]["remote_reads"] > 0, "the cold pageserver read nothing from the store"
+    share = results["warm"]["remote_reads"] / results["cold"]["remote_reads"]
+    if options.json:
+        print(json.dumps({"size_mb": options.secondary_mb, "store_ms": options.store_ms, "share": share} | results))
+    else:
+        print(f"{options.updates} updates of {options.secondary_mb} MB before and after a failover, then a scan")
+        for name, one in results.items():
+            print(f"{name}: {one['remote_reads']:.0f} reads of the store, {one['seconds']:.1f} s")
+        print(f"warm against cold: {share:.1%}; at most {MAX_REMOTE_SHARE:.0%} is required")
+    sys.exit(share > MAX_REMOTE_SHARE)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--projects", type=int, default=200)
@@ -99,7 +140,11 @@ def main() -> None:
         help="delay of the successor's requests to the store [default: 0]",
     )
     parser.add_argument("--json", action="store_true")
+    parser.add_argument("--secondary-mb", type=int, metavar="MB", help="compare a warm secondary on this much data")
+    parser.add_argument("--updates", type=int, default=500, help="with it, the statements before and after the loss")
     options = parser.parse_args()
+    if options.secondary_mb:
+        compare_secondary(options)
     servers = Servers(pageservers=2)
     try:
         # The second one comes when the first has all projects, so its disk has nothing of them.

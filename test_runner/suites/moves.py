@@ -2,6 +2,8 @@
 
 First nothing is killed: no statement may fail or wait for more than a second. Then each participant is killed once at
 each step of a move, and started again. Only a killed host may cost connections. No acknowledged commit may be lost.
+
+In between, the project moves during bulk writes, to a cold target and to a secondary, and fails over to its secondary.
 """
 
 from __future__ import annotations
@@ -14,12 +16,14 @@ import signal
 import subprocess
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
 
 from harness.cluster import pg_bin, row, wait_until
+from harness.secondary import remote_reads
 from harness.servers import SMALL_CACHES, Servers
 
 PLANE, HOST = "control-plane-1", "host-1"
@@ -186,6 +190,13 @@ class Project:
         wait_until(lambda: self.step() not in STEPS, "the move ends")
         assert self.served()["pageserver"] == new, self.served()
 
+    def wait_for_secondary(self) -> int:
+        def number() -> int | None:
+            secondary = self.served()["secondary"]
+            return secondary["pageserver"] if secondary["state"] == "warm" else None
+
+        return int(wait_until(number, "the secondary is warm"))
+
     def wait_until_served(self) -> None:
         def answers(url: str) -> bool:
             try:
@@ -236,6 +247,46 @@ def move_with_a_kill(project: Project, victim: str, step: str, dice: random.Rand
     assert not seen.errors and (victim == "host" or not seen.lost_connections), seen
 
 
+def move_during_bulk_writes(project: Project, moves: int) -> None:
+    """The source creates and replaces layers all the time."""
+    servers, load, has_ended = project.servers, project.load(), threading.Event()
+
+    def write() -> int:
+        with servers.connect(project.writer) as connection:
+            connection.execute("CREATE TABLE bulk (filler text)")
+            batches = 0
+            while not has_ended.is_set():
+                connection.execute("INSERT INTO bulk SELECT md5(random()::text) FROM generate_series(1, 20000)")
+                batches += 1
+            assert row(connection, "SELECT count(*) FROM bulk") == (20_000 * batches,)
+            connection.execute("DROP TABLE bulk")
+            return batches
+
+    with ThreadPoolExecutor(1) as threads:
+        writer = threads.submit(write)
+        try:
+            for _ in range(moves):
+                project.wait_for_end(project.begin_move()[1])
+        finally:
+            has_ended.set()
+    seen = load.end()
+    print(f"{moves} moves during {writer.result()} bulk inserts: {summary(seen)}", flush=True)
+    assert not seen.errors and not seen.lost_connections, seen
+
+
+def fail_over_to_secondary(project: Project) -> None:
+    servers, load = project.servers, project.load()
+    new = project.wait_for_secondary()
+    before = remote_reads(servers, new)
+    servers.kill(f"pageserver-{3 - new}")
+    wait_until(lambda: project.served()["pageserver"] == new, "the secondary takes over")
+    servers.start(f"pageserver-{3 - new}")
+    wait_until(lambda: project.wait_for_secondary() == 3 - new, "the former owner is the secondary")
+    seen = load.end()
+    print(f"failover with {remote_reads(servers, new) - before:.0f} reads of the store: {summary(seen)}", flush=True)
+    assert not seen.errors and not seen.lost_connections, seen
+
+
 def summary(seen: Seen) -> str:
     return f"{seen.commits} commits, {seen.scans} scans, longest wait {seen.longest_wait_s * 1000:.0f} ms"
 
@@ -243,6 +294,8 @@ def summary(seen: Seen) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--moves", type=int, default=100, help="moves in which nothing is killed")
+    parser.add_argument("--bulk-moves", type=int, default=6, help="moves during bulk writes, per kind of target")
+    parser.add_argument("--failovers", type=int, default=4, help="failovers to a secondary")
     parser.add_argument("--victims", nargs="*", choices=VICTIMS, default=VICTIMS, help="who is killed")
     parser.add_argument("--steps", nargs="*", choices=STEPS, default=STEPS, help="at which steps")
     parser.add_argument("--scale", type=int, default=2, help="of pgbench's tables")
@@ -256,11 +309,17 @@ def main() -> None:
         project = Project(servers.start(), args.scale, args.rate)
         if args.moves > 0:
             move_undisturbed(project, args.moves, args.longest_wait_s)
+        move_during_bulk_writes(project, args.bulk_moves)
+        servers.ogel("pageserver", "secondary", "shop", "on")
+        move_during_bulk_writes(project, args.bulk_moves)
+        for _ in range(args.failovers):
+            fail_over_to_secondary(project)
         servers.env[PLANE] = {"OGEL_MOVE_DWELL_MS": str(DWELL_MS)}
         servers.stop(PLANE)
         servers.start(PLANE)
         project.wait_until_served()
         for victim, step in itertools.product(args.victims, args.steps):
+            servers.ogel("pageserver", "secondary", "shop", dice.choice(["on", "off"]), "--no-wait")
             move_with_a_kill(project, victim, step, dice)
     except BaseException:
         print(servers.logs_tail())

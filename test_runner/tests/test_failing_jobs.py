@@ -36,7 +36,7 @@ FAILPOINT = {"OGEL_FAILPOINT": "jobs"}
 OF_FOLLOWER = {"follower"}
 OF_TAKEOVER = {"failover_copy"}
 OF_SERVERS = {"pageserver_watch", "pageserver_chores", "pageserver_census", "main_database", "host_power"}
-OF_SERVERS |= {"registration", "certificates"}
+OF_SERVERS |= {"registration", "certificates", "pageserver_secondaries"}
 OF_TLS = {"cluster_certificates", "compute_certificates"}
 # Its failures are forgotten when nothing is left to do. The store outage in `test_health.py` makes it fail.
 ONLY_REAL_FAULTS = {"archive"}

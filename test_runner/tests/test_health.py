@@ -208,7 +208,7 @@ def test_each_periodic_job_reports_a_success(cluster: Cluster) -> None:
     # These wait for an event that does not occur here.
     on_demand = {"archive", "failover_copy", "follower", "layer_deletion", "restore_test", "flush", "wal_trim"}
     on_demand |= {"compaction", "absorption", "encryption", "scrub", "pageserver_census", "pageserver_chores"}
-    on_demand.add("journal")
+    on_demand |= {"journal", "pageserver_secondaries"}
 
     def silent() -> set[str]:
         services = cluster.ogel("status")["jobs"]

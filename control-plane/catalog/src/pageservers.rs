@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use fleet::pageservers::roster::Listing;
 use jiff::Timestamp;
 use ogel_api::pageservers::MoveReason;
-use ogel_ids::{NodeId, TenantId};
-use rusqlite::{Row, Transaction, params};
+use ogel_ids::{NodeId, TenantId, TimelineId};
+use rusqlite::{OptionalExtension, Row, Transaction, params};
 
 use crate::{
     problem::Problem,
@@ -21,13 +21,15 @@ pub struct StoredMove {
     pub began_at: Timestamp,
 }
 
-/// All rows of the three tables.
+/// All rows of the four tables.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Assignments {
     pub pageservers: BTreeMap<NodeId, Listing>,
     /// The pageserver of each tenant, and whether somebody has chosen it.
     pub served: BTreeMap<TenantId, (NodeId, bool)>,
     pub moves: BTreeMap<TenantId, StoredMove>,
+    /// The tenants that have the option of a secondary, and its pageserver.
+    pub secondaries: BTreeMap<TenantId, Option<NodeId>>,
 }
 
 fn rows<K: Ord, V>(
@@ -75,7 +77,11 @@ impl Assignments {
             let (reason, began_at) = (row.get::<_, Json<_>>("reason")?.0, row.get::<_, Time>("began_at")?.0);
             Ok((tenant(row)?, StoredMove { from, to, reason, began_at }))
         })?;
-        Ok(Self { pageservers, served, moves })
+        let secondaries = rows(tx, "SELECT * FROM secondary", |row| {
+            let number = row.get::<_, Option<i64>>("pageserver")?;
+            Ok((tenant(row)?, number.map(|number| NodeId(number.cast_unsigned()))))
+        })?;
+        Ok(Self { pageservers, served, moves, secondaries })
     }
 
     /// Writes the rows that differ from those of `old`.
@@ -107,8 +113,42 @@ impl Assignments {
                 )?,
             };
         }
+        for (tenant, secondary) in changes(&old.secondaries, &self.secondaries) {
+            match secondary {
+                None => tx.execute("DELETE FROM secondary WHERE tenant = ?", [Text(tenant)])?,
+                Some(number) => tx.execute(
+                    "REPLACE INTO secondary VALUES (?, ?)",
+                    params![Text(tenant), number.as_ref().map(stored)],
+                )?,
+            };
+        }
         Ok(())
     }
+}
+
+pub struct DefaultBranch {
+    pub project_id: String,
+    pub project: String,
+    pub timeline: TimelineId,
+}
+
+/// The default branches of these tenants, except those whose project is deleted.
+pub fn default_branches(
+    tx: &Transaction<'_>,
+    tenants: &[TenantId],
+) -> Result<BTreeMap<TenantId, DefaultBranch>, Problem> {
+    let mut query = tx.prepare_cached(
+        "SELECT project.id, project.name, timeline FROM project JOIN branch ON branch.project = project.id
+         WHERE tenant = ? AND is_default",
+    )?;
+    let read = |row: &Row<'_>| {
+        Ok(DefaultBranch { project_id: row.get(0)?, project: row.get(1)?, timeline: row.get::<_, Text<_>>(2)?.0 })
+    };
+    let mut found = BTreeMap::new();
+    for tenant in tenants {
+        found.extend(query.query_row([Text(tenant)], read).optional()?.map(|branch| (*tenant, branch)));
+    }
+    Ok(found)
 }
 
 /// Every tenant that the storage may be asked about, with the name of its project unless that is deleted or unfinished.

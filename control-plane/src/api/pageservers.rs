@@ -7,7 +7,7 @@ use axum::{
 use control_plane_catalog::{find, problem::Problem};
 use ogel_api::pageservers::{NewMove, Pageserver, Pageservers, Served};
 use ogel_ids::NodeId;
-use ogel_service::http::described::{delete, get, post};
+use ogel_service::http::described::{delete, get, post, put};
 
 use super::{Routes, Server, run_to_completion};
 use crate::request::JsonBody;
@@ -29,6 +29,11 @@ pub fn routes() -> Routes {
         .at(
             "/projects/{project}/pageserver",
             get("Returns the pageserver that serves a project.", served).put(moves, begin_move),
+        )
+        .at(
+            "/projects/{project}/secondary",
+            put("Keeps a warm copy of a project's layers on a second pageserver, for failover.", enable_secondary)
+                .delete("Stops keeping a secondary pageserver for a project.", disable_secondary),
         )
 }
 
@@ -64,4 +69,17 @@ async fn begin_move(
 ) -> Result<Json<Served>, Problem> {
     let project = parts.store.with_late_copy(move |tx| find::project(tx, &id)).await?;
     run_to_completion(async move { parts.pageservers.begin_move(&project, wanted.pageserver).await }).await.map(Json)
+}
+
+async fn enable_secondary(server: Server, Path(id): Path<String>) -> Result<Json<Served>, Problem> {
+    set_secondary(server, id, true).await
+}
+
+async fn disable_secondary(server: Server, Path(id): Path<String>) -> Result<Json<Served>, Problem> {
+    set_secondary(server, id, false).await
+}
+
+async fn set_secondary(State(parts): Server, id: String, is_enabled: bool) -> Result<Json<Served>, Problem> {
+    let project = parts.store.with_late_copy(move |tx| find::project(tx, &id)).await?;
+    run_to_completion(async move { parts.pageservers.set_secondary(&project, is_enabled).await }).await.map(Json)
 }

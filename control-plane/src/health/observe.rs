@@ -177,5 +177,10 @@ pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
         Ok(Err(problem)) => unchecked(problem.message),
         Err(_) => unchecked("the catalog did not respond in time".into()),
     };
+    if !parts.config.follows_copies {
+        let secondaries =
+            parts.pageservers.secondaries().await?.into_iter().filter(|one| access::sees(&one.project_id));
+        facts.notices.extend(secondaries.filter_map(|one| Some(("secondary", one.project, one.trouble?))));
+    }
     Ok(facts)
 }

@@ -60,7 +60,7 @@ impl Ledger {
         self.roster.members().filter(|(_, member)| can_give(member)).find_map(|(from, _)| {
             let (tenant, _) =
                 self.resting_on(from, RETRY_AFTER, now).max_by_key(|(tenant, _)| awake.contains(tenant))?;
-            let to = self.emptiest(|member| !member.is_emptying())?;
+            let to = self.usable_secondary(tenant).or_else(|| self.emptiest(|member| !member.is_emptying()))?;
             Some((tenant, Move::new(from, to, MoveReason::Drain, now)))
         })
     }
@@ -96,7 +96,7 @@ impl Ledger {
         givers.sort_by_key(|(from, _)| std::cmp::Reverse(all[from]));
         givers.into_iter().find_map(|(from, giver)| {
             let wants_awake = of_awake[&from] >= of_awake[&to] + 2;
-            let fits = |tenant: TenantId| self.has_room(to, bytes_of(giver, tenant));
+            let fits = |tenant| self.has_room(to, bytes_of(giver, tenant)) && !self.would_bypass_secondary(tenant, to);
             let free = self.resting_on(from, rest, now).filter(|(tenant, entry)| !entry.is_pinned && fits(*tenant));
             let (tenant, _) = free.max_by_key(|(tenant, _)| awake.contains(tenant) == wants_awake)?;
             Some((tenant, Move::new(from, to, MoveReason::Fill, now)))
@@ -113,7 +113,9 @@ impl Ledger {
             let sized = free.map(|(tenant, _)| (bytes_of(giver, tenant), tenant)).filter(|(bytes, _)| *bytes > 0);
             let placed = sized.filter_map(|(bytes, tenant)| {
                 let roomy = takers().filter(|(to, _)| self.has_room(*to, bytes));
-                Some((bytes, tenant, roomy.min_by_key(|(_, member)| member.percent_with(bytes))?.0))
+                let secondary = self.usable_secondary(tenant);
+                let (to, _) = roomy.min_by_key(|(to, member)| (Some(*to) != secondary, member.percent_with(bytes)))?;
+                Some((bytes, tenant, to))
             });
             let (_, tenant, to) = placed.max()?;
             Some((tenant, Move::new(from, to, MoveReason::Full, now)))

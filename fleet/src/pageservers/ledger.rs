@@ -14,6 +14,7 @@ use ogel_ids::{Generation, NodeId, TenantId};
 use super::{
     moves::{Move, Order, Outcome},
     roster::{Listing, Member, Roster, Round},
+    secondaries::Assignment,
 };
 
 /// The first pause before the claim of a tenant is read again whose computes run while its owner has nothing open.
@@ -68,6 +69,8 @@ pub struct Ledger {
     pub roster: Roster,
     pub(super) tenants: BTreeMap<TenantId, Entry>,
     pub(super) moves: BTreeMap<TenantId, Move>,
+    /// The tenants that have the option of a secondary.
+    pub(super) secondaries: BTreeMap<TenantId, Assignment>,
     /// Tenants with computes that their owner does not have open: since when, and when their claim is read next.
     unopened: BTreeMap<TenantId, (Duration, Duration)>,
 }
@@ -83,6 +86,7 @@ impl Ledger {
     /// Forgets the tenants that are gone for good.
     pub fn retain(&mut self, mut is_there: impl FnMut(TenantId) -> bool) {
         self.tenants.retain(|tenant, _| is_there(*tenant) || self.moves.contains_key(tenant));
+        self.secondaries.retain(|tenant, _| is_there(*tenant));
     }
 
     pub fn knows(&self, tenant: TenantId) -> bool {
@@ -168,8 +172,15 @@ impl Ledger {
             is_well(number) && (is_open_to_all || entry.owner.folder_id.is_none())
         };
         let moving_to = self.moves.get(&tenant).map(|under_way| under_way.to);
-        let on = (entry.owner.node_id.filter(keeps))
+        let secondary = self.usable_secondary(tenant);
+        // An owner that has returned with another disk is cold.
+        let has_lost_its_disk = |number: &NodeId| {
+            let folder = self.roster.get(*number).and_then(|member| member.listing.folder);
+            entry.owner.folder_id.is_some_and(|claimed| Some(claimed) != folder)
+        };
+        let on = (entry.owner.node_id.filter(keeps).filter(|owner| secondary.is_none() || !has_lost_its_disk(owner)))
             .or(entry.heading.filter(is_well))
+            .or(secondary)
             .or(moving_to.filter(is_well))
             .or_else(|| self.emptiest(|_| true));
         let (Some(on), after) = (on, entry.owner.generation) else { return Verdict::Nobody };

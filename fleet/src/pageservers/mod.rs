@@ -6,11 +6,13 @@
 //! - [`roster`]: which pageservers there are, and which of them are lost.
 //! - [`ledger`]: who serves each tenant, where a tenant goes that nobody serves, and what is left to mend.
 //! - [`moves`]: the steps of a move.
+//! - [`secondaries`]: the pageservers that keep warm copies for a failover.
 //! - `balance`: the moves that drain, fill and relieve a pageserver.
 
 mod balance;
 pub mod ledger;
 pub mod moves;
 pub mod roster;
+pub mod secondaries;
 #[cfg(test)]
 mod tests;

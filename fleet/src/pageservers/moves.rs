@@ -12,6 +12,8 @@ use super::roster::Roster;
 const WARM_BYTES: u64 = 64 << 20;
 /// A move that gets no further for so long before its claim is given up.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// If the target downloads for this long and then lacks no less, the source writes too fast for it to get any warmer.
+const PLATEAU: Duration = Duration::from_secs(60);
 /// Computes are told after this time even if the new pageserver is still behind. It then slows their writers down.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
@@ -42,7 +44,10 @@ pub enum Order {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     Warmed {
+        /// Without the layers that the source has just written.
         missing_bytes: u64,
+        /// What the target has downloaded so far; 0 from an earlier release.
+        fetched_bytes: u64,
         /// A request, a start or an upgrade has the old pageserver's address and has not ended.
         is_in_use: bool,
     },
@@ -73,6 +78,10 @@ pub struct Move {
     /// When the move last came further than it had been.
     progressed_at: Duration,
     least_missing_bytes: u64,
+    last_fetched_bytes: u64,
+    /// The start of the current period of uninterrupted downloads, and what was missing then.
+    period: Option<(Duration, u64)>,
+    has_reached_plateau: bool,
 }
 
 impl Move {
@@ -87,6 +96,9 @@ impl Move {
             after: Generation(0),
             progressed_at: now,
             least_missing_bytes: u64::MAX,
+            last_fetched_bytes: 0,
+            period: None,
+            has_reached_plateau: false,
         }
     }
 
@@ -152,6 +164,7 @@ impl Move {
 
     /// Requests for the tenant must not wait for a pageserver that may stay away. The ledger has the old one resume.
     fn retreat(&mut self, order: Order) -> Order {
+        self.period = None;
         if self.is_changing_hands() {
             self.step = MoveStep::Warm;
         }
@@ -171,14 +184,31 @@ impl Move {
         (self.step, self.error) = (MoveStep::GivenUp, Some(why));
     }
 
+    /// Returns whether the target is as warm as it can get.
+    fn note_downloads(&mut self, missing_bytes: u64, fetched_bytes: u64, now: Duration) -> bool {
+        let is_downloading = fetched_bytes > self.last_fetched_bytes;
+        let (since, missing_then) = *self.period.get_or_insert((now, missing_bytes));
+        if is_downloading && now.saturating_sub(since) >= PLATEAU {
+            self.period = Some((now, missing_bytes));
+            if !self.has_reached_plateau && missing_bytes >= missing_then {
+                (self.has_reached_plateau, self.progressed_at) = (true, now);
+            }
+        }
+        let is_warm = missing_bytes < WARM_BYTES || self.has_reached_plateau;
+        if missing_bytes < self.least_missing_bytes || is_downloading && !is_warm {
+            self.progressed_at = now;
+        }
+        self.least_missing_bytes = self.least_missing_bytes.min(missing_bytes);
+        // The count starts again when the target restarts.
+        self.last_fetched_bytes = fetched_bytes;
+        is_warm
+    }
+
     pub(super) fn note(&mut self, outcome: Outcome, now: Duration) {
         match (self.step, outcome) {
-            (MoveStep::Warm, Outcome::Warmed { missing_bytes, is_in_use }) => {
-                if missing_bytes < self.least_missing_bytes {
-                    (self.least_missing_bytes, self.progressed_at) = (missing_bytes, now);
-                }
+            (MoveStep::Warm, Outcome::Warmed { missing_bytes, fetched_bytes, is_in_use }) => {
                 self.missing_bytes = Some(missing_bytes);
-                match (missing_bytes < WARM_BYTES, is_in_use) {
+                match (self.note_downloads(missing_bytes, fetched_bytes, now), is_in_use) {
                     (true, false) => self.advance(MoveStep::Pause),
                     (true, true) => {
                         self.error = Some("a compute start or an upgrade of the project is still in progress".into())

@@ -7,7 +7,7 @@ use std::{
 
 use ogel_api::{
     pageservers::PageserverState,
-    storage::ownership::{Disk, Node, OpenTenant},
+    storage::ownership::{Disk, Node, OpenTenant, SecondaryReport},
 };
 use ogel_ids::{FolderId, NodeId, TenantId};
 
@@ -68,6 +68,8 @@ pub struct Member {
     pub disk: Disk,
     /// The tenants that it has open, as it has last said.
     pub open: BTreeMap<TenantId, OpenTenant>,
+    /// The tenants that it last reported following as their secondary. `None` if its release cannot.
+    pub secondaries: Option<BTreeMap<TenantId, SecondaryReport>>,
     silent_since: Option<Duration>,
     is_lost: bool,
     /// It has received SIGTERM. Unlike a drain, this ends with its process.
@@ -86,6 +88,7 @@ impl Member {
             listing,
             disk: Disk::default(),
             open: BTreeMap::new(),
+            secondaries: None,
             silent_since: Some(now),
             is_lost: false,
             is_leaving: false,
@@ -138,6 +141,8 @@ impl Member {
         self.listing.is_filling |= self.is_leaving && !self.listing.is_draining;
         self.disk = heard.node.disk;
         self.open = heard.node.tenants.iter().map(|open| (open.tenant, *open)).collect();
+        let reports = heard.node.secondaries.as_ref();
+        self.secondaries = reports.map(|all| all.iter().map(|report| (report.tenant, report.clone())).collect());
         (self.silent_since, self.is_lost, self.is_displaced) = (None, false, false);
         self.failed_at.take_if(|at| now.saturating_sub(*at) > AVOIDED_FOR);
         self.full_since = (self.percent_with(0) >= FULL_PERCENT).then(|| self.full_since.unwrap_or(now));

@@ -14,6 +14,8 @@ use super::{
     roster::{Heard, Round, Witness},
 };
 
+mod secondaries;
+
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
@@ -44,6 +46,7 @@ fn heard(number: u64, folder: u8, address: &str, open: &[(u8, u64)]) -> Heard {
         disk: Disk { used_bytes: open.iter().map(|(_, bytes)| bytes).sum(), capacity_bytes: 100 },
         connections: 0,
         pages_served: 0,
+        secondaries: Some(Vec::new()),
         tenants: open.iter().map(opened).collect(),
     };
     Heard { address: address.into(), page_address: address.into(), node }
@@ -139,9 +142,18 @@ fn a_move_pauses_nobody_who_is_in_use_and_ends_on_reports() {
         ledger.note_outcome(tenant, outcome, at(1));
         ledger.next_order(tenant, at(1))
     };
-    assert_eq!(after(&mut ledger, Outcome::Warmed { missing_bytes: 1 << 30, is_in_use: false }), Order::Warm);
-    assert_eq!(after(&mut ledger, Outcome::Warmed { missing_bytes: 0, is_in_use: true }), Order::Warm);
-    assert_eq!(after(&mut ledger, Outcome::Warmed { missing_bytes: 0, is_in_use: false }), Order::Pause);
+    assert_eq!(
+        after(&mut ledger, Outcome::Warmed { missing_bytes: 1 << 30, fetched_bytes: 0, is_in_use: false }),
+        Order::Warm
+    );
+    assert_eq!(
+        after(&mut ledger, Outcome::Warmed { missing_bytes: 0, fetched_bytes: 0, is_in_use: true }),
+        Order::Warm
+    );
+    assert_eq!(
+        after(&mut ledger, Outcome::Warmed { missing_bytes: 0, fetched_bytes: 0, is_in_use: false }),
+        Order::Pause
+    );
     assert_eq!(after(&mut ledger, Outcome::Paused(Generation(3))), Order::Claim(Generation(3)));
     assert_eq!(after(&mut ledger, Outcome::Failed("no answer".into())), Order::Settle);
     assert!(!ledger.is_changing_hands(tenant));
@@ -153,6 +165,29 @@ fn a_move_pauses_nobody_who_is_in_use_and_ends_on_reports() {
     assert_eq!(after(&mut ledger, Outcome::Reported), Order::LetGo);
     assert_eq!(after(&mut ledger, Outcome::HasLetGo), Order::End);
     assert_eq!(ledger.end(tenant, at(1)).expect("it was under way").step, MoveStep::Done);
+}
+
+/// When a move leaves the step `warm`, and for which step. `progress` gives the missing and fetched MiB at a time.
+fn end_of_warming(progress: impl Fn(u64) -> (u64, u64)) -> (u64, Order) {
+    let (mut ledger, tenant) = (two(1), tenant(0));
+    ledger.begin(tenant, Move::new(ONE, TWO, MoveReason::Asked, at(0)));
+    let mut orders = (0..100_000).step_by(2).map(|seconds| {
+        let (missing, fetched) = progress(seconds);
+        let outcome = Outcome::Warmed { missing_bytes: missing << 20, fetched_bytes: fetched << 20, is_in_use: false };
+        ledger.note_outcome(tenant, outcome, at(seconds));
+        (seconds, ledger.next_order(tenant, at(seconds)))
+    });
+    orders.find(|(_, order)| *order != Order::Warm).expect("it ends")
+}
+
+#[test]
+fn a_move_under_writes_waits_only_while_its_target_gets_warmer() {
+    let terabyte = |seconds: u64| (1_000_000 - 100 * seconds.min(10_000), 400 * seconds);
+    assert_eq!(end_of_warming(terabyte), (10_000, Order::Pause));
+    let outpaced = |seconds: u64| (5000.max(17_000_u64.saturating_sub(100 * seconds)), 320 * seconds);
+    assert_eq!(end_of_warming(outpaced), (180, Order::Pause));
+    let stalled = |seconds: u64| (5000 + seconds, 320 * seconds.min(10));
+    assert_eq!(end_of_warming(stalled), (72, Order::End));
 }
 
 #[test]

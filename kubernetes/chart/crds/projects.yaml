@@ -29,6 +29,7 @@ spec:
               properties:
                 pgVersion: {type: integer, enum: [17, 18], description: The initial major version.}
                 locale: {type: string, description: The default locale of its databases.}
+                secondaryPageserver: {type: boolean, description: Keeps a second pageserver warm for failover. Omit it to keep the current setting.}
                 branchNamespaces: {type: array, items: {type: string}, description: Other namespaces that may copy all its data. A trailing * matches any suffix.}
                 connectionSecret: {type: string, description: The Secret to write. Defaults to NAME-db.}
                 deletionPolicy: {type: string, enum: [Retain, Delete], default: Retain, description: What deleting the resource does to the project.}

@@ -1,6 +1,7 @@
 //! Finds and creates projects and branches. No lookup wakes a compute.
 
 use anyhow::{Context, ensure};
+use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::api::{ControlPlanes, text};
@@ -34,6 +35,16 @@ impl ControlPlanes {
         }
         (options["name"], options["only_one"]) = (name.into(), true.into());
         text(&self.post(PROJECTS, &json!({ "project": options })).await?["project"], "id")
+    }
+
+    /// Sends a request only to change the option, because each one is audited.
+    pub async fn ensure_secondary(&self, project: &str, is_wanted: bool) -> anyhow::Result<()> {
+        let served = self.get(&format!("/ogel/v1/projects/{project}/pageserver")).await?;
+        if served["secondary"].is_object() != is_wanted {
+            let method = if is_wanted { Method::PUT } else { Method::DELETE };
+            self.request(method, &format!("/ogel/v1/projects/{project}/secondary"), Some(&json!({}))).await?;
+        }
+        Ok(())
     }
 
     /// Returns the ID. Without a name, it finds the default branch.

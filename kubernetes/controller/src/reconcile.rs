@@ -38,6 +38,7 @@ struct Spec {
     deletion_policy: String,
     pg_version: Option<u32>,
     locale: Option<String>,
+    secondary_pageserver: Option<bool>,
     branch_namespaces: Vec<String>,
     project_ref: Option<String>,
     project_namespace: Option<String>,
@@ -180,6 +181,9 @@ impl Context {
         let (secret, owner) = (spec.connection_secret.clone(), resource.owner_ref(&kind(branch.is_some())));
         connection::write(&secrets, &secret.unwrap_or(format!("{name}-db")), owner, &uri, self.api.proxy_ca.as_deref())
             .await?;
+        if let Some(is_wanted) = spec.secondary_pageserver {
+            self.api.ensure_secondary(project, is_wanted).await?;
+        }
         Ok(true)
     }
 

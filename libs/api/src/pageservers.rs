@@ -8,6 +8,8 @@
 //! | `DELETE /pageservers/N` | | [`Pageserver`]: one that is gone for good is forgotten |
 //! | `GET /projects/ID/pageserver` | | [`Served`] |
 //! | `PUT /projects/ID/pageserver` | [`NewMove`] | [`Served`]: the move has begun |
+//! | `PUT /projects/ID/secondary` | | [`Served`]: the project keeps a secondary pageserver |
+//! | `DELETE /projects/ID/secondary` | | [`Served`]: it keeps none |
 
 use std::fmt;
 
@@ -77,6 +79,59 @@ pub struct Pageservers {
     pub pageservers: Vec<Pageserver>,
     /// The moves that are in progress, then the last ones that have ended; the newest first.
     pub moves: Vec<Move>,
+    /// One entry for each project that has the option of a secondary pageserver.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secondaries: Vec<Secondary>,
+}
+
+/// The state of a project's secondary pageserver.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum SecondaryState {
+    /// Its first download is in progress.
+    Warming,
+    /// It has the project's live layers.
+    Warm,
+    /// It lags by more than a minute, its downloads fail, or it lacks disk space.
+    Behind,
+    /// There is none, or it does not respond.
+    Unavailable,
+}
+
+impl fmt::Display for SecondaryState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Warming => "warming",
+            Self::Warm => "warm",
+            Self::Behind => "behind",
+            Self::Unavailable => "unavailable",
+        })
+    }
+}
+
+/// The pageserver that keeps a copy of a project's live layers, for a failover.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Secondary {
+    /// The project's id.
+    pub project_id: String,
+    /// The project's name.
+    pub project: String,
+    /// Null while no pageserver is available.
+    pub pageserver: Option<NodeId>,
+    /// The current state.
+    pub state: SecondaryState,
+    /// It has the layers that the object store had this many seconds ago. Null while it reports nothing.
+    pub lag_s: Option<u64>,
+    /// Live layers on its disk.
+    pub present_bytes: u64,
+    /// Live layers that it lacks.
+    pub missing_bytes: u64,
+    /// Why its last attempt failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// What is wrong with it, and what to do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
 }
 
 /// The step that a move is at. Steps are ordered as they follow each other.
@@ -201,4 +256,7 @@ pub struct Served {
     /// Its move that is in progress, else the last one since the control plane has started.
     #[serde(default, rename = "move", skip_serializing_if = "Option::is_none")]
     pub last_move: Option<Move>,
+    /// Present if the project has the option of a secondary pageserver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondary: Option<Secondary>,
 }

@@ -2,6 +2,7 @@
 //! work, and this follows it.
 
 pub mod report;
+pub mod secondary;
 
 use std::{
     collections::BTreeSet,
@@ -35,9 +36,10 @@ const INTERRUPTED: u8 = 130;
 const AFTER_HELP: &str = "\
 Queries continue while a project moves. Ctrl-C only stops waiting; the control plane completes the operation.
 
-  ogel pageserver move shop 2   move the project shop to pageserver 2
-  ogel pageserver drain 1       before an update of pageserver 1
-  ogel pageserver fill 1        after the update";
+  ogel pageserver move shop 2         move the project shop to pageserver 2
+  ogel pageserver secondary shop on   keep another pageserver warm for its failover
+  ogel pageserver drain 1             before an update of pageserver 1
+  ogel pageserver fill 1              after the update";
 
 /// Options of `ogel pageserver`.
 #[derive(clap::Args)]
@@ -65,6 +67,15 @@ enum Verb {
         project: String,
         /// Number of the target pageserver
         number: NodeId,
+        #[command(flatten)]
+        waiting: Waiting,
+    },
+    /// Show a project's warm secondary pageserver, or turn it on or off
+    Secondary {
+        /// Name or ID of the project
+        project: String,
+        /// Whether a second pageserver keeps the project's layers on its disk, for failover
+        switch: Option<secondary::Switch>,
         #[command(flatten)]
         waiting: Waiting,
     },
@@ -104,6 +115,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     match &args.verb {
         Verb::List => print(json, &serde_json::to_value(&all)?, |_| report::list(&all)),
         Verb::Move { project, number, waiting } => return move_project(api, project, *number, waiting, json).await,
+        Verb::Secondary { project, switch, waiting } => {
+            return secondary::run(api, project, *switch, waiting, json).await;
+        }
         Verb::Drain { number, waiting } => return shift(api, (*number, "drain"), all.typed, waiting, json).await,
         Verb::Fill { number, waiting } => return shift(api, (*number, "fill"), all.typed, waiting, json).await,
         Verb::Forget { number } => {

@@ -7,7 +7,7 @@ use ogel_api::{
     deleted::Deleted,
     host::KnownHost,
     overview::ProjectCard,
-    pageservers::Pageserver,
+    pageservers::{Pageserver, Secondary},
     platform::Drill,
     replicas::Replica,
     upgrades::Upgrade,
@@ -45,7 +45,7 @@ responses! {
     ImportList { imports: Vec<Received<Import>> }
     MaskingResponse { masking: Option<Received<Masking>> }
     OverviewPage { projects: Vec<Received<ProjectCard>>, next: Option<String> }
-    PageserverList { pageservers: Vec<Received<Pageserver>> }
+    PageserverList { pageservers: Vec<Received<Pageserver>>, secondaries: Option<Vec<Received<Secondary>>> }
     ProjectPage { projects: Vec<Received<Project>>, pagination: Option<Pagination> }
     ProjectResponse { project: Received<Project> }
     ReplicaList { replicas: Vec<Received<Replica>> }

@@ -2,7 +2,8 @@
 //! nobody has opened for long goes in any case. A file stays unless the object store confirms that it has the layer.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    cmp::Reverse,
+    collections::{BTreeSet, BinaryHeap, HashMap},
     fs::{self, File},
     io,
     path::{Path, PathBuf},
@@ -19,20 +20,17 @@ use ogel_storage_api::ownership::Disk;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::Pageserver;
+use super::{Pageserver, layer_usage::for_each_resident};
 use crate::{
     layer::{desc::LayerName, file::descriptors_are_scarce, stored::StoredLayer},
     remote::{AttachError, local::small_objects, missing_layers},
-    timeline::LAYERS_FOLDER,
+    timeline::{InUse, LAYERS_FOLDER, Timeline},
 };
 
 /// How often the disk is looked at.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How often timelines that are not open are looked at, when there is disk enough.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(600);
-
-/// A file that has not been read for this long may be displaced by a download or a local image.
-const IDLE_S: u32 = 300;
 
 /// The local layer files of a timeline that is not open.
 struct ClosedFolder {
@@ -103,28 +101,34 @@ fn release_idle(layers: &[Arc<StoredLayer>], locator_bytes: u64) {
         layers.iter().map(|layer| (layer.file.idle_s(), layer.file.index_memory_bytes())).collect();
     let excess = loaded.iter().map(|(_, bytes)| bytes).sum::<u64>().saturating_sub(locator_bytes);
     if excess > 0 {
-        choose(&loaded, excess).into_iter().for_each(|place| layers[place].file.unload_index());
+        choose(&loaded, excess).for_each(|place| layers[place].file.unload_index());
     }
     if descriptors_are_scarce() {
-        let idlest_first = choose(&loaded, u64::MAX).into_iter();
-        idlest_first.take_while(|_| descriptors_are_scarce()).for_each(|place| layers[place].file.close());
+        choose(&loaded, u64::MAX).take_while(|_| descriptors_are_scarce()).for_each(|place| layers[place].file.close());
     }
 }
 
 /// Which of the candidates (seconds since the last read, bytes) go, by their places: those read longest ago, until
-/// `excess` is made up for.
-pub fn choose(candidates: &[(u32, u64)], excess: u64) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..candidates.len()).collect();
-    order.sort_by_key(|place| std::cmp::Reverse(candidates[*place]));
+/// `excess` is made up for. Only those that are taken are sorted.
+fn choose(candidates: &[(u32, u64)], excess: u64) -> impl Iterator<Item = usize> + use<> {
+    let mut heap: BinaryHeap<_> = candidates.iter().enumerate().map(|(place, one)| (*one, Reverse(place))).collect();
     let mut freed = 0_u64;
-    order
-        .into_iter()
-        .take_while(|place| {
-            let needed = freed < excess;
-            freed = freed.saturating_add(candidates[*place].1);
-            needed
-        })
-        .collect()
+    std::iter::from_fn(move || {
+        let ((_, bytes), Reverse(place)) = heap.pop().filter(|_| freed < excess)?;
+        freed = freed.saturating_add(bytes);
+        Some(place)
+    })
+}
+
+/// The local images with their timelines, and those images followed by the layers that use disk space or memory.
+fn resident_files(open: &[InUse]) -> (Vec<&InUse>, Vec<Arc<StoredLayer>>) {
+    let images =
+        open.iter().flat_map(|timeline| timeline.local_images().into_iter().map(move |image| (timeline, image)));
+    let (image_owners, mut layers): (Vec<_>, Vec<_>) = images.unzip();
+    for timeline in open {
+        for_each_resident(timeline, |layer| layers.push(layer.clone()));
+    }
+    (image_owners, layers)
 }
 
 impl Pageserver {
@@ -163,31 +167,31 @@ impl Pageserver {
     /// Evicts what is too much; returns the bytes that were freed. Blocks.
     pub fn evict_now(&self) -> u64 {
         let open = self.timeline_ids().into_iter().filter_map(|(tenant, id)| self.timeline(tenant, id).ok());
-        // Local images come first in `layers`, in the order of their owners.
-        let open: Vec<_> = open.collect();
-        let images =
-            open.iter().flat_map(|timeline| timeline.local_images().into_iter().map(move |image| (timeline, image)));
-        let (image_owners, mut layers): (Vec<_>, Vec<_>) = images.unzip();
-        layers.extend(open.iter().flat_map(|timeline| timeline.stored_layers()));
-        release_idle(&layers, self.locator_bytes);
-        let local = || layers.iter().filter(|layer| layer.file.is_local());
-        let used: u64 = local().map(|layer| layer.desc.size_bytes).sum();
-        let idle: u64 = local().filter(|layer| layer.file.idle_s() >= IDLE_S).map(|layer| layer.desc.size_bytes).sum();
+        let open: Vec<InUse> = open.collect();
+        let mut usage = self.large_timelines.measure(open.iter().map(|timeline| -> &Timeline { timeline }));
+        open.iter().flat_map(|timeline| timeline.local_images()).for_each(|image| usage.add(&image));
+        if usage.index_bytes > self.locator_bytes || descriptors_are_scarce() {
+            release_idle(&resident_files(&open).1, self.locator_bytes);
+        }
         let (limits, free) = (self.disk_limits, disk_space::free_bytes(self.folder.path()).ok());
         // Those that are not open are looked at only where their size matters.
         let is_tight = limits.budget_bytes > 0 || free.is_some_and(|free| free < 2 * limits.free_bytes);
         let closed = if is_tight { self.closed_folders() } else { Vec::new() };
-        let closed_bytes: u64 = closed.iter().map(|folder| folder.bytes).sum();
-        self.environment.remote_reader.set_room(room(limits, used + closed_bytes, idle + closed_bytes, free));
-        let excess = excess(limits, used + closed_bytes, free);
-        if excess == 0 {
-            super::health::EVICTION.succeed("layers");
-            return 0;
-        }
+        let secondary_bytes = self.secondaries.held_bytes();
+        let yielding_bytes = closed.iter().map(|folder| folder.bytes).sum::<u64>() + secondary_bytes;
+        let (used, idle) = (usage.local_bytes + yielding_bytes, usage.idle_bytes + yielding_bytes);
+        self.environment.remote_reader.set_room(room(limits, used, idle, free));
+        let excess = excess(limits, used, free);
         let candidates: Vec<(u32, u64)> =
             closed.iter().map(|folder| (folder.idle.as_secs() as u32, folder.bytes)).collect();
-        let given_up = self.clear_all(choose(&candidates, u64::MAX).into_iter().map(|place| &closed[place]), excess);
-        let excess = excess.saturating_sub(given_up);
+        let given_up = self.clear_all(choose(&candidates, u64::MAX).map(|place| &closed[place]), excess);
+        // Secondaries remove their own files when the space is needed.
+        let excess = excess.saturating_sub(given_up + secondary_bytes);
+        if excess == 0 {
+            super::health::EVICTION.succeed("layers");
+            return given_up;
+        }
+        let (image_owners, layers) = resident_files(&open);
         let evictable = layers
             .iter()
             .enumerate()
@@ -196,7 +200,7 @@ impl Pageserver {
             evictable.map(|(place, layer)| (place, (layer.file.idle_s(), layer.desc.size_bytes))).unzip();
         let (mut freed, mut is_store_available) = (given_up, true);
         // Other files are evicted in place of those that have to stay.
-        for place in choose(&candidates, u64::MAX).into_iter().map(|chosen| places[chosen]) {
+        for place in choose(&candidates, u64::MAX).map(|chosen| places[chosen]) {
             let layer = &layers[place];
             if freed - given_up >= excess {
                 break;
@@ -245,6 +249,11 @@ impl Pageserver {
         self.clear_all(closed.iter().filter(|folder| folder.idle >= self.disk_limits.archive_after), u64::MAX)
     }
 
+    /// Evicts the layer files of a tenant's closed timelines. Blocks.
+    pub(super) fn evict_closed_timelines_of(&self, tenant: TenantId) {
+        self.clear_all(self.closed_folders_of(tenant).collect::<Vec<_>>().iter(), u64::MAX);
+    }
+
     /// The folder of a timeline that was just closed, with the time.
     pub(super) fn note_closed(&self, tenant: TenantId, timeline: TimelineId) {
         let path = self.timelines_folder(tenant).join(timeline.to_string()).join(LAYERS_FOLDER);
@@ -254,10 +263,11 @@ impl Pageserver {
         }
     }
 
-    /// The disk, of which open timelines use so much. Files of closed timelines count as room, since they give way.
+    /// The disk, of which open timelines use so much. Files of closed timelines and of secondaries count as room.
     pub(super) fn disk(&self, used_bytes: u64) -> Disk {
         self.closed_sizes.is_total_wanted.store(true, Ordering::Relaxed);
-        let held_bytes = used_bytes + self.closed_sizes.total_bytes.load(Ordering::Relaxed);
+        let held_bytes =
+            used_bytes + self.closed_sizes.total_bytes.load(Ordering::Relaxed) + self.secondaries.held_bytes();
         let free_bytes = disk_space::free_bytes(self.folder.path()).unwrap_or(0);
         let room_bytes = held_bytes.saturating_add(free_bytes).saturating_sub(self.disk_limits.free_bytes);
         let budget_bytes = Some(self.disk_limits.budget_bytes).filter(|bytes| *bytes > 0);
@@ -277,7 +287,8 @@ impl Pageserver {
 
     fn closed_folders(&self) -> Vec<ClosedFolder> {
         let tenants = named_folders::<TenantId>(&self.folder.path().join(crate::remote::layout::TENANTS));
-        tenants.into_iter().flat_map(|tenant| self.closed_folders_of(tenant)).collect()
+        let closed = tenants.into_iter().flat_map(|tenant| self.closed_folders_of(tenant));
+        closed.filter(|folder| !self.secondaries.follows(folder.tenant, folder.timeline)).collect()
     }
 
     fn closed_folders_of(&self, tenant: TenantId) -> impl Iterator<Item = ClosedFolder> {
@@ -410,10 +421,11 @@ mod tests {
     #[test]
     fn what_was_read_longest_ago_goes_first_and_no_more_than_needed() {
         let candidates = [(5, 100), (900, 10), (60, 50), (900, 30)];
-        assert!(choose(&candidates, 0).is_empty());
-        assert_eq!(choose(&candidates, 35), [3, 1]);
-        assert_eq!(choose(&candidates, 41), [3, 1, 2]);
-        assert_eq!(choose(&candidates, 1_000_000).len(), 4);
+        let chosen = |excess| choose(&candidates, excess).collect::<Vec<_>>();
+        assert!(chosen(0).is_empty());
+        assert_eq!(chosen(35), [3, 1]);
+        assert_eq!(chosen(41), [3, 1, 2]);
+        assert_eq!(chosen(1_000_000).len(), 4);
     }
 
     #[test]

@@ -17,6 +17,7 @@ use ogel_storage_api::ownership::{CatchUp, ClaimAnswer, ClaimOrder, Owner, Posit
 use super::{
     Pageserver, TimelineSlot, TimelineUnavailable,
     tenants::{Ownership, Tenant},
+    warm::Purpose,
 };
 use crate::{
     remote::{
@@ -122,7 +123,8 @@ impl Pageserver {
             held.inspect(|held| held.note_overtaken_by(&newest));
             return Ok((false, newest.owner()));
         }
-        tenant.warming.stop();
+        self.secondaries.abort(id);
+        [Purpose::Move, Purpose::Secondary].into_iter().for_each(|purpose| tenant.warming.cancel(purpose));
         self.close_tenant(tenant, id, Ownership::Unknown).await;
         let claim = self.claim_next(id, newest, Insistence::After(after)).await?;
         self.adopt(tenant, claim.clone());
@@ -193,7 +195,7 @@ impl Pageserver {
             None if newest.decide(self.claimant(), Insistence::IfOurs) == Decision::Refuse => {}
             _ => return Err(OrderError::StillOurs(id, owner.generation)),
         }
-        tenant.warming.stop();
+        tenant.warming.cancel(Purpose::Move);
         let why = newest.refusal(id, self.claimant()).to_string();
         self.close_tenant(&tenant, id, Ownership::Elsewhere(why.into())).await;
         Ok(owner)

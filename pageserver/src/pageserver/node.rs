@@ -27,7 +27,14 @@ impl Pageserver {
             connections: self.metrics().connections.get().max(0) as u64,
             pages_served: self.metrics().pages_served.get(),
             tenants,
+            secondaries: Some(self.secondaries.reports()),
         }
+    }
+
+    /// The disk space for layer files that open timelines do not use.
+    pub(super) fn unused_capacity_bytes(&self) -> u64 {
+        let disk = self.disk(self.open_tenants().iter().map(|tenant| tenant.disk_bytes).sum());
+        disk.capacity_bytes.saturating_sub(disk.used_bytes)
     }
 
     /// The retention period, and the open timelines that the control plane can delete.
@@ -54,9 +61,8 @@ impl Pageserver {
         let paused = self.tenants.claims().into_iter().filter(|claim| claim.standing().is_paused());
         let mut tenants: BTreeMap<TenantId, OpenTenant> = paused.map(|claim| (claim.tenant, entry(&claim))).collect();
         for timeline in self.peek_timelines() {
-            let local = timeline.stored_layers().into_iter().filter(|layer| layer.file.is_local());
             let tenant = tenants.entry(timeline.tenant).or_insert_with(|| entry(timeline.store().tenant()));
-            tenant.disk_bytes += local.map(|layer| layer.desc.size_bytes).sum::<u64>();
+            tenant.disk_bytes += self.large_timelines.local_bytes(&timeline);
         }
         tenants.into_values().collect()
     }

@@ -88,6 +88,11 @@ impl Tenants {
         self.0.lock().get(&id).is_some_and(|tenant| matches!(tenant.ownership(), Ownership::Elsewhere(_)))
     }
 
+    /// The disk space that moves of other tenants to this pageserver need.
+    pub(super) fn incoming_bytes(&self, except: TenantId) -> u64 {
+        self.0.lock().iter().filter(|(id, _)| **id != except).filter_map(|(_, one)| one.warming.move_bytes()).sum()
+    }
+
     /// The claims that this process holds.
     pub(super) fn claims(&self) -> Vec<Arc<TenantStore>> {
         self.0.lock().values().filter_map(|tenant| tenant.claim()).collect()

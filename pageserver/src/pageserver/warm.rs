@@ -1,123 +1,85 @@
-//! Before a move, the new pageserver fetches the layer files of the old one's working set.
+//! Downloads the layer files of a tenant that another pageserver owns, for a move or for a [secondary].
 //!
-//! It needs no claim and no manifest for that: a layer's name is never used for other bytes, and whoever opens the
-//! timeline removes the files that its manifest does not name.
+//! That needs no claim: a layer's name is never used for other bytes, and the pageserver that opens the timeline
+//! removes the files that its manifest does not name.
+//!
+//! [secondary]: super::secondary
+
+mod queue;
 
 use std::{
-    collections::{BTreeSet, VecDeque},
-    io,
-    path::PathBuf,
-    sync::Arc,
-    time::Duration,
+    collections::BTreeMap,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{Arc, LazyLock},
+    time::{Duration, Instant},
 };
 
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::StoreError;
 use ogel_storage_api::ownership::{Cache, CachedLayer, Warmth};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task::block_in_place};
 
+use self::queue::{Failure, Queue};
+pub(super) use self::queue::{Purpose, Selection, Wanted};
 use super::{Pageserver, tenants::Tenant};
 use crate::{
-    layer::desc::{LayerName, LayerNameError},
+    layer::{
+        desc::LayerNameError,
+        file::{LayerError, verify_download},
+    },
     remote::layout,
     tenant_config::TenantConfig,
     timeline::LAYERS_FOLDER,
 };
 
-/// Layers in one list, which must fit into a request.
-pub const MAX_LAYERS: usize = 10_000;
-/// Downloads of one tenant at once.
-const PARALLEL_DOWNLOADS: usize = 4;
-/// How long an order waits for the downloads before it answers.
-const ANSWER_AFTER: Duration = Duration::from_secs(2);
-
-/// Why a list of layers is not taken.
-#[derive(Debug, thiserror::Error)]
-pub enum WarmError {
-    #[error(transparent)]
-    Name(#[from] LayerNameError),
-    #[error("the list has {0} layers, but at most {MAX_LAYERS} are allowed")]
-    TooMany(usize),
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Wanted {
-    timeline: TimelineId,
-    name: LayerName,
-    size_bytes: u64,
-}
+/// Concurrent downloads of one tenant.
+static PARALLEL_DOWNLOADS: LazyLock<usize> =
+    LazyLock::new(|| (std::thread::available_parallelism().map_or(1, usize::from) / 2).clamp(4, 16));
+/// How long a request waits for the downloads before it reports their state.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 
 /// The downloads of one tenant.
 #[derive(Default)]
 pub(super) struct Warming {
-    state: Mutex<State>,
+    queue: Mutex<Queue>,
     /// The last worker has ended.
     idle: Notify,
 }
 
-#[derive(Default)]
-struct State {
-    waiting: VecDeque<Wanted>,
-    under_way: BTreeSet<Wanted>,
-    /// Downloads that the next order tries again.
-    failed: BTreeSet<Wanted>,
-    error: Option<String>,
-    workers: usize,
-}
-
 impl Warming {
-    /// Begins no further download.
-    pub(super) fn stop(&self) {
-        self.state.lock().waiting.clear();
+    /// Begins no further download for this purpose, and discards those in progress.
+    pub(super) fn cancel(&self, purpose: Purpose) {
+        self.queue.lock().cancel(purpose);
     }
 
-    /// Replaces what waits, and returns how many more workers that needs.
-    fn ask_for(&self, wanted: Vec<Wanted>) -> usize {
-        let mut state = self.state.lock();
-        state.waiting = wanted.into_iter().filter(|layer| !state.under_way.contains(layer)).collect();
-        (state.failed, state.error) = (BTreeSet::new(), None);
-        let more = state.waiting.len().min(PARALLEL_DOWNLOADS - state.workers);
-        state.workers += more;
-        more
+    /// The disk space that a move of the tenant to this pageserver needs, if there is one.
+    pub(super) fn move_bytes(&self) -> Option<u64> {
+        self.queue.lock().move_bytes(Instant::now())
     }
 
-    /// A worker's next download. With `None` the worker has ended.
-    fn next(&self) -> Option<Wanted> {
-        let mut state = self.state.lock();
-        while let Some(layer) = state.waiting.pop_front() {
-            if state.under_way.insert(layer) {
-                return Some(layer);
-            }
-        }
-        state.workers -= 1;
-        if state.workers == 0 {
+    fn next_download(&self) -> Option<Wanted> {
+        let mut queue = self.queue.lock();
+        let next = queue.next_download();
+        if queue.workers == 0 {
             self.idle.notify_waiters();
         }
-        None
-    }
-
-    fn note_end(&self, layer: Wanted, outcome: anyhow::Result<()>) {
-        let mut state = self.state.lock();
-        state.under_way.remove(&layer);
-        if let Err(error) = outcome {
-            state.failed.insert(layer);
-            state.error = Some(format!("{error:#}"));
-        }
+        next
     }
 
     async fn until_idle(&self) {
         let idle = self.idle.notified();
-        if self.state.lock().workers > 0 {
+        if self.queue.lock().workers > 0 {
             idle.await;
         }
     }
+}
 
-    /// What is not here yet and is still tried, and the last error.
-    fn missing(&self) -> (BTreeSet<Wanted>, Option<String>) {
-        let state = self.state.lock();
-        (state.waiting.iter().chain(&state.under_way).chain(&state.failed).copied().collect(), state.error.clone())
-    }
+type Fetched = Result<(), (Failure, String)>;
+
+fn transient(error: impl ToString) -> (Failure, String) {
+    (Failure::Transient, error.to_string())
 }
 
 impl Pageserver {
@@ -137,40 +99,42 @@ impl Pageserver {
         let entry =
             |(_, Wanted { timeline, name, size_bytes })| CachedLayer { timeline, name: name.to_string(), size_bytes };
         let page_cache_mb = TenantConfig::load(&self.tenant_folder(id)).ok().and_then(|config| config.page_cache_mb);
-        Cache { layers: layers.into_iter().take(MAX_LAYERS).map(entry).collect(), page_cache_mb }
+        Cache { layers: layers.into_iter().map(entry).collect(), page_cache_mb }
     }
 
-    /// Fetches these layers in their order, as far as the disk has room. It goes on after the answer.
-    pub async fn warm(self: &Arc<Self>, id: TenantId, cache: Cache) -> Result<Warmth, WarmError> {
-        if cache.layers.len() > MAX_LAYERS {
-            return Err(WarmError::TooMany(cache.layers.len()));
-        }
+    /// Fetches these layers for a move, in their order, as far as the disk has space. It continues after the response.
+    pub async fn warm(self: &Arc<Self>, id: TenantId, cache: Cache) -> Result<Warmth, LayerNameError> {
         let parse = |layer: &CachedLayer| {
             Ok(Wanted { timeline: layer.timeline, name: layer.name.parse()?, size_bytes: layer.size_bytes })
         };
-        let layers = cache.layers.iter().map(parse).collect::<Result<Vec<_>, WarmError>>()?;
-        let tenant = self.tenants.get(id);
-        let wanted = tokio::task::block_in_place(|| {
+        let layers = cache.layers.iter().map(parse).collect::<Result<Vec<_>, LayerNameError>>()?;
+        let selection = block_in_place(|| {
             self.copy_tenant_config(id, cache.page_cache_mb);
-            self.worth_fetching(id, &layers)
+            Selection::new(&layers, |layer| self.is_on_disk(id, layer), u64::MAX, self.unused_capacity_bytes())
         });
-        for _ in 0..tenant.warming.ask_for(wanted) {
+        Ok(self.prefetch(&self.tenants.get(id), id, Purpose::Move, &selection).await.0)
+    }
+
+    /// Replaces the layers that are downloaded for a purpose, and waits briefly for them. Returns their state, and when
+    /// the oldest missing one was first requested.
+    pub(super) async fn prefetch(
+        self: &Arc<Self>,
+        tenant: &Arc<Tenant>,
+        id: TenantId,
+        purpose: Purpose,
+        selection: &Selection,
+    ) -> (Warmth, Option<Instant>) {
+        let queue = &tenant.warming.queue;
+        let new_workers = queue.lock().request(purpose, selection, *PARALLEL_DOWNLOADS, Instant::now());
+        for _ in 0..new_workers {
             ogel_service::task::spawn(self.clone().fetch_waiting(tenant.clone(), id));
         }
-        let _it_goes_on = tokio::time::timeout(ANSWER_AFTER, tenant.warming.until_idle()).await;
-        let (missing, error) = tenant.warming.missing();
-        let mut warmth = Warmth { error, ..Warmth::default() };
-        tokio::task::block_in_place(|| {
-            for layer in &layers {
-                let sum = match self.is_on_disk(id, layer) {
-                    true => &mut warmth.present_bytes,
-                    false if missing.contains(layer) => &mut warmth.missing_bytes,
-                    false => &mut warmth.skipped_bytes,
-                };
-                *sum = sum.saturating_add(layer.size_bytes);
-            }
-        });
-        Ok(warmth)
+        let _they_continue = tokio::time::timeout(REPORT_AFTER, tenant.warming.until_idle()).await;
+        let in_progress = queue.lock().in_progress();
+        // A partial file is sparse.
+        let received = |layer: Wanted| Some((layer, self.partial_path(id, &layer).metadata().ok()?.blocks() * 512));
+        let received: BTreeMap<_, _> = in_progress.into_iter().filter_map(received).collect();
+        queue.lock().warmth(purpose, &received, Instant::now())
     }
 
     /// The setting applies from the claim on. Blocks.
@@ -183,45 +147,77 @@ impl Pageserver {
         }
     }
 
-    /// The layers that are not here and fit. A timeline that is open here fetches what it reads by itself. Blocks.
-    fn worth_fetching(&self, id: TenantId, layers: &[Wanted]) -> Vec<Wanted> {
-        let open: BTreeSet<TimelineId> = self.open_timelines_of(id).iter().map(|timeline| timeline.id).collect();
-        let disk = self.node().disk;
-        let mut room_bytes = disk.capacity_bytes.saturating_sub(disk.used_bytes);
-        let mut fits =
-            |layer: &Wanted| room_bytes.checked_sub(layer.size_bytes).map(|left| room_bytes = left).is_some();
-        let closed = layers.iter().filter(|layer| !open.contains(&layer.timeline));
-        closed.filter(|layer| fits(layer) && !self.is_on_disk(id, layer)).copied().collect()
-    }
-
     async fn fetch_waiting(self: Arc<Self>, tenant: Arc<Tenant>, id: TenantId) {
-        while let Some(layer) = tenant.warming.next() {
-            let outcome = tokio::select! {
-                outcome = self.fetch(id, layer) => outcome,
-                () = self.shutdown.wait() => Ok(()),
+        while let Some(layer) = tenant.warming.next_download() {
+            let result = tokio::select! {
+                biased;
+                () = self.shutdown.wait() => Err(transient("the pageserver is shutting down")),
+                result = self.fetch(&tenant, id, layer) => result,
             };
-            tenant.warming.note_end(layer, outcome);
+            tenant.warming.queue.lock().note_end(layer, result, Instant::now());
         }
     }
 
-    async fn fetch(&self, id: TenantId, layer: Wanted) -> anyhow::Result<()> {
-        if !self.has_room_for(layer.size_bytes) {
+    async fn fetch(&self, tenant: &Tenant, id: TenantId, layer: Wanted) -> Fetched {
+        if self.is_on_disk(id, &layer) {
             return Ok(());
         }
-        let path = self.layer_path(id, &layer);
-        let partial = path.with_extension("warm");
-        tokio::fs::create_dir_all(path.parent().ok_or(io::Error::from(io::ErrorKind::InvalidInput))?).await?;
-        match self.store.download(&layout::layer(id, layer.timeline, layer.name), layer.size_bytes, &partial).await {
-            Ok(()) => {
-                tokio::fs::rename(partial, path).await?;
-                self.metrics().warmed_bytes.inc_by(layer.size_bytes);
-                Ok(())
-            }
-            Err(error) => {
-                let _at_the_latest_when_it_is_opened = tokio::fs::remove_file(partial).await;
-                // A merge may have replaced the layer since it was listed.
-                if matches!(error, StoreError::NotFound { .. }) { Ok(()) } else { Err(error.into()) }
-            }
+        self.check_wanted(tenant, id, &layer)?;
+        if !self.has_room_for(layer.size_bytes) {
+            return Err((Failure::Skipped, "the disk is full".into()));
+        }
+        let partial = self.partial_path(id, &layer);
+        let fetched = async {
+            self.download_verified(id, layer, &partial).await?;
+            let _nobody_attaches = tenant.attaching.lock().await;
+            self.check_wanted(tenant, id, &layer)?;
+            tokio::fs::rename(&partial, self.layer_path(id, &layer)).await.map_err(transient)
+        };
+        let fetched = fetched.await;
+        match fetched {
+            Ok(()) => _ = self.metrics().warmed_bytes.inc_by(layer.size_bytes),
+            // The next attach removes the file if this fails.
+            Err(_) => _ = tokio::fs::remove_file(partial).await,
+        }
+        fetched
+    }
+
+    /// An open timeline manages its own files.
+    fn check_wanted(&self, tenant: &Tenant, id: TenantId, layer: &Wanted) -> Fetched {
+        let is_open = self.timelines.read().contains_key(&(id, layer.timeline));
+        match !is_open && tenant.warming.queue.lock().is_wanted(layer) {
+            true => Ok(()),
+            false => Err((Failure::Skipped, format!("timeline {} is open on this pageserver", layer.timeline))),
+        }
+    }
+
+    async fn download_verified(&self, id: TenantId, layer: Wanted, path: &Path) -> Fetched {
+        tokio::fs::create_dir_all(self.layers_folder(id, layer.timeline)).await.map_err(transient)?;
+        let object = layout::layer(id, layer.timeline, layer.name);
+        self.store.download(&object, layer.size_bytes, path).await.map_err(|error| match error {
+            // Compaction may have replaced the layer since it was listed.
+            StoreError::NotFound { .. } => (Failure::Skipped, error.to_string()),
+            error => transient(error),
+        })?;
+        let path = path.to_owned();
+        let verified = ogel_service::task::spawn_blocking(move || verify_download(&path, id, layer.timeline)).await;
+        let Err(error) = verified.map_err(transient)? else { return Ok(()) };
+        // A move's source lists the sizes of its local files, which a crash may have truncated.
+        if !self.is_stored(id, layer).await.map_err(transient)? {
+            return Err((Failure::Skipped, format!("object {object} is missing, or has another size than expected")));
+        }
+        Err(match error {
+            LayerError::Io { .. } => transient(error),
+            LayerError::Damaged { what, .. } => (Failure::Corrupt, format!("object {object} is corrupt: {what}")),
+            error => (Failure::Corrupt, format!("could not verify object {object}: {error}")),
+        })
+    }
+
+    pub(super) async fn is_stored(&self, id: TenantId, layer: Wanted) -> Result<bool, StoreError> {
+        match self.store.head(&layout::layer(id, layer.timeline, layer.name)).await {
+            Ok(object) => Ok(object.size_bytes == layer.size_bytes),
+            Err(StoreError::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
         }
     }
 
@@ -229,7 +225,15 @@ impl Pageserver {
         self.layer_path(id, layer).metadata().is_ok_and(|file| file.len() == layer.size_bytes)
     }
 
+    pub(super) fn layers_folder(&self, id: TenantId, timeline: TimelineId) -> PathBuf {
+        self.timelines_folder(id).join(timeline.to_string()).join(LAYERS_FOLDER)
+    }
+
     fn layer_path(&self, id: TenantId, layer: &Wanted) -> PathBuf {
-        self.timelines_folder(id).join(layer.timeline.to_string()).join(LAYERS_FOLDER).join(layer.name.to_string())
+        self.layers_folder(id, layer.timeline).join(layer.name.to_string())
+    }
+
+    fn partial_path(&self, id: TenantId, layer: &Wanted) -> PathBuf {
+        self.layer_path(id, layer).with_extension("warm")
     }
 }

@@ -25,7 +25,7 @@ use super::{
 use crate::manifest::{Edit, Inconsistency, Manifest, codec::Base};
 
 /// Longest base or edit that is read.
-const MAX_MANIFEST_BYTES: u64 = 256 << 20;
+pub(super) const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 /// Objects of a log that are read at once.
 const PARALLEL_READS: usize = 32;
 /// Generations in which a listing may have missed the log: as many restarts may have happened within its delay.

@@ -6,6 +6,7 @@
 //! - [`standing`]: the pause of a claim's uploads, and how long it spares its predecessor's layers. Pure.
 //! - [`TenantStore`]: a tenant that this process has claimed. Every object name carries its generation.
 //! - [`manifest_log`]: base and edit objects of a timeline's manifest.
+//! - [`ManifestFollower`]: a secondary's copy of a manifest.
 //! - [`at_rest`]: the manifest of one that was closed.
 //! - [`local`]: what the data directory records about the store, to notice its rollback.
 //! - [`TimelineStore`]: the upload queue of a timeline. Order: layers, then the edit that names them, then the newest
@@ -33,6 +34,7 @@ pub mod encryption;
 mod layer_upload;
 pub mod layout;
 pub mod local;
+mod manifest_follower;
 pub mod manifest_log;
 mod missing_layers;
 mod newest_claim;
@@ -46,6 +48,7 @@ pub use claim::Fenced;
 pub use early_upload::EarlyUpload;
 pub(crate) use layer_upload::read_verified;
 pub use layer_upload::{CorruptLayer, LayerUploadError, upload_file};
+pub use manifest_follower::ManifestFollower;
 pub use missing_layers::missing_layers;
 pub use newest_claim::NewestClaim;
 pub use tenant::{AttachError, ConfirmError, TenantStore};

@@ -384,7 +384,7 @@ impl Timeline {
         self.closing.has_begun() || self.lifecycle() == TimelineState::Deleting
     }
 
-    fn pin_tree(&self) -> Arc<Tree<Arc<StoredLayer>>> {
+    pub(crate) fn pin_tree(&self) -> Arc<Tree<Arc<StoredLayer>>> {
         self.layers.read().tree.clone()
     }
 

@@ -33,7 +33,10 @@ use crate::{
         architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller,
         power::Machines, railway::Railway,
     },
-    pageservers::{failover::PageserverFailover, failure_detection::FailureDetection, tenant_scan::TenantScan},
+    pageservers::{
+        failover::PageserverFailover, failure_detection::FailureDetection, secondaries::AssignSecondaries,
+        tenant_scan::TenantScan,
+    },
     projects::create_main::CreateMain,
     replication::slot_poll::SlotPoll,
     roles::superuser_sessions::EndSuperuserSessions,
@@ -146,4 +149,5 @@ fn spawn_for_pageservers(runner: &JobRunner, core: &Core) {
     runner.spawn(every(SECOND / 2), FailureDetection::new(core));
     runner.spawn(once_several().chain(every_or(SECOND / 4, news)), PageserverFailover::new(core));
     runner.spawn(once_several().chain(every_or(SECOND, new_listing)), TenantScan::new(core));
+    runner.spawn(once_several().chain(every(SECOND / 2)), AssignSecondaries::new(core));
 }

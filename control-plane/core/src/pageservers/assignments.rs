@@ -30,6 +30,9 @@ impl Pageservers {
             for (tenant, (number, is_pinned)) in &saved.served {
                 state.ledger.enter(*tenant, *number, *is_pinned, now);
             }
+            for (tenant, number) in &saved.secondaries {
+                state.ledger.enable_secondary(*tenant, *number);
+            }
             for (tenant, StoredMove { from, to, reason, began_at }) in &saved.moves {
                 state.ledger.begin(*tenant, Move::new(*from, *to, *reason, now));
                 state.began_at.insert(*tenant, *began_at);
@@ -66,6 +69,7 @@ impl Pageservers {
             pageservers: state.ledger.roster.members().map(|(number, one)| (number, one.listing.clone())).collect(),
             served: state.ledger.placed().map(|(tenant, number, is_pinned)| (tenant, (number, is_pinned))).collect(),
             moves: state.ledger.moves().iter().map(stored).collect(),
+            secondaries: state.ledger.secondaries().collect(),
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::{fmt, sync::Arc};
 
+use fleet::pageservers::secondaries::Condition;
 use jiff::Timestamp;
-use ogel_api::pageservers::{Move, MoveReason, MoveStep, PageserverState};
+use ogel_api::pageservers::{Move, MoveReason, MoveStep, PageserverState, SecondaryState};
 use ogel_service::metrics::{
     collector::Collector,
     encoding::DescriptorEncoder,
@@ -45,6 +46,33 @@ impl fmt::Debug for Gauges {
     }
 }
 
+impl Gauges {
+    fn encode_secondaries(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        type Value = fn(Condition<'_>) -> Option<u64>;
+        let gauges: [(&str, &str, Value); 3] = [
+            ("ogel_secondary_warm", "1 if a project's secondary pageserver is warm, otherwise 0", |one| {
+                Some((one.state == SecondaryState::Warm).into())
+            }),
+            ("ogel_secondary_lag_seconds", "Lag of a secondary pageserver behind the object store", |one| {
+                one.report.map(|report| report.lag_s)
+            }),
+            ("ogel_secondary_missing_bytes", "Live layers that a secondary pageserver lacks", |one| {
+                one.report.map(|report| report.warmth.missing_bytes.saturating_add(report.warmth.skipped_bytes))
+            }),
+        ];
+        let ledger = &self.0.state.lock().ledger;
+        for (name, help, value) in gauges {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for (tenant, _) in ledger.secondaries() {
+                if let Some(value) = ledger.secondary_condition(tenant).and_then(value) {
+                    family.encode_family(&[("tenant", tenant.to_string())])?.encode_gauge(&value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let all = self.0.described();
@@ -61,6 +89,7 @@ impl Collector for Gauges {
         for one in all.iter().filter(|one| one.state != PageserverState::Twin) {
             family.encode_family(&[("number", one.number.to_string())])?.encode_gauge(&one.projects)?;
         }
+        self.encode_secondaries(&mut encoder)?;
         let oldest = self.0.state.lock().began_at.values().min().copied();
         let age = oldest.map_or(0.0, |began_at| Timestamp::now().duration_since(began_at).as_secs_f64().max(0.0));
         let help = "Age of the oldest project move in progress";

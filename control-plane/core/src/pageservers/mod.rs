@@ -8,6 +8,7 @@
 //! - `moves`: the orders of a move.
 //! - `assignments`: the tenants that there are, and the catalog's tables.
 //! - `failure_detection`, `failover`, `tenant_scan`: the background jobs.
+//! - `secondaries`: the option of a secondary pageserver.
 //! - `operator`: what people see and ask for.
 //! - `gauges`: what `/metrics` tells.
 
@@ -20,6 +21,7 @@ mod lease;
 mod moves;
 mod operator;
 mod owners;
+pub(crate) mod secondaries;
 pub(crate) mod tenant_scan;
 
 pub use lease::Lease;
@@ -77,6 +79,8 @@ pub struct Pageservers {
     settling: KeyedLock<TenantId>,
     /// What the catalog has.
     saved: tokio::sync::Mutex<Arc<Assignments>>,
+    /// Held while secondaries are planned and told, so that an outdated request cannot follow a newer one.
+    assigning_secondaries: tokio::sync::Mutex<()>,
     ended_moves: gauges::EndedMoves,
 }
 
@@ -109,6 +113,7 @@ impl Pageservers {
             state: Mutex::default(),
             settling: KeyedLock::default(),
             saved: tokio::sync::Mutex::default(),
+            assigning_secondaries: tokio::sync::Mutex::default(),
             ended_moves: gauges::EndedMoves::default(),
         }
     }

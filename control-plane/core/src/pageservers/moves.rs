@@ -10,7 +10,7 @@ use fleet::pageservers::moves::{self, Order, Outcome};
 use jiff::Timestamp;
 use ogel_api::{
     pageservers::{Move, MoveStep},
-    storage::ownership::{Cache, CatchUp, ClaimOrder, Positions, Warmth},
+    storage::ownership::{Cache, CatchUp, ClaimOrder, EARLIER_MAX_LAYERS, Positions, Warmth},
 };
 use ogel_ids::{Generation, NodeId, TenantId, TimelineId};
 use ogel_service::http::ApiError;
@@ -122,7 +122,10 @@ impl Mover<'_> {
                 all.look(tenant, self.to).await?;
                 match self.warm().await? {
                     Warmth { error: Some(error), missing_bytes: 1.., .. } => Outcome::Failed(error),
-                    Warmth { missing_bytes, .. } => Outcome::Warmed { missing_bytes, is_in_use: false },
+                    Warmth { missing_bytes, young_bytes, fetched_bytes, .. } => {
+                        let missing_bytes = missing_bytes.saturating_sub(young_bytes);
+                        Outcome::Warmed { missing_bytes, fetched_bytes, is_in_use: false }
+                    }
                 }
             }
             Order::Pause => {
@@ -139,7 +142,12 @@ impl Mover<'_> {
 
     async fn warm(&self) -> Result<Warmth, ApiError> {
         let (http, path) = (&self.all.http, &path(self.tenant, "cache"));
-        let cache: &Cache = &self.all.order(self.from, |at| async move { http.get(&at, path).await }).await?;
+        let list = |at: String| async move { http.get_with_query(&at, path, &[("all", "true")]).await };
+        let mut cache: Cache = self.all.order(self.from, list).await?;
+        if self.all.state.lock().ledger.roster.get(self.to).is_some_and(|to| to.secondaries.is_none()) {
+            cache.layers.truncate(EARLIER_MAX_LAYERS);
+        }
+        let cache = &cache;
         self.all.order(self.to, |at| async move { http.put(&at, path, cache).await }).await
     }
 

@@ -114,17 +114,17 @@ impl Pageservers {
     }
 
     pub async fn list(&self) -> Result<api::Pageservers, Problem> {
-        let names = self.store.with_late_copy(tenants).await?;
+        let (names, secondaries) = (self.store.with_late_copy(tenants).await?, self.secondaries().await?);
         if !self.is_several() {
             let awake_projects = self.store.with_late_copy(awake_projects).await?;
             let lone = Pageserver { projects: names.len() as u64, awake_projects, ..self.lone().await };
-            return Ok(api::Pageservers { pageservers: vec![lone], moves: Vec::new() });
+            return Ok(api::Pageservers { pageservers: vec![lone], moves: Vec::new(), secondaries });
         }
         let pageservers = self.described();
         let state = self.state.lock();
         let moves = state.moves().take(state.ledger.moves().len() + LISTED_MOVES);
         let moves = moves.map(|one| Move { project: names.get(&one.tenant).cloned().flatten(), ..one }).collect();
-        Ok(api::Pageservers { pageservers, moves })
+        Ok(api::Pageservers { pageservers, moves, secondaries })
     }
 
     fn check_several(&self) -> Result<(), Problem> {
@@ -205,8 +205,9 @@ impl Pageservers {
     /// Who serves a project. A sleeping project of a lost pageserver stays where it is.
     pub async fn served(&self, project: &Project) -> Result<Served, Problem> {
         let (project_id, tenant) = (project.id.clone(), project.tenant);
+        let secondary = self.secondary_of(tenant, &project.id, &project.name);
         if !self.is_several() {
-            return Ok(Served { project_id, pageserver: self.lone().await.number, last_move: None });
+            return Ok(Served { project_id, pageserver: self.lone().await.number, last_move: None, secondary });
         }
         if self.state.lock().ledger.believed(tenant).is_none() {
             self.settle(tenant).await?;
@@ -218,7 +219,7 @@ impl Pageservers {
             .ok_or_else(|| Problem::not_now("the project's pageserver is not known yet; hint: try again"))?;
         let last_move = state.moves().find(|one| one.tenant == tenant);
         let last_move = last_move.map(|one| Move { project: Some(project.name.clone()), ..one });
-        Ok(Served { project_id, pageserver, last_move })
+        Ok(Served { project_id, pageserver, last_move, secondary })
     }
 
     /// Begins to move a project, unless it is there or on its way there. It stays there until a drain or a loss.

@@ -77,6 +77,7 @@ impl Machines {
             disk: Disk { used_bytes: tenants.iter().map(|open| open.disk_bytes).sum(), capacity_bytes: DISK_BYTES },
             connections: 0,
             pages_served: 0,
+            secondaries: None,
             tenants,
         }
     }

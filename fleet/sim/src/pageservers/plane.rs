@@ -218,7 +218,7 @@ impl Plane {
             Order::Settle => self.settle(machines, tenant, now).map(|_| Outcome::Nothing),
             Order::Warm => {
                 self.server(machines, from).zip(self.server(machines, to))?;
-                Some(Outcome::Warmed { missing_bytes: 0, is_in_use: false })
+                Some(Outcome::Warmed { missing_bytes: 0, fetched_bytes: 0, is_in_use: false })
             }
             Order::Pause => {
                 let index = self.server(machines, from).filter(|index| machines.owns(*index, tenant))?;

@@ -16,8 +16,11 @@
 //! | | new | `PUT T/positions` | [`CatchUp`] | [`Positions`] |
 //! | let go | old | `DELETE T/owner` | | [`Owner`] |
 //!
+//! `PUT T/secondary` with [`FollowTimelines`] makes a pageserver the tenant's secondary, and returns a
+//! [`SecondaryReport`]. `DELETE T/secondary` ends that, and returns the [`Node`].
+//!
 //! Status 409 says that the order does not fit this pageserver: it is not the owner (`pause`, `positions`), or it still
-//! is (`DELETE T/owner`). Status 503 says that the object store does not answer.
+//! is (`DELETE T/owner`, `PUT T/secondary`). Status 503 says that the object store does not answer.
 
 use std::collections::BTreeMap;
 
@@ -27,6 +30,8 @@ use utoipa::ToSchema;
 
 /// Seconds after which a paused pageserver that finds no newer claim goes on as the owner.
 pub const PAUSE_LIMIT_S: u64 = 300;
+/// The longest [`Cache`] that a pageserver accepts if it does not report [`Node::secondaries`].
+pub const EARLIER_MAX_LAYERS: usize = 10_000;
 
 /// `GET /v1/node`: who a pageserver is and what it serves. The response needs no object store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -54,6 +59,9 @@ pub struct Node {
     /// It has received SIGTERM, and serves until its tenants have moved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_leaving: bool,
+    /// The tenants for which it is the secondary. Absent if its release cannot be one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondaries: Option<Vec<SecondaryReport>>,
 }
 
 /// The local disk of a pageserver.
@@ -119,7 +127,8 @@ pub struct ClaimAnswer {
 /// the object store, without a claim.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cache {
-    /// Layer files that the store has too, the one read last first; at most 10,000.
+    /// Layer files that the store has too, the one read last first. `GET` returns at most 10,000, unless its
+    /// query has `all=true`.
     pub layers: Vec<CachedLayer>,
     /// The tenant's own share of the page cache, if it has one.
     pub page_cache_mb: Option<u32>,
@@ -145,8 +154,38 @@ pub struct Warmth {
     pub missing_bytes: u64,
     /// Bytes that are omitted: the disk has no space for them, or the store has them no longer.
     pub skipped_bytes: u64,
+    /// The part of `missing_bytes` that was added to the list in the last ten seconds.
+    #[serde(default)]
+    pub young_bytes: u64,
+    /// Bytes downloaded for the tenant so far.
+    #[serde(default)]
+    pub fetched_bytes: u64,
     /// Why the last download failed, if it did.
     pub error: Option<String>,
+}
+
+/// `PUT T/secondary`: keep the live layers of these timelines and of their ancestors on the local disk, without
+/// acquiring ownership. That ends with a restart, or when the pageserver acquires the tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FollowTimelines {
+    /// In the order of priority.
+    pub timelines: Vec<TimelineId>,
+}
+
+/// The state of a secondary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecondaryReport {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// As in [`FollowTimelines`].
+    pub timelines: Vec<TimelineId>,
+    /// Whether its first download is complete.
+    pub has_caught_up: bool,
+    /// The disk has the layers that the manifests named this many seconds ago, except those that it has no space for.
+    pub lag_s: u64,
+    /// The state of its layers.
+    pub warmth: Warmth,
 }
 
 /// `GET T/positions`: how far the open timelines of a tenant are.

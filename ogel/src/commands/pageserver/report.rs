@@ -41,7 +41,8 @@ pub fn list(all: &Pageservers) -> String {
     };
     let moves: Vec<String> = all.moves.iter().take(under_way + SHOWN_MOVES).map(when).collect();
     let troubles: Vec<&str> = all.pageservers.iter().filter_map(|one| one.trouble.as_deref()).collect();
-    let parts = [table(&all.pageservers), moves.join("\n"), troubles.join("\n")];
+    let parts =
+        [table(&all.pageservers), super::secondary::report(&all.secondaries), moves.join("\n"), troubles.join("\n")];
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
 }
 

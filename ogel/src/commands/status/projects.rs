@@ -4,7 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use ogel_api::{
     overview::{ProjectCard, ProjectState},
-    pageservers::Pageserver,
+    pageservers::{Pageserver, Secondary},
     replicas::Replica,
 };
 use ogel_diagnostics::cluster::DiagnosticStatus;
@@ -46,11 +46,12 @@ async fn replicas(api: &Api) -> Vec<Received<Replica>> {
     asked.ok().and_then(Result::ok).map_or_else(Vec::new, |all| all.replicas)
 }
 
-/// Those of a cluster that has several. An older control plane tells of none, nor does any to a key with limits.
-async fn pageservers(api: &Api) -> Vec<Received<Pageserver>> {
+/// The pageservers of a cluster that has several, and the secondaries. An older control plane tells of none, nor does
+/// any to a key with limits.
+async fn pageservers(api: &Api) -> (Vec<Received<Pageserver>>, Vec<Received<Secondary>>) {
     let asked = tokio::time::timeout(PATIENCE, ask::<PageserverList>(api, "pageservers")).await;
-    let all = asked.ok().and_then(Result::ok).map(|all| all.pageservers);
-    all.filter(|all| all.len() > 1).unwrap_or_default()
+    let Ok(Ok(PageserverList { pageservers, secondaries })) = asked else { return Default::default() };
+    (if pageservers.len() > 1 { pageservers } else { Vec::new() }, secondaries.unwrap_or_default())
 }
 
 /// What follows the other tables; nothing where no replica is awake.
@@ -77,7 +78,7 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
         Err(error) if Refused::is(&error, StatusCode::FORBIDDEN) => Vec::new(),
         known => known?.hosts,
     };
-    let (replicas, pageservers, versions, (encryption, encryption_lines)) =
+    let (replicas, (pageservers, secondaries), versions, (encryption, encryption_lines)) =
         tokio::join!(replicas(api), pageservers(api), Versions::of(Some(api)), encryption::remote_summary(api));
     let has_no_sizes = !projects.is_empty() && projects.iter().all(|project| project.size_bytes.is_none());
     let model = match model {
@@ -99,6 +100,10 @@ pub async fn run(api: &Api, json: bool) -> anyhow::Result<ExitCode> {
     if !pageservers.is_empty() {
         value["pageservers"] = json!(pageservers);
         tables = format!("{tables}\n\n{}", pageserver::report::table(pageservers.iter().map(|one| &one.typed)));
+    }
+    if !secondaries.is_empty() {
+        value["secondaries"] = json!(secondaries);
+        tables = format!("{tables}\n\n{}", pageserver::secondary::table(secondaries.iter().map(|one| &one.typed)));
     }
     print(json, &value, |_| {
         format!("{tables}\n\n{}{encryption_lines}{}{health}", versions.line(), backlogs::line(&backlogs))

@@ -2,7 +2,7 @@
 
 use axum::{
     Json,
-    extract::{Path, Query, State, rejection::QueryRejection},
+    extract::{DefaultBodyLimit, Path, Query, State, rejection::QueryRejection},
 };
 use ogel_service::{
     handover::HandoverAdvice,
@@ -13,15 +13,42 @@ use ogel_service::{
     },
 };
 use ogel_storage_api::{
-    ownership::{Cache, CatchUp, ClaimAnswer, ClaimOrder, Node, Owner, Positions, Warmth},
+    ownership::{
+        Cache, CatchUp, ClaimAnswer, ClaimOrder, EARLIER_MAX_LAYERS, FollowTimelines, Node, Owner, Positions,
+        SecondaryReport, Warmth,
+    },
     retention::RetentionStatus,
 };
 use pageserver::{pageserver::OrderError, remote::AttachError};
+use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::{Routes, Server, tenant_id, unavailable};
 
+/// A list of two million layers fits.
+const MAX_LIST_BYTES: usize = 256 << 20;
+
+#[derive(Deserialize, ToSchema)]
+struct CacheQuery {
+    /// Lists more than the 10,000 layers that earlier releases accept.
+    #[serde(default)]
+    all: bool,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct EndSecondaryQuery {
+    /// Also removes the local layer files.
+    #[serde(default)]
+    evict: bool,
+}
+
 pub(super) fn routes() -> Routes {
+    let cache = get("List the tenant's local layer files, most recently read first.", cache)
+        .put("Prefetch layer files from the object store without acquiring ownership.", warm);
     Routes::default()
+        .at("/v1/tenant/{tenant}/cache", cache)
+        .wrap(|router| router.layer(DefaultBodyLimit::max(MAX_LIST_BYTES)))
         .at("/v1/node", get("Get the pageserver's identity, disk usage and open tenants.", node))
         .at("/v1/retention", get("Get the retention period, and the retired timelines without branches.", retention))
         .at(
@@ -31,9 +58,9 @@ pub(super) fn routes() -> Routes {
                 .delete("Detach a tenant that another pageserver now owns.", let_go),
         )
         .at(
-            "/v1/tenant/{tenant}/cache",
-            get("List the tenant's local layer files, most recently read first.", cache)
-                .put("Prefetch layer files from the object store without acquiring ownership.", warm),
+            "/v1/tenant/{tenant}/secondary",
+            put("Keep the live layers of timelines on the local disk, without acquiring ownership.", begin_secondary)
+                .delete("Stop being the tenant's secondary.", end_secondary),
         )
         .at(
             "/v1/tenant/{tenant}/pause",
@@ -102,10 +129,40 @@ async fn let_go(State(pageserver): Server, Path(tenant): Path<String>) -> Result
     carry_out(async move { pageserver.let_go(tenant).await }).await
 }
 
-async fn cache(State(pageserver): Server, Path(tenant): Path<String>) -> Result<Json<Cache>, ApiError> {
-    let tenant = tenant_id(&tenant)?;
+async fn cache(
+    State(pageserver): Server,
+    Path(tenant): Path<String>,
+    query: Result<Query<CacheQuery>, QueryRejection>,
+) -> Result<Json<Cache>, ApiError> {
+    let (tenant, query) = (tenant_id(&tenant)?, ogel_service::http::asked(query, "use all=true, or omit the query")?);
     let listed = ogel_service::task::spawn_blocking(move || pageserver.cache_of(tenant)).await;
-    listed.map(Json).map_err(|error| ApiError::internal(error, "report this as a bug"))
+    let mut cache = listed.map_err(|error| ApiError::internal(error, "report this as a bug"))?;
+    if !query.all {
+        cache.layers.truncate(EARLIER_MAX_LAYERS);
+    }
+    Ok(Json(cache))
+}
+
+async fn begin_secondary(
+    State(pageserver): Server,
+    Path(tenant): Path<String>,
+    body: Sent<FollowTimelines>,
+) -> Result<Json<SecondaryReport>, ApiError> {
+    let (tenant, FollowTimelines { timelines }) = (tenant_id(&tenant)?, body.read(r#"send {"timelines": [ID]}"#)?);
+    carry_out(async move { pageserver.begin_secondary(tenant, timelines).await }).await
+}
+
+async fn end_secondary(
+    State(pageserver): Server,
+    Path(tenant): Path<String>,
+    query: Result<Query<EndSecondaryQuery>, QueryRejection>,
+) -> Result<Json<Node>, ApiError> {
+    let (tenant, query) = (tenant_id(&tenant)?, ogel_service::http::asked(query, "use evict=true, or omit the query")?);
+    carry_out(async move {
+        pageserver.end_secondary(tenant, query.evict).await;
+        Ok(pageserver.node())
+    })
+    .await
 }
 
 async fn warm(

@@ -34,6 +34,7 @@ mod reader;
 mod sequential;
 mod source;
 mod stored_value;
+mod verify;
 mod writer;
 
 pub use block::PackedPage;
@@ -54,4 +55,5 @@ pub use reader::LayerFile;
 pub use sequential::Versions;
 pub use source::{RemoteLayer, RemoteReader};
 pub use stored_value::StoredValue;
+pub use verify::verify_download;
 pub use writer::{EncodedBody, LayerFileWriter, LayerWriter, Written, write_file};
