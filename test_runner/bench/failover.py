@@ -101,6 +101,7 @@ def reads_after_failover(options: argparse.Namespace, has_secondary: bool) -> di
             (servers.dir / "remote").mkdir()
             servers.env["pageserver"] = far_store(servers.dir / "remote", options.store_ms)
         project = Counters(servers.start(), options.secondary_mb)
+        project.flush()
         if has_secondary:
             servers.ogel("pageserver", "secondary", "shop", "on", "--no-wait")
             project.await_secondary()

@@ -26,8 +26,9 @@ def total(servers: Servers, number: int, name: str, label: str = "") -> float:
     return sum(value for series, value in metric.values.items() if label in series) if metric else 0
 
 
-def remote_reads(servers: Servers, number: int) -> float:
-    return total(servers, number, "pageserver_cache_hits_total", 'level="4_remote"')
+def remote_reads(servers: Servers, number: int, tenant: str = "") -> float:
+    """Of one tenant, or of all."""
+    return total(servers, number, "pageserver_cache_hits_total", f'level="4_remote",tenant="{tenant}')
 
 
 def await_pageservers(servers: Servers, count: int) -> None:
@@ -76,6 +77,9 @@ class Counters:
     def layers(self, service: str) -> set[str]:
         return {path.name for path in self.layer_directory(service).glob("*.layer")}
 
+    def flush(self) -> None:
+        self.servers.http(f"pageserver-{self.served()['pageserver']}", f"{self.timeline_path}/checkpoint", "POST")
+
     def check(self) -> None:
         assert self.servers.sql("SELECT count(*), sum(n) FROM counter", self.url) == [(self.rows, self.increments)]
 
@@ -115,4 +119,4 @@ class Counters:
             self.await_updates(updates)
         self.check()
         successor = self.served()["pageserver"]
-        return successor, remote_reads(self.servers, successor)
+        return successor, remote_reads(self.servers, successor, self.tenant)

@@ -29,10 +29,6 @@ def warnings(servers: Servers) -> list[str]:
     return [one["subject"] for one in servers.ogel("status")["findings"] if one["check"] == "secondary"]
 
 
-def flush(shop: Counters) -> None:
-    shop.servers.http(f"pageserver-{shop.served()['pageserver']}", f"{shop.timeline_path}/checkpoint", "POST")
-
-
 def invert_a_byte(paths: list[Path]) -> None:
     for path in paths:
         # Compaction may have replaced the layer.
@@ -66,7 +62,7 @@ def check_only_replaced_layers_are_removed(shop: Counters, number: int) -> None:
 def test_a_failover_finds_the_layers_on_the_secondary(make_servers: MakeServers, tmp_path: Path) -> None:
     servers = make_servers(pageservers=3, env={"": {"OGEL_KEY": new_key(tmp_path / "key")}, "pageserver": SHALLOW_TREE})
     shop = Counters(servers.start(), size_mb=2)
-    flush(shop)
+    shop.flush()
     check_corrupt_objects_are_refused(shop)
     owner = servers.http("pageserver-1", f"/v1/tenant/{shop.tenant}/owner")
     secondary = switch(servers, "on")["secondary"]
@@ -98,7 +94,7 @@ def test_a_cluster_with_one_pageserver_refuses_the_option(project: Project) -> N
 def test_a_secondary_outlasts_restarts_a_drain_and_a_deletion(make_servers: MakeServers) -> None:
     servers = make_servers(env={"pageserver": SHALLOW_TREE})
     shop = Counters(servers.start(), size_mb=2)
-    flush(shop)
+    shop.flush()
     check_corrupt_objects_are_refused(shop)
     present_bytes = switch(servers, "on")["secondary"]["present_bytes"]
     servers.kill("pageserver-2")
@@ -139,19 +135,19 @@ def test_a_secondary_has_the_history_that_a_running_branch_reads(make_servers: M
     with servers.connect(url) as branch:
         for _ in range(3):
             servers.sql("UPDATE counter SET filler = reverse(filler)", shop.url)
-        flush(shop)
+        shop.flush()
         wait_until(lambda: servers.http("pageserver-1", shop.timeline_path)["layers"]["epochs"], "history is sealed")
         switch(servers, "on")
         assert shop.fail_over(updates=1) == (2, 0)
         assert branch.execute("SELECT count(filler), sum(n) FROM counter").fetchone() == (shop.rows, 0)
-    assert remote_reads(servers, 2) == 0
+    assert remote_reads(servers, 2, shop.tenant) == 0
 
 
 @pytest.mark.slow
 def test_a_secondary_stays_within_the_disk_limit_and_yields_to_an_owned_project(make_servers: MakeServers) -> None:
     servers = make_servers(env={"pageserver": SHALLOW_TREE, "pageserver-2": {"OGEL_DISK_BUDGET_MB": "8"}})
     shop = Counters(servers.start(), size_mb=16)
-    flush(shop)
+    shop.flush()
     assert servers.run("pageserver", "secondary", "shop", "on").returncode == 1
     assert shop.await_secondary("behind") == 2 and warnings(servers) == ["shop"]
 
