@@ -130,6 +130,9 @@ session_defaults_tell(void)
 {
 	is_told = true;
 	find_option(NAME, false, false, ERROR)->flags |= GUC_REPORT;
+
+	/* The proxy derives the default size of its pool from this. */
+	find_option("max_connections", false, false, ERROR)->flags |= GUC_REPORT;
 }
 
 void

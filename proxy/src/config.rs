@@ -49,9 +49,10 @@ pub struct Config {
     /// TLS
     #[arg(long, env = "OGEL_PUBLISHED_ON", value_name = "ADDR")]
     pub published_on: Option<String>,
-    /// Number of server connections per compute at which transaction pooling begins
-    #[arg(long, env = "OGEL_POOL_SIZE", value_name = "N", default_value = "50")]
-    pub pool_size: NonZeroUsize,
+    /// Number of server connections per compute at which transaction pooling begins [default: half of its
+    /// `max_connections`, from 50 to 500]
+    #[arg(long, env = "OGEL_POOL_SIZE", value_name = "N")]
+    pub pool_size: Option<NonZeroUsize>,
     /// How long a client waits for a pooled connection before it receives an error
     #[arg(long, env = "OGEL_POOL_WAIT_S", value_name = "SECONDS", default_value = "60")]
     pub pool_wait_s: u64,

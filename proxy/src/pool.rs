@@ -25,6 +25,10 @@ use crate::{
     slot::{Slot, Slots},
 };
 
+/// The bounds of the default size, which is half of the compute's `max_connections`. The other half is left for another
+/// proxy and for direct connections.
+const MIN_DEFAULT_SIZE: usize = 50;
+const MAX_DEFAULT_SIZE: usize = 500;
 /// A client that waits looks this often whether anything moves.
 const STEP: Duration = Duration::from_millis(50);
 /// A compute that has refused another server is not asked for one for so long.
@@ -136,14 +140,16 @@ struct State {
     /// When roles or databases got other settings.
     new_settings_at: Option<Instant>,
     given_at: Option<Instant>,
+    /// As the newest server has reported it.
+    max_connections: usize,
     /// Where the compute runs, as far as is known.
     address: String,
 }
 
 /// The servers of one compute.
 pub struct Pool {
-    /// Clients begin to share when there are so many servers.
-    crowd: usize,
+    /// `None` selects the default.
+    configured_size: Option<usize>,
     /// How long a client waits for a server while others have all.
     pub patience: Duration,
     /// Counts the clients: each has a copy.
@@ -233,8 +239,12 @@ impl State {
 impl Pool {
     /// Clients share when there are `crowd` servers, and wait for one no longer than `patience`.
     pub fn new(crowd: usize, patience: Duration) -> Self {
+        Self::with_size(Some(crowd), patience)
+    }
+
+    fn with_size(configured_size: Option<usize>, patience: Duration) -> Self {
         Self {
-            crowd,
+            configured_size,
             patience,
             clients: Arc::default(),
             taken: Taken::default(),
@@ -244,6 +254,11 @@ impl Pool {
             is_paused: AtomicBool::new(false),
             pause_changed: Notify::new(),
         }
+    }
+
+    /// Clients begin to share when there are so many servers.
+    fn size(&self, state: &State) -> usize {
+        self.configured_size.unwrap_or((state.max_connections / 2).clamp(MIN_DEFAULT_SIZE, MAX_DEFAULT_SIZE))
     }
 
     /// Counts another client, as long as it has what is returned.
@@ -321,15 +336,21 @@ impl Pool {
             may_miss: AtomicBool::new(false),
             wanted: Notify::new(),
         });
-        self.state.lock().holders.push(Arc::downgrade(&holder));
+        let holders = &mut self.state.lock().holders;
+        // A dead entry keeps its holder's memory allocated. The spare capacity makes this scan rare.
+        if holders.len() == holders.capacity() {
+            holders.retain(|holder| holder.strong_count() > 0);
+            holders.reserve(holders.len());
+        }
+        holders.push(Arc::downgrade(&holder));
         holder
     }
 
     /// What a server has told such a client, if there are so many that a new one must do without a server of its own at
     /// first.
     pub fn greeting(&self, key: &Key) -> Option<Arc<Welcome>> {
-        let is_crowded = Arc::strong_count(&self.clients) > self.crowd;
         let state = self.state.lock();
+        let is_crowded = Arc::strong_count(&self.clients) > self.size(&state);
         let is_good = |(at, of, _): &&(Instant, Arc<Key>, _)| **of == *key && state.is_young(*at);
         let (_, _, welcome) = state.welcomes.iter().find(is_good).filter(|_| is_crowded)?;
         Some(welcome.clone())
@@ -352,6 +373,7 @@ impl Pool {
     pub fn note_greeting(&self, server: &Server) {
         self.note_address(&server.address);
         let mut state = self.state.lock();
+        state.max_connections = server.welcome.max_connections;
         if !server.by_ticket {
             state.welcomes.retain(|(at, key, _)| at.elapsed() <= YOUNG && **key != *server.key);
             state.welcomes.push((server.began, server.key.clone(), server.welcome.clone()));
@@ -409,7 +431,7 @@ impl Pool {
             if let Some(server) = state.take_free(key, is_new, &mut dead) {
                 return Some(Given::Server(server));
             }
-            if state.open < self.crowd && !state.is_full() {
+            if state.open < self.size(&state) && !state.is_full() {
                 state.open += 1;
                 return Some(Given::Slot(Slot(self.clone())));
             }
@@ -535,15 +557,15 @@ impl Slots for Pool {
 
 /// The pools of all computes that have clients.
 pub struct Pools {
-    crowd: usize,
+    configured_size: Option<usize>,
     patience: Duration,
     all: Mutex<HashMap<String, Arc<Pool>>>,
 }
 
 impl Pools {
     /// Clients of a compute share when they have so many servers, and wait for one no longer than `patience`.
-    pub fn new(crowd: usize, patience: Duration) -> Self {
-        Self { crowd, patience, all: Mutex::default() }
+    pub fn new(configured_size: Option<usize>, patience: Duration) -> Self {
+        Self { configured_size, patience, all: Mutex::default() }
     }
 
     /// A pool for a client that shares nothing.
@@ -557,7 +579,7 @@ impl Pools {
         if let Some(pool) = pools.get(endpoint) {
             return pool.clone();
         }
-        let pool = Arc::new(Pool::new(self.crowd, self.patience));
+        let pool = Arc::new(Pool::with_size(self.configured_size, self.patience));
         pools.insert(endpoint.to_owned(), pool.clone());
         pool
     }
@@ -616,6 +638,17 @@ mod tests {
         }
         let waited = began.elapsed();
         assert!(waited >= PATIENCE && waited < PATIENCE + FULL_FOR, "{waited:?}");
+    }
+
+    #[tokio::test]
+    async fn a_pool_in_which_nobody_waits_forgets_its_former_clients() {
+        let pool = Pool::new(9, Duration::from_secs(60));
+        let keys = Verifier::of("x", b"salt").keys_of("x").expect("the same password");
+        let key = Arc::new(Key { parameters: BTreeMap::new(), keys });
+        let _lasting: Vec<_> = (0..5).map(|_| pool.hold(key.clone())).collect();
+        (0..10_000).for_each(|_| drop(pool.hold(key.clone())));
+        assert!(pool.state.lock().holders.len() <= 20);
+        assert_eq!(pool.shown().len(), 5);
     }
 
     /// A server that stayed would be given to the next transaction, which the compute's stop would then cut.

@@ -39,6 +39,7 @@ const EXPECTED_TIMELINE: &str = "ogel.expected_timeline";
 pub const TICKET: &str = "ogel.ticket";
 const TICKET_SETTING: &[u8] = b"ogel.ticket\0";
 const VERSION_SETTING: &[u8] = b"server_version\0";
+const MAX_CONNECTIONS_SETTING: &[u8] = b"max_connections\0";
 /// Has the server tell what a session has.
 const REPORTS: (&str, &str) = ("ogel.reports_session", "on");
 
@@ -124,6 +125,8 @@ pub struct Welcome {
     pub defaults: Defaults,
     /// Lets the same client in at its next server.
     pub ticket: Option<Arc<Ticket>>,
+    /// The compute's `max_connections`; 0 if its release does not report that.
+    pub max_connections: usize,
 }
 
 impl Welcome {
@@ -281,8 +284,17 @@ pub async fn log_in(stream: &mut ServerStream, keys: &Keys) -> Result<(), Refusa
 async fn welcome(stream: &mut ServerStream) -> Result<Welcome, Refusal> {
     let [head, notices, tail] = [(); 3].map(|()| BytesMut::new());
     let (key, defaults) = (Bytes::new(), Defaults::default());
-    let mut welcome =
-        Welcome { head, version: Bytes::new(), key, notices, tail, reports: false, defaults, ticket: None };
+    let mut welcome = Welcome {
+        head,
+        version: Bytes::new(),
+        key,
+        notices,
+        tail,
+        reports: false,
+        defaults,
+        ticket: None,
+        max_connections: 0,
+    };
     loop {
         let frame = next(stream).await?;
         if frame.tag == b'S' && frame.body.starts_with(REPORT) {
@@ -295,6 +307,10 @@ async fn welcome(stream: &mut ServerStream) -> Result<Welcome, Refusal> {
         }
         if let Some(value) = frame.body.strip_prefix(DEFAULTS).filter(|_| frame.tag == b'S') {
             welcome.defaults = read_defaults(value);
+            continue;
+        }
+        if let Some(value) = frame.body.strip_prefix(MAX_CONNECTIONS_SETTING).filter(|_| frame.tag == b'S') {
+            welcome.max_connections = String::from_utf8_lossy(value).trim_end_matches('\0').parse().unwrap_or(0);
             continue;
         }
         if frame.tag == b'S' && frame.body.starts_with(VERSION_SETTING) {
@@ -325,8 +341,17 @@ impl Server {
         let (compute, _) = listener.accept().await.expect("connected");
         let [head, notices, tail] = [(); 3].map(|()| BytesMut::new());
         let (bytes, defaults) = (Bytes::new(), Defaults::default());
-        let welcome =
-            Welcome { head, version: Bytes::new(), key: bytes, notices, tail, reports: true, defaults, ticket: None };
+        let welcome = Welcome {
+            head,
+            version: Bytes::new(),
+            key: bytes,
+            notices,
+            tail,
+            reports: true,
+            defaults,
+            ticket: None,
+            max_connections: 0,
+        };
         let (began, remains) = (Instant::now(), Remains::default());
         let (address, welcome) = (address.to_owned(), Arc::new(welcome));
         (

@@ -94,7 +94,7 @@ impl Proxy {
             feeds: Feeds::default(),
             seen: Clients::default(),
             key,
-            pools: Pools::new(config.pool_size.get(), Duration::from_secs(config.pool_wait_s)),
+            pools: Pools::new(config.pool_size.map(usize::from), Duration::from_secs(config.pool_wait_s)),
             branches: crate::own_writes::Branches::default(),
             strangers: Counts::default(),
             clients: Counts::default(),
