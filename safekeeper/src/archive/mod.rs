@@ -42,10 +42,11 @@ pub use read_ahead::ReadAhead;
 pub use upload::SegmentUpload;
 pub use wal_decoder::packed;
 
-/// Memory for the uploads of all timelines: enough for one timeline's full window of 16 MiB segments.
-const MEMORY_MIB: u32 = 256;
-/// Memory for the segments that are downloaded ahead of all readers.
-const READ_AHEAD_MIB: usize = 128;
+/// Memory for the uploads of all timelines, in MiB. The maximum admits one timeline's full window of 16 MiB segments.
+/// Segments that are downloaded ahead of readers get half as much again.
+fn upload_memory_mib(total_bytes: u64) -> u32 {
+    (total_bytes >> 22).clamp(32, 256) as u32
+}
 
 /// Why something did not go into the object store, or come from it.
 #[derive(Debug, thiserror::Error)]
@@ -122,6 +123,7 @@ pub struct Archive {
     home: Home,
     /// In MiB.
     memory: Arc<Semaphore>,
+    memory_mib: u32,
     read_ahead_memory: Arc<Semaphore>,
     metrics: Arc<ArchiveMetrics>,
     /// Reads, decodes and uploads: commits go first.
@@ -139,11 +141,12 @@ impl std::fmt::Debug for Archive {
 impl Archive {
     /// Uses this store, which `home` says is this node's.
     pub fn new(store: ObjectStore, home: Home, metrics: Arc<ArchiveMetrics>) -> std::io::Result<Arc<Self>> {
-        let memory = Arc::new(Semaphore::new(MEMORY_MIB as usize));
-        let read_ahead_memory = Arc::new(Semaphore::new(READ_AHEAD_MIB));
+        let memory_mib = upload_memory_mib(ogel_service::memory::total_bytes());
+        let memory = Arc::new(Semaphore::new(memory_mib as usize));
+        let read_ahead_memory = Arc::new(Semaphore::new(memory_mib as usize / 2));
         let background = Background::start("archive", StepBack::Far)?;
         let behind = Background::start("archive", StepBack::Some)?;
-        Ok(Arc::new(Self { store, home, memory, read_ahead_memory, metrics, background, behind }))
+        Ok(Arc::new(Self { store, home, memory, memory_mib, read_ahead_memory, metrics, background, behind }))
     }
 
     /// What is counted.
@@ -158,7 +161,7 @@ impl Archive {
 
     /// Reserves the memory for an upload of this much WAL, which exists in two forms at a time.
     pub async fn reserve_memory(&self, wal_bytes: u64) -> OwnedSemaphorePermit {
-        let mib = u32::try_from((2 * wal_bytes).div_ceil(1 << 20)).unwrap_or(MEMORY_MIB).clamp(1, MEMORY_MIB);
+        let mib = (2 * wal_bytes).div_ceil(1 << 20).clamp(1, self.memory_mib.into()) as u32;
         self.memory.clone().acquire_many_owned(mib).await.expect("the semaphore is never closed")
     }
 }
