@@ -230,7 +230,7 @@ test-console: console-check build ## The console in Chromium, with recorded resp
 test-own-writes: postgres ext build-rust ## Read-your-writes consistency on a replica, through the proxy (N=20000, SEED=)
 	N=$(if $(filter file,$(origin N)),20000,$(N)) $(PYTHON) -m pytest test_runner/tests/test_own_writes.py -m heavy -s $(PYTEST_ARGS)
 
-chaos: postgres-all ext build-rust ## Killed, frozen and wiped processes under load (KEPT_CACHES=1 adds suspensions)
+chaos: postgres-all ext build-rust ## Killed, frozen and wiped processes under load (KEPT_CACHES=1 adds suspensions and restarts)
 	$(PYTHON) -m pytest test_runner -m chaos $(PYTEST_ARGS)
 
 moves: postgres ext build-rust ## Moves between pageservers under load, and a crash at each step (MOVES=100, SEED=)
@@ -278,7 +278,7 @@ twin-replica: postgres-all ext build-rust ## Random workloads on a replica, comp
 restless: postgres-all ext build-rust ## Random workloads with page evictions, cancellations and branching (N=200, FIRST=, SEED=, STATEMENTS=)
 	$(TWIN) --restless $(if $(SEED),--seed $(SEED),--first $(or $(FIRST),1) --seeds $(if $(filter file,$(origin N)),200,$(N))) $(if $(STATEMENTS),--statements $(STATEMENTS))
 
-pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs (KEPT_CACHES=1 adds suspensions)
+pagecheck: postgres-all ext build-rust ## Compare every page of the pageserver with stock PostgreSQL's, at six LSNs (KEPT_CACHES=1 adds suspensions and restarts)
 	$(BUILD_CRATE) walcheck
 	$(MODULE) suites.pagecheck
 
@@ -383,7 +383,13 @@ bench-scale: postgres-all ext build-rust ## Sustained random writes or a TPC-C-l
 bench-ingest: postgres ## Synthetic random WAL at a fixed rate into a pageserver with default limits; BENCH_ARGS=--help lists the options
 bench-instructions: postgres-all ext build-rust ## Instructions per statement, compared with stock PostgreSQL; needs valgrind (BENCH_ARGS="--functions 20")
 bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared with stock PostgreSQL (BENCH_ARGS="--tables 100000")
-$(addprefix bench-,proxy proxy-release local small-databases compaction-schemes encryption tls masking failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+bench-archive: postgres-all ext build-rust ## The rate at which the WAL archive drains a backlog into a distant object store (BENCH_ARGS=--help)
+bench-backup: postgres-all ext build-rust ## Rates of backup, restore, scrub and export with a distant object store (BENCH_ARGS=--help)
+bench-misses: postgres-all ext build-rust ## CPU time per page miss, in the compute and the pageserver (BENCH_ARGS=--help)
+bench-restart: postgres-all ext build-rust ## Throughput and fetched pages after a compute restart (BENCH_ARGS=--help)
+bench-sparse: postgres-all ext build-rust ## Operations on a sparse database of up to 1 TB, with a check of its rows (BENCH_ARGS=--help)
+bench-endurance: postgres-all ext build-rust ## Random writes and bulk bursts during backups, a restart, a move and a failover (BENCH_ARGS=--help)
+$(addprefix bench-,archive backup misses restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.
