@@ -170,6 +170,15 @@ pub enum TimelineUnavailable {
     NotNow(TimelineId, Arc<str>),
 }
 
+fn freeze_limits(config: &Config) -> FreezeLimits {
+    FreezeLimits {
+        size_bytes: ((config.freeze_size_mb << 20) / config.compaction_scale) as usize,
+        wal_bytes: (config.freeze_wal_mb << 20) / config.compaction_scale,
+        age: Duration::from_secs(config.freeze_age_s),
+        all_open_bytes: (config.open_layers_mb << 20) as usize,
+    }
+}
+
 impl Pageserver {
     /// Takes the data folder, opens its timelines and starts their ingest.
     pub async fn start(config: &Config, metrics: Metrics, shutdown: Shutdown) -> anyhow::Result<Arc<Pageserver>> {
@@ -209,12 +218,7 @@ impl Pageserver {
                 block_cache: Arc::new(BlockCache::counted(mib(config.block_cache_mb), metrics.clone())),
                 remote_reader: RemoteReader::new(store.clone()),
                 page_cache: PageCache::new(mib(config.page_cache_mb), metrics.clone()),
-                freeze: FreezeLimits {
-                    size_bytes: (mib(config.freeze_size_mb) / config.compaction_scale) as usize,
-                    wal_bytes: mib(config.freeze_wal_mb) / config.compaction_scale,
-                    age: Duration::from_secs(config.freeze_age_s),
-                    all_open_bytes: mib(config.open_layers_mb) as usize,
-                },
+                freeze: freeze_limits(config),
                 compaction: config.compaction_limits(),
                 compress: !config.no_compression,
                 upload_queue_bytes: mib(config.upload_queue_mb),
@@ -227,6 +231,8 @@ impl Pageserver {
                 inflow: Inflow::new(Instant::now()),
                 metrics,
             });
+            let retention =
+                Retention { window: Duration::from_secs(config.retention_s), wal_bytes: config.retention_bytes };
             let pageserver = Arc::new(Pageserver {
                 node_id: NodeId(config.node_id),
                 restore_id: RestoreId::new(store.clone()),
@@ -258,10 +264,7 @@ impl Pageserver {
                 closed_sizes: ClosedSizes::default(),
                 large_timelines: LargeTimelines::default(),
                 secondaries: Secondaries::default(),
-                retention: Retention {
-                    window: Duration::from_secs(config.retention_s),
-                    wal_bytes: config.retention_bytes,
-                },
+                retention,
                 wal_margin: (!config.keep_wal).then_some(Duration::from_secs(config.wal_margin_s)),
                 compaction_workers: config.compaction_workers(),
                 locator_bytes: mib(config.locator_cache_mb),

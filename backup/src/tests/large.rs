@@ -169,7 +169,7 @@ async fn a_large_layer_is_backed_up_as_a_variant_restored_from_its_replacement_a
 
     second.overwrite(&variant, flipped(&LARGE[1], PART_BYTES)).await.unwrap();
     copier.verifies_all = true;
-    assert_eq!(copier.copy(false).await.unwrap().repaired, [key.clone()]);
+    assert_eq!(copier.copy(false).await.unwrap().repaired, std::slice::from_ref(&key));
     let directory = tempfile::tempdir().unwrap();
     let into = directory_store(&directory);
     assert!(restore(&wanted(&second, &into)).await.unwrap().problems.is_empty());

@@ -67,7 +67,7 @@ impl<V: Default> KeyMap<V> {
         if keys.start < FIRST_ORDERED {
             let pages = KeyRange { end: keys.end.min(FIRST_ORDERED), ..keys };
             sorted.extend(self.hashed.iter().filter(|(key, _)| pages.contains(key)).map(|(key, place)| (*key, *place)));
-            sorted.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            sorted.sort_unstable_by_key(|(key, _)| *key);
         }
         sorted.extend(self.ordered.range(keys.start..keys.end).map(|(key, place)| (*key, *place)));
         sorted

@@ -36,7 +36,9 @@ const IDLE_AFTER: Duration = Duration::from_secs(60);
 
 /// The tenants for which this pageserver is the secondary.
 #[derive(Default)]
-pub(super) struct Secondaries(Mutex<BTreeMap<TenantId, (Arc<Secondary>, JoinHandle<()>)>>);
+pub(super) struct Secondaries(Mutex<BTreeMap<TenantId, Running>>);
+
+type Running = (Arc<Secondary>, JoinHandle<()>);
 
 struct Secondary {
     state: Mutex<State>,
