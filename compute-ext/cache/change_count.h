@@ -22,21 +22,21 @@
 typedef pg_atomic_uint32 ChangeCount;
 
 static inline void
-change_begin(ChangeCount * count)
+change_begin(ChangeCount *count)
 {
 	pg_atomic_write_u32(count, pg_atomic_read_u32(count) | 1);
 	pg_write_barrier();
 }
 
 static inline void
-change_end(ChangeCount * count)
+change_end(ChangeCount *count)
 {
 	pg_write_barrier();
 	pg_atomic_write_u32(count, pg_atomic_read_u32(count) + 1);
 }
 
 static inline uint32
-unlocked_read_begin(ChangeCount * count)
+unlocked_read_begin(ChangeCount *count)
 {
 	uint32		before;
 
@@ -47,7 +47,7 @@ unlocked_read_begin(ChangeCount * count)
 }
 
 static inline bool
-unlocked_read_is_valid(ChangeCount * count, uint32 before)
+unlocked_read_is_valid(ChangeCount *count, uint32 before)
 {
 	pg_read_barrier();
 	return before % 2 == 0 && pg_atomic_read_u32(count) == before;

@@ -117,7 +117,12 @@ def test_h146_a_backlog_that_threatens_the_disks_slows_writers_until_it_drains(
             query, seen = f"SELECT wait_event FROM pg_stat_activity WHERE pid = {backend_pid(writer)}", set()
             insert = "INSERT INTO t SELECT 1, repeat('x', 1000) FROM generate_series(1, 3000); COMMIT"
             writing = threads.submit(writer.execute, insert)
-            wait_until(lambda: seen.add(row(watcher, query)[0]) or writing.done(), "the statement ends")
+
+            def has_ended() -> bool:
+                seen.add(row(watcher, query)[0])
+                return writing.done()
+
+            wait_until(has_ended, "the statement ends")
             writing.result()
         return "OgelBackpressure" in seen
 
