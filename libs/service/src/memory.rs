@@ -19,8 +19,8 @@ pub fn control_groups() -> Vec<(PathBuf, bool)> {
     lineage(&groups, unified, Path::new(MEMORY))
 }
 
-/// `groups` has a line `NUMBER:CONTROLLERS:PATH` for each hierarchy; version 2 names no controllers. A container may see
-/// a path that only the machine has: its own group is the root then.
+/// `groups` has a line `NUMBER:CONTROLLERS:PATH` for each hierarchy; version 2 names no controllers. A container may
+/// see a path that only the machine has: its own group is the root then.
 fn lineage(groups: &str, unified: Option<&Path>, memory: &Path) -> Vec<(PathBuf, bool)> {
     let mut all = Vec::new();
     for line in groups.lines() {
