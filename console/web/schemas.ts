@@ -450,6 +450,11 @@ export interface components {
             reason: string;
             size_bytes: number;
         };
+        JobBacklog: {
+            age_s: number;
+            bytes: number;
+            wal_rate_limit: number;
+        };
         JobFailure: {
             age_s: number;
             error: string;
@@ -459,6 +464,7 @@ export interface components {
         };
         JobFailureKind: "recent" | "intermittent" | "persistent";
         JobState: {
+            backlog?: components["schemas"]["JobBacklog"];
             failure?: components["schemas"]["JobFailure"];
             is_critical: boolean;
             last_success_s?: number;
@@ -680,8 +686,10 @@ export interface components {
         };
         RefreshDetails: {
             full_reason?: string;
+            newly_kept?: string[];
             problems: components["schemas"]["ImportFinding"][];
             progress: components["schemas"]["ImportProgress"];
+            warnings?: components["schemas"]["ImportFinding"][];
         };
         RefreshState: "running" | "completed" | "failed";
         Replica: {
