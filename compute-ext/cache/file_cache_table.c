@@ -20,7 +20,6 @@
 #include <unistd.h>
 
 #include "crc_lanes.h"
-#include "file_cache.h"
 #include "file_cache_io.h"
 #include "file_cache_table.h"
 #include "storage/fd.h"
@@ -314,12 +313,14 @@ erase(const Hole *hole)
 static bool
 erase_freed_pages(uint32 number, const CacheEntry *entries, Hole *holes)
 {
+	uint64		capacity = blocks_before(pg_atomic_read_u32(&cache_table->nways));
+
 	for (int i = 0; i < GROUP_ENTRIES; i++)
 	{
 		Hole	   *hole = &holes[i % WAYS];
 		uint64		block;
 
-		if (!is_freed(&entries[i]) || (block = block_of(entry_of(number, i))) >= file_cache_capacity())
+		if (!is_freed(&entries[i]) || (block = block_of(entry_of(number, i))) >= capacity)
 			continue;
 		if (block != hole->end || block % LONGEST_HOLE == 0)
 		{
