@@ -145,7 +145,14 @@ MUTATIONS = [
         "",
         "used_before",
     ),
-    Mutation("H64", "what overflows is forgotten", "cache/lwlsn.c", "raise_floor(victim->lsn);", "", "overflows"),
+    Mutation(
+        "H64",
+        "what overflows is forgotten",
+        "cache/lwlsn.c",
+        "set->floor = Max(set->floor, Min(oldest->lsn, lsn));",
+        "",
+        "overflows",
+    ),
     Mutation(
         "H64",
         "the newest version is read",
