@@ -574,7 +574,7 @@ MUTATIONS = [
     Mutation(
         "S19",
         "a corrupt file repairs an object",
-        f"{SRC}/timeline/upkeep/repair.rs",
+        f"{SRC}/remote/layer_upload.rs",
         "found.problems.is_empty()",
         "true",
         "repaired_only_from",
