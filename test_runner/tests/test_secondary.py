@@ -82,6 +82,12 @@ def test_a_failover_finds_the_layers_on_the_secondary(make_servers: MakeServers,
     switch(servers, "off")
     wait_until(lambda: not shop.layers(f"pageserver-{third}"), "the secondary's files are removed")
 
+    # A former owner never learns of an erasure, so it must keep no key.
+    copies = shop.layer_directory(f"pageserver-{number}").with_name("objects")
+    wait_until(lambda: list(copies.glob("*")), "the owner has copied the wrapped keys")
+    servers.ogel("pageserver", "move", "shop", str(third))
+    wait_until(lambda: not copies.exists(), "the former owner has removed them")
+
 
 def test_a_cluster_with_one_pageserver_refuses_the_option(project: Project) -> None:
     path = f"/ogel/v1/projects/{project.id}/secondary"

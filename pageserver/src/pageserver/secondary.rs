@@ -167,6 +167,12 @@ impl Follower {
     async fn run(mut self) {
         let (pageserver, mut busy_at) = (self.pageserver.clone(), Instant::now());
         let rounds = async {
+            // It may have lost the tenant while it was down.
+            let nobody_claims = self.tenant.attaching.lock().await;
+            if self.tenant.claim().is_none() {
+                pageserver.remove_key_copies(self.id).await;
+            }
+            drop(nobody_claims);
             while self.tenant.claim().is_none() {
                 if self.round().await {
                     busy_at = Instant::now();
