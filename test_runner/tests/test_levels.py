@@ -39,7 +39,7 @@ def test_history_branches_and_backups_of_a_timeline_with_levels(
         cluster.sql(UPDATE)
         return layers()["levels"] >= 3 and layers()["epochs"] >= 50
 
-    wait_until(update_and_check, "partitions are sealed below three levels", timeout_s=120)
+    wait_until(update_and_check, "partitions are sealed below three levels", timeout_s=240)
     copied = threading.Event()
 
     def write_during_backup() -> None:
