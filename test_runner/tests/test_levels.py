@@ -9,12 +9,35 @@ from pathlib import Path
 
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, lsn, wait_until
 
 DIGEST = "SELECT count(*), sum(hashtext(t::text)) FROM t"
 UPDATE = "UPDATE t SET k = random(), body = md5(body) || left(body, 150) WHERE id % 20 = floor(random() * 20)"
+MAX_LAG_BYTES = 1 << 20
 
 
+def wait_for_ingest(cluster: Cluster) -> dict[str, int]:
+    """Returns the summary of the layers."""
+    written = lsn(cluster.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0])
+
+    def layers_if_ingested() -> dict[str, int] | None:
+        timeline = cluster.http("pageserver", cluster.timeline_path())
+        return timeline["layers"] if written - lsn(timeline["last_record_lsn"]) < MAX_LAG_BYTES else None
+
+    return dict(wait_until(layers_if_ingested, "the pageserver has ingested the WAL"))
+
+
+def update_until_sealed(cluster: Cluster) -> None:
+    """Paces the updates, because scaled limits slow ingest down but do not scale the lag that backpressure allows."""
+    for _ in range(200):
+        cluster.sql(UPDATE)
+        layers = wait_for_ingest(cluster)
+        if layers["levels"] >= 3 and layers["epochs"] >= 50:
+            return
+    pytest.fail(f"too few partitions are sealed below three levels: {layers}")
+
+
+@pytest.mark.timeout(600)
 def test_history_branches_and_backups_of_a_timeline_with_levels(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -31,15 +54,7 @@ def test_history_branches_and_backups_of_a_timeline_with_levels(
     )
     loaded, then = cluster.sql(DIGEST), cluster.sql("SELECT clock_timestamp()")[0][0]
 
-    def layers() -> dict[str, int]:
-        summary: dict[str, int] = cluster.http("pageserver", cluster.timeline_path())["layers"]
-        return summary
-
-    def update_and_check() -> bool:
-        cluster.sql(UPDATE)
-        return layers()["levels"] >= 3 and layers()["epochs"] >= 50
-
-    wait_until(update_and_check, "partitions are sealed below three levels", timeout_s=240)
+    update_until_sealed(cluster)
     copied = threading.Event()
 
     def write_during_backup() -> None:

@@ -16,6 +16,7 @@ pub(super) const LEVELS: LevelLimits = LevelLimits {
     from_bytes: 0,
     stack_bytes: 1200,
     file_bytes: 300,
+    part_bytes: 1200,
     max_children: 3,
     max_depth: 4,
     max_chain: 6,
@@ -102,7 +103,8 @@ impl World {
 }
 
 /// The root holds many small flushes.
-const ROOMY: LevelLimits = LevelLimits { stack_bytes: 8000, file_bytes: 2000, max_chain: 256, ..LEVELS };
+const ROOMY: LevelLimits =
+    LevelLimits { stack_bytes: 8000, file_bytes: 2000, part_bytes: 8000, max_chain: 256, ..LEVELS };
 
 fn delta(page: u32, value: u32) -> [Operation; 1] {
     [Operation::Delta { page, index: value as u16 % 100, value }]

@@ -82,7 +82,8 @@ fn an_uploaded_layer_is_not_built_from_a_local_image() {
 
 #[test]
 fn a_large_push_into_one_child_is_split_by_key_range() {
-    let mut world = World::with_levels(None, LevelLimits { file_bytes: 1000, stack_bytes: 24_000, ..ROOMY });
+    let mut world =
+        World::with_levels(None, LevelLimits { file_bytes: 1000, part_bytes: 4000, stack_bytes: 24_000, ..ROOMY });
     let timeline = world.timelines[0].clone();
     world.record(0, (0..PAGES).map(|page| Operation::Image { page, seed: page as u8 }).collect());
     let first = timeline.flush_all().unwrap();

@@ -33,6 +33,8 @@ pub struct LevelLimits {
     pub stack_bytes: u64,
     /// Smaller layers are merged even if they have no pages in common.
     pub file_bytes: u64,
+    /// A push splits a child's share into files of this size, which threads write in parallel.
+    pub part_bytes: u64,
     /// A node with more children is split.
     pub max_children: usize,
     /// A stack with this many sorted runs is merged or emptied.
@@ -72,6 +74,8 @@ impl CompactionLimits {
                 from_bytes: (256 << 20) / divisor,
                 stack_bytes: (256 << 20) / divisor,
                 file_bytes: (4 << 20) / divisor,
+                // Pages and the cost of syncing a file are not scaled, so smaller parts would only slow a push down.
+                part_bytes: if divisor > 128 { 128 << 10 } else { (16 << 20) / divisor },
                 // The databases of tests are too small for three levels of wide nodes.
                 max_children: if divisor > 1024 { 4 } else { 32 },
                 max_depth: 24,

@@ -3,6 +3,7 @@
 use super::{
     super::file_ranges::{combine_small, split_evenly, without},
     job::{Stop, Worker},
+    limits::LevelLimits,
     output::{NewFiles, Recipe},
     parallel,
     plan::Reason,
@@ -17,21 +18,20 @@ use crate::{
     timeline::Timeline,
 };
 
-/// The size of the parts that threads write, as a multiple of `file_bytes`. A push lasts at least as long as one part.
-const PART_FILES: u64 = 4;
 /// From this multiple of `file_bytes` on, a push of the root uses all idle threads.
 const LARGE_PUSH_FILES: u64 = 16;
 
 impl Worker<'_> {
     pub fn push(&mut self, stack: &Stack<'_>) -> anyhow::Result<()> {
         let (timeline, timer) = (self.timeline, SerialTimer::start());
-        let file_bytes = timeline.environment.compaction.levels.file_bytes;
+        let limits = &timeline.environment.compaction.levels;
+        let file_bytes = limits.file_bytes;
         load_indexes(stack.layers.iter().map(|layer| &layer.file))?;
         let (mut moved, mut merged) = (Vec::new(), Vec::new());
         for layer in stack.layers {
             if can_move(stack, layer, file_bytes)? { &mut moved } else { &mut merged }.push(layer.clone());
         }
-        let parts = parts(stack, &moved, &merged, file_bytes)?;
+        let parts = parts(stack, &moved, &merged, limits)?;
         let (recipe, is_root) = (self.recipe(stack, stack.layers), stack.level == stack.tree.top_level());
         // All WAL passes through the root. While it has a backlog, the lower levels have no work until this job ends.
         let is_large = is_root && stack.total_bytes() >= LARGE_PUSH_FILES * file_bytes;
@@ -66,10 +66,16 @@ impl Worker<'_> {
 }
 
 /// The key ranges of the new files: one per child, except that small ones are joined and large ones are split.
-fn parts(stack: &Stack<'_>, moved: &[Layer], merged: &[Layer], file_bytes: u64) -> Result<Vec<KeyRange>, LayerError> {
+fn parts(
+    stack: &Stack<'_>,
+    moved: &[Layer],
+    merged: &[Layer],
+    limits: &LevelLimits,
+) -> Result<Vec<KeyRange>, LayerError> {
+    let LevelLimits { file_bytes, part_bytes, .. } = *limits;
     let mut holes: Vec<KeyRange> = moved.iter().map(|layer| layer.desc.keys).collect();
     holes.sort_unstable();
-    let (mut sizes, part_bytes) = (Vec::new(), PART_FILES * file_bytes);
+    let mut sizes = Vec::new();
     for keys in Stack::all(stack.tree, stack.level - 1, stack.keys).flat_map(|child| without(child.keys, &holes)) {
         if !any_affects(merged.iter(), keys)? {
             continue;
