@@ -125,24 +125,25 @@ impl SerialTimer {
 mod tests {
     use super::*;
 
-    fn compute_for(ms: u64) {
+    /// Returns the time that it took, which is longer if a virtual machine was paused.
+    fn compute_for(ms: u64) -> Duration {
         let stopwatch = Stopwatch::start();
         while stopwatch.elapsed().cpu < Duration::from_millis(ms) {}
+        stopwatch.elapsed().cpu
     }
 
     #[test]
     fn a_job_counts_its_serial_work_and_its_longest_part() {
         let (stage, timer) = (SerialStage::default(), SerialTimer::start());
-        compute_for(10);
-        timer.parallel(|| {
+        let before = compute_for(10);
+        let during = timer.parallel(|| {
             std::thread::scope(|scope| {
-                scope.spawn(|| timer.serial(|| compute_for(20)));
-                timer.part(|| compute_for(40));
-                timer.part(|| compute_for(30));
-            });
+                let serial = scope.spawn(|| timer.serial(|| compute_for(20)));
+                timer.part(|| compute_for(40)).max(timer.part(|| compute_for(30))) + serial.join().unwrap()
+            })
         });
         timer.record(&stage, 7);
-        let cpu_s = stage.cpu_seconds.get();
-        assert!((0.070..0.095).contains(&cpu_s) && stage.seconds.get() >= 0.070, "{stage:?}");
+        let excess_s = stage.cpu_seconds.get() - (before + during).as_secs_f64();
+        assert!((0.0..0.025).contains(&excess_s) && stage.seconds.get() >= 0.070, "{stage:?}");
     }
 }
