@@ -24,6 +24,7 @@ mod eviction;
 mod handover;
 pub mod health;
 mod identity;
+mod key_copies;
 mod layer_usage;
 mod news;
 mod node;
@@ -138,6 +139,7 @@ pub struct Pageserver {
     closed_sizes: ClosedSizes,
     large_timelines: LargeTimelines,
     secondaries: Secondaries,
+    failed_key_removals: key_copies::FailedRemovals,
     retention: Retention,
     /// How long archived WAL stays that nobody needs; `None`: for ever.
     pub wal_margin: Option<Duration>,
@@ -255,6 +257,7 @@ impl Pageserver {
                 ingests: Mutex::default(),
                 store,
                 tenants: Tenants::default(),
+                failed_key_removals: Default::default(),
                 idle_timeout: Duration::from_secs(config.idle_timeout_s),
                 disk_limits: DiskLimits {
                     archive_after: Duration::from_secs(config.archive_after_s),

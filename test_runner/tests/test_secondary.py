@@ -88,6 +88,22 @@ def test_a_failover_finds_the_layers_on_the_secondary(make_servers: MakeServers,
     servers.ogel("pageserver", "move", "shop", str(third))
     wait_until(lambda: not copies.exists(), "the former owner has removed them")
 
+    def removal_fails() -> bool:
+        jobs = [job for service in servers.ogel("status")["jobs"] for job in service["jobs"]]
+        return any(job["name"] == "key_removal" and job["failure"] for job in jobs)
+
+    # A file in place of the directory makes the removal fail.
+    copies = shop.layer_directory(f"pageserver-{third}").with_name("objects")
+    shop.check()
+    wait_until(lambda: list(copies.glob("*")), "the new owner has copied the wrapped keys")
+    moved = copies.rename(copies.with_name("moved"))
+    copies.touch()
+    servers.ogel("pageserver", "move", "shop", str(number))
+    wait_until(removal_fails, "the failure is reported")
+    copies.unlink()
+    moved.rename(copies)
+    wait_until(lambda: not copies.exists() and not removal_fails(), "a retry has removed them")
+
 
 def test_a_cluster_with_one_pageserver_refuses_the_option(project: Project) -> None:
     path = f"/ogel/v1/projects/{project.id}/secondary"

@@ -16,7 +16,6 @@ use ogel_storage_api::ownership::{CatchUp, ClaimAnswer, ClaimOrder, Owner, Posit
 
 use super::{
     Pageserver, TimelineSlot, TimelineUnavailable,
-    eviction::named_folders,
     tenants::{Ownership, Tenant},
     warm::Purpose,
 };
@@ -24,7 +23,6 @@ use crate::{
     remote::{
         AttachError, NewestClaim, TenantStore,
         claim::{Decision, Insistence},
-        local::small_objects,
     },
     timeline::Timeline,
 };
@@ -273,18 +271,6 @@ impl Pageserver {
             let _others_share_it = self.page_cache().set_budget(id, None);
             self.metrics().tenants_let_go.inc();
             tracing::info!(tenant = %id, generation = %claim.generation, "tenant detached");
-        }
-    }
-
-    /// Only the owner keeps the wrapped keys, because no other pageserver learns of the tenant's erasure.
-    pub(super) async fn remove_key_copies(&self, id: TenantId) {
-        let directory = self.timelines_folder(id);
-        let remove = move || {
-            let timelines = named_folders::<TimelineId>(&directory);
-            timelines.iter().try_for_each(|timeline| small_objects::remove(&directory.join(timeline.to_string())))
-        };
-        if let Ok(Err(error)) = ogel_service::task::spawn_blocking(remove).await {
-            tracing::warn!(tenant = %id, %error, "could not remove the local copies of wrapped keys; eviction retries");
         }
     }
 

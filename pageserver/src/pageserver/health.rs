@@ -24,6 +24,8 @@ pub const JOURNAL: Job = Job::routine(
     "journal",
     "could not record the manifest locally, so a rollback of the object store may lose commits",
 );
+pub const KEY_REMOVAL: Job =
+    Job::routine("key_removal", "could not remove the wrapped keys of a project that has left this pageserver");
 pub const STORE_ROLLBACK: Job = Job::critical("store_rollback", "could not repair the object store");
 pub const EVICTION: Job = Job::critical("eviction", "could not evict layers from the local disk");
 pub const ENCRYPTION: Job = Job::routine("encryption", "could not encrypt older objects");
@@ -79,6 +81,7 @@ impl Pageserver {
         self.environment.seen_time.save().await;
         while timeout(INTERVAL, self.shutdown.wait()).await.is_err() {
             self.report_timelines();
+            self.retry_key_removals().await;
             self.environment.seen_time.save().await;
         }
     }
