@@ -121,6 +121,8 @@ enum Command {
     Logs(commands::logs::Args),
     /// Show PostgreSQL's log for a branch, with errors and slow statements
     ServerLog(commands::server_log::Args),
+    /// Show what sessions waited for in a period, and the likely cause
+    Diagnose(commands::diagnose::Args),
     /// Explain why the compute of a branch is running, suspended or stopped
     Why(commands::why::Args),
     /// Start, stop or kill the compute of a branch
@@ -352,6 +354,7 @@ async fn dispatch(
         Command::ServerLog(args) => commands::server_log::run(&layout, &args, json).await,
         Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
         Command::Compute(args) => commands::compute::run(&layout, &args, json).await,
+        Command::Diagnose(args) => commands::diagnose::run(&layout, &args, json).await,
         Command::Why(args) => commands::why::run(&layout, &args, json).await,
         Command::Extension(args) => commands::extension::run(&layout, &args, json).await,
         Command::Install(args) => commands::install::run(&args, repository, json),

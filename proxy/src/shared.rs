@@ -29,6 +29,7 @@ use crate::{
     pool::Pools,
     states::States,
     target,
+    waits::Waits,
 };
 
 /// How often the control plane is told which databases are used.
@@ -46,6 +47,7 @@ pub struct Proxy {
     /// Which databases are used.
     pub activity: Activity,
     pub released: Released,
+    pub waits: Waits,
     /// Which computes are awake.
     pub states: States,
     pub pauses: Pauses,
@@ -88,6 +90,7 @@ impl Proxy {
             metrics: Metrics::new(registry),
             activity: Activity::default(),
             released: Released::default(),
+            waits: Waits::default(),
             states: States::default(),
             pauses: Pauses::default(),
             closing: Closing::default(),
@@ -171,12 +174,12 @@ impl Proxy {
     async fn report_uses(&self, life: u64) {
         loop {
             sleep(REPORT_INTERVAL).await;
-            let (uses, sent_bytes) = (self.activity.take(), self.activity.sent());
+            let (uses, sent_bytes, waits) = (self.activity.take(), self.activity.sent(), self.waits.take());
             // Without servers there is nothing to let go of, and an idle installation has nothing to say.
-            if uses.is_empty() && sent_bytes.is_empty() && self.pools.count().0 == 0 {
+            if uses.is_empty() && sent_bytes.is_empty() && waits.is_empty() && self.pools.count().0 == 0 {
                 continue;
             }
-            let report = proxy::Activity { uses, life, sent_bytes, ..proxy::Activity::default() };
+            let report = proxy::Activity { uses, life, sent_bytes, waits, ..proxy::Activity::default() };
             let Some(sleepy) = self.directory.report(&report).await else { continue };
             self.activity.note_told(&report.sent_bytes);
             for endpoint in sleepy {

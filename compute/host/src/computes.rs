@@ -136,6 +136,8 @@ impl Host {
             privacy::create_folder(&config.data_dir.join(folder), others)
                 .with_context(|| format!("could not create directory {folder}"))?;
         }
+        privacy::create_folder(&config.data_dir.join(crate::activity::DIRECTORY), Others::StayOut)
+            .context("could not create the directory for the activity history")?;
         let (private, public) = SigningKey::generate();
         let key = config.data_dir.join("host.key");
         durable_file::replace_secret(&key, private.as_bytes()).context("could not write host.key")?;

@@ -88,6 +88,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         )
         .at("/v1/computes/{id}/used", get("Returns the cumulative resource usage of a compute.", used))
         .at("/v1/computes/{id}/log", get("Returns the last lines of a compute's log.", log))
+        .merge(crate::activity::routes())
         .merge(pageserver_http::routes())
         .merge(super::cache_budget::kept::routes())
         .merge(super::cron::routes())

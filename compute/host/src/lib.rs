@@ -12,6 +12,7 @@
 //!   tls-copy*                    the last valid files for TLS between services
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
+//!   activity/                    the last minutes of stopped computes, until the control plane has stored them
 //!   architecture                 in a local cluster: the CPU architecture of its data
 //!   bundles/, apt/               added extensions, and package lists
 //!   extension/, ogel-postgresql* PostgreSQL with those extensions
@@ -25,6 +26,7 @@
 //! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's
 //! files, and their ports ask for a password.
 
+mod activity;
 mod architecture;
 mod bounds;
 mod cache_budget;

@@ -2,6 +2,7 @@
 //!
 //! - `routes`: the paths and their handlers.
 //! - [`access`]: who may use which.
+//! - [`activity`]: the activity history.
 //! - [`authority`]: which roles and databases a request may change.
 //! - [`catalog`]: roles and databases.
 //! - [`publishing`]: the slots of owners who publish.
@@ -10,6 +11,7 @@
 
 pub mod access;
 mod acting_roles;
+pub mod activity;
 pub mod authority;
 pub mod catalog;
 mod collations;

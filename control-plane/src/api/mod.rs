@@ -8,6 +8,7 @@
 //! Changes are carried out to their end even when the one who asked goes away, and answered when they are done.
 
 mod account;
+mod activity;
 mod branches;
 mod csv;
 mod deleted;
@@ -97,6 +98,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(project_roles::routes())
         .merge(recover::routes())
         .merge(replicas::routes())
+        .merge(activity::routes())
         .merge(series::routes())
         .merge(server_log::routes())
         .merge(slots::routes())

@@ -51,6 +51,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/ogel/v1/B/transactions"),
     ("GET", "/ogel/v1/B/wal"),
     ("GET", "/ogel/v1/B/series"),
+    ("GET", "/ogel/v1/B/activity"),
     ("GET", "/ogel/v1/B/slots"),
     ("POST", "/ogel/v1/P/sql"),
     ("DELETE", "/ogel/v1/sql/{session}"),

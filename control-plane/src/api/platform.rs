@@ -136,6 +136,7 @@ async fn note_activity(State(parts): Server, JsonBody(activity): JsonBody<Activi
     let unnamed = |endpoint| Use { endpoint, application: String::new(), statements: 1 };
     parts.activity.note_use(activity.endpoints.into_iter().map(unnamed).chain(activity.uses));
     parts.state_changes.note_released(activity.released);
+    parts.series.note_waits(activity.waits);
     parts.meters.count_sent(activity.life, activity.sent_bytes).await?;
     Ok(Json(Noted { sleepy: parts.state_changes.sleepy() }))
 }

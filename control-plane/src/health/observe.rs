@@ -16,7 +16,10 @@ use ogel_api::{
     },
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
-use ogel_health::findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts};
+use ogel_health::{
+    findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts},
+    sessions,
+};
 use ogel_ids::TimelineId;
 
 use super::services::{self, OWN_NAME, Service};
@@ -144,11 +147,15 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
 pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     let mut failed_starts = parts.store.with_late_copy(start_failures::all).await?;
     failed_starts.retain(|one| access::sees(&one.project));
-    let hung = parts.series.unresponsive_branches().await?;
+    let (hung, mut conditions) =
+        tokio::join!(parts.series.unresponsive_branches(), parts.series.session_conditions(sessions::has_warning));
+    let hung = hung?;
     let visible = Vec::from_iter(branches(parts).await?.into_values().filter(|branch| access::sees(&branch.project)));
     let unresponsive = visible.iter().filter(|one| hung.contains(&one.id)).map(|one| one.name.clone()).collect();
+    let sessions = visible.iter().filter_map(|one| Some((one.name.clone(), conditions.remove(&one.id)?))).collect();
     let ages = visible.into_iter().filter_map(|branch| Some((branch.name, parts.series.wraparound_age(&branch.id)?)));
-    let mut facts = ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), notices: Vec::new() };
+    let mut facts =
+        ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), sessions, notices: Vec::new() };
     // These wait for the catalog's copy in the object store, whose failure the job `catalog_upload` reports.
     let notices = async {
         let mut all = Vec::new();

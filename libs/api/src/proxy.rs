@@ -83,6 +83,35 @@ pub struct Activity {
     /// Computes awaiting suspension that a replication stream has just released.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub released: BTreeSet<String>,
+    /// The time that clients have waited in the proxy since the last report.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Waited>,
+}
+
+/// Clients that wait in a proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct Waiter {
+    /// Their compute.
+    pub endpoint: String,
+    /// They wait for its start, and not for a connection.
+    pub is_wake: bool,
+    /// Their database.
+    pub database: String,
+    /// Their role.
+    pub role: String,
+    /// Their `application_name`, where the proxy does not share connections between applications.
+    pub application: String,
+}
+
+/// The waiting time of a group of clients.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Waited {
+    /// The clients.
+    pub waiter: Waiter,
+    /// The sum of their waits.
+    pub ms: u64,
+    /// The part after the first two seconds of each wait.
+    pub sustained_ms: u64,
 }
 
 /// Client activity on a compute.

@@ -126,6 +126,8 @@ pub struct ProjectFacts {
     pub unresponsive: Vec<String>,
     /// `PROJECT/BRANCH`, and the age of its oldest unfrozen transaction or multixact ID.
     pub wraparound_ages: Vec<(String, u64)>,
+    /// `PROJECT/BRANCH`, and the state of its sessions.
+    pub sessions: Vec<(String, ogel_activity::batch::Conditions)>,
     /// The check, its subject, and a sentence that may end with a hint.
     pub notices: Vec<(&'static str, String, String)>,
 }
@@ -337,10 +339,11 @@ pub fn of_projects(facts: &ProjectFacts) -> Vec<DiagnosticCheck> {
         let hint = "end old transactions, prepared transactions and replication slots, then run VACUUM";
         finding(if *age >= WRAPAROUND_FAILURE { Failed } else { Warning }, "wraparound", name, detail, hint)
     });
+    let sessions = facts.sessions.iter().flat_map(|(name, conditions)| crate::sessions::warnings(name, conditions));
     let notices = facts.notices.iter();
     let notices =
         notices.map(|(check, name, text)| sentence(Warning, check, name, text, "see docs/troubleshooting.md"));
-    starts.chain(hung).chain(ages).chain(notices).collect()
+    starts.chain(hung).chain(ages).chain(sessions).chain(notices).collect()
 }
 
 #[cfg(test)]

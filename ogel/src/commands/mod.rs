@@ -15,6 +15,7 @@ mod confirm;
 pub mod console;
 pub mod create_timeline;
 pub mod destroy;
+pub mod diagnose;
 mod direct_port;
 pub mod doctor;
 pub mod down;

@@ -2,6 +2,7 @@
 //! does whoever looks at a chart. Nobody is woken for it.
 //!
 //! - [`minutes`]: what is kept.
+//! - [`activity`]: what sessions waited for.
 //! - [`sample`]: what a compute says.
 //! - [`losses`]: what people may want back.
 //! - [`committed`]: whether such a deletion has committed.
@@ -9,6 +10,7 @@
 //! - [`unresponsive`]: which computes hang.
 //! - [`gauges`]: what `/metrics` tells of the catalog.
 
+mod activity;
 pub mod collect;
 mod committed;
 pub mod gauges;
@@ -71,13 +73,15 @@ pub struct Series {
     /// The last sample of each branch, asleep or not.
     before: Mutex<HashMap<String, Before>>,
     unresponsive: Mutex<Unresponsive>,
+    collection: activity::Collection,
 }
 
 impl Series {
     pub fn open(config: &Config, store: &Store, hosts: &Arc<Hosts>, storage: &Arc<Storage>) -> anyhow::Result<Self> {
         let (minutes, places) = (Minutes::open(&config.data_dir.join("series.sqlite"))?, Places::new(config)?);
         let (store, hosts, storage) = (store.clone(), hosts.clone(), storage.clone());
-        Ok(Self { store, hosts, storage, minutes, places, before: Mutex::default(), unresponsive: Mutex::default() })
+        let (before, unresponsive, collection) = Default::default();
+        Ok(Self { store, hosts, storage, minutes, places, before, unresponsive, collection })
     }
 
     /// The last minutes of a branch.
@@ -195,11 +199,14 @@ impl Series {
         if !endpoint.is_awake {
             return self.mark_sleep(endpoint).await;
         }
-        let before = self.before.lock().get(&branch.id).map(|before| before.at);
-        if before.is_none_or(|before| since(Timestamp::now(), before) >= FRESH) {
+        if self.is_sample_old(&branch.id) {
             self.sample(Some([endpoint.id].into())).await?;
         }
         Ok(())
+    }
+
+    fn is_sample_old(&self, branch: &str) -> bool {
+        self.before.lock().get(branch).is_none_or(|before| since(Timestamp::now(), before.at) >= FRESH)
     }
 }
 
