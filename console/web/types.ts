@@ -27,6 +27,7 @@ export type Snapshot = Schemas["Snapshot"];
 
 // /ogel/v1
 
+export type ActivityReport = Schemas["ActivityReport"];
 export type AllDeleted = Schemas["AllDeleted"];
 export type ApplyReport = Schemas["ApplyReport"];
 export type AuditEntry = Schemas["AuditEntry"];
@@ -59,6 +60,7 @@ export type Outlook = Schemas["Outlook"];
 export type OverviewPage = Schemas["Overview"];
 export type OverviewProject = Schemas["ProjectCard"];
 export type Masking = Schemas["Masking"];
+export type RedactedStatement = Schemas["RedactedStatement"];
 export type Replica = Schemas["Replica"];
 export type RowChange = Schemas["RowChange"];
 export type Series = Schemas["Series"];
@@ -79,5 +81,6 @@ export type Upgrade = Schemas["Upgrade"];
 export type UpgradeList = Schemas["Upgrades"];
 export type Usage = Schemas["Usage"];
 export type UsageLine = Schemas["Line"];
+export type WaitClass = Schemas["WaitClass"];
 export type Wal = Schemas["WalHistory"];
 export type Why = Schemas["GET /ogel/v1/projects/{project}/why"][number];
