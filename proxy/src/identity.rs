@@ -26,6 +26,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_PAUSE: Duration = Duration::from_millis(250);
 /// A host is lost after six seconds of silence, and its databases start elsewhere then.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// Both use reserved connections.
+const FULL_HINT: &str =
+    "Find and terminate leaked sessions on the console's Queries screen, or with `ogel psql --superuser`.";
 
 /// Who is logged in, and where.
 pub struct Identity {
@@ -45,7 +48,7 @@ impl Identity {
         is_new: bool,
         mut stream: Option<&mut Stream>,
     ) -> Result<Server, Failure> {
-        let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text);
+        let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text).with_hint(FULL_HINT);
         let (mut began, mut ticket) = (Instant::now(), None);
         loop {
             if pool.is_paused() {
@@ -94,7 +97,8 @@ impl Identity {
                 }
                 // Clients that have a server let others have it; those of other proxies do so, too.
                 None if pool.note_full() || !is_new => {}
-                _ => return Err(refusal.into()),
+                None => return Err(refusal.with_hint(FULL_HINT).into()),
+                Some(_) => return Err(refusal.into()),
             }
         }
     }
