@@ -34,6 +34,7 @@ use crate::{
 
 /// How often the control plane is told which databases are used.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 /// Why the database's name is not enough where several branches have it.
 pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
 const ALL_THE_SAME: &str = "If the client is meant for the default branch and cannot specify an endpoint, run `ogel project set \
@@ -160,7 +161,20 @@ impl Proxy {
     pub async fn report(&self) {
         let life = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
         let pauses = self.pauses.follow(&self.directory, &self.pools, life);
-        tokio::join!(self.report_uses(life), self.report_released(life), pauses);
+        tokio::join!(self.report_uses(life), self.report_released(life), self.report_waiting(life), pauses);
+    }
+
+    /// Short waits are normal when clients share connections, and are left out.
+    async fn report_waiting(&self, life: u64) {
+        let mut was_empty = true;
+        loop {
+            sleep(WAITING_INTERVAL).await;
+            let waiting = self.pools.waiting_for(WAITING_INTERVAL);
+            if !(std::mem::replace(&mut was_empty, waiting.is_empty()) && was_empty) {
+                let report = proxy::Activity { life, waiting_clients: Some(waiting), ..proxy::Activity::default() };
+                self.directory.report(&report).await;
+            }
+        }
     }
 
     /// A control plane that does not hear of it finds out at its next look.

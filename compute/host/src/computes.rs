@@ -54,6 +54,7 @@ use super::{
     installations::{Installation, Installations},
     program::{STOP_TIMEOUT, own_program},
     readiness::{self, Readiness},
+    server_log::{self, Archive},
     settings,
     socket::Socket,
     start_point,
@@ -108,6 +109,7 @@ pub struct Host {
     users: Mutex<Users>,
     pub ended: Arc<EndedFolders>,
     pub kept_caches: CacheStore,
+    pub server_logs: Archive,
     pub ports: Ports,
     pub handover: Handover,
     pub suspensions: Suspensions,
@@ -156,6 +158,8 @@ impl Host {
         Ok(Self {
             kept_caches: CacheStore::new(&config, ended.clone())
                 .context("could not prepare the directory for kept caches")?,
+            server_logs: Archive::new(&config.data_dir, config.server_log_bytes)
+                .context("could not prepare the directory for server logs")?,
             upgrades,
             imports,
             bundles,
@@ -502,7 +506,7 @@ impl Host {
         if entry.direct.is_some() {
             self.suspensions.forget(&entry.id);
         } else if !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
-            super::server_log::retain(self, &entry.id);
+            server_log::retain(self, entry);
         }
         self.ended.take(&entry.node.spec.data).context("could not move the compute's directory for deletion")?;
         let _is_not_there = fs::remove_file(self.token_file(entry));

@@ -175,6 +175,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
 
 async fn clean_up_earlier_run(host: &Host, computes: &Path) -> anyhow::Result<()> {
     end_leftovers(computes, |_| true).await;
+    server_log::inherit(host, computes);
     host.ended.take_all(computes).context("could not remove the directories of an earlier host's computes")?;
     host.inherit_caches().await.context("could not check the kept caches of an earlier host")?;
     host.upgrades.remove_leftovers().await;

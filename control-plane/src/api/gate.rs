@@ -18,7 +18,10 @@ use control_plane_catalog::{
 use control_plane_core::access;
 use control_plane_operations::Parts;
 use futures::TryFutureExt;
-use ogel_api::v2::{KeyScope, Right};
+use ogel_api::{
+    client::optional,
+    v2::{KeyScope, Right},
+};
 
 use super::{Routes, own_branches};
 use crate::{audit, authentication, console::login, request::FromService};
@@ -119,7 +122,10 @@ pub async fn pass(State(gate): State<Arc<Gate>>, mut request: Request, next: Nex
             Err(problem) => problem.into_response(),
         }
     };
-    let mut response = CALLER.scope(key, answered).await;
+    let (mut response, omitted) = optional::collect(CALLER.scope(key, answered)).await;
+    if let Some(omitted) = omitted.and_then(|text| header::HeaderValue::try_from(text).ok()) {
+        response.headers_mut().insert(optional::OMITTED, omitted);
+    }
     // Answers hold passwords, so no cache may keep them.
     response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
     // Answers also hold what people have written into their databases, which no browser may take for a page.

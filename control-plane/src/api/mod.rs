@@ -23,6 +23,7 @@ mod key_passwords;
 mod keys;
 mod logs;
 mod masking;
+mod optional;
 mod overview;
 mod own_branches;
 mod pages;

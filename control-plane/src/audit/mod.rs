@@ -32,11 +32,12 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 /// The ends of the routes that return credentials or data, or that clients repeat often.
-const ACCESS_ROUTES: [&str; 21] = [
+const ACCESS_ROUTES: [&str; 22] = [
     "/reveal_password",
     "/connection_uri",
     "/reach",
     "/server-log",
+    "/server-log/download",
     // A schema contains the passwords of user mappings and subscriptions.
     "/{branch}/schema",
     "/compare_schema",

@@ -29,7 +29,10 @@ pub async fn assess(parts: &Parts) -> Result<ClusterHealth, Problem> {
     } else {
         findings = Vec::from_iter(findings::redacted(&findings));
     }
-    findings.extend(findings::of_projects(&projects));
+    // These name branches that such a key must not know of.
+    if !access::has_only_own_branches() {
+        findings.extend(findings::of_projects(&projects));
+    }
     let is_failure = |finding: &DiagnosticCheck| finding.status == DiagnosticStatus::Failed;
     findings.sort_by_key(|finding| !is_failure(finding));
     Ok(ClusterHealth { healthy: !findings.iter().any(is_failure), findings, jobs })

@@ -80,6 +80,9 @@ pub struct Activity {
     /// Bytes that it has sent to clients since it was started, of computes for which that has changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sent_bytes: BTreeMap<String, u64>,
+    /// The number of clients that now wait for a connection, by compute. It replaces the previous numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_clients: Option<BTreeMap<String, u32>>,
     /// Computes awaiting suspension that a replication stream has just released.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub released: BTreeSet<String>,

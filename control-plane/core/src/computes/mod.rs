@@ -24,6 +24,7 @@ pub mod temporary;
 mod tests;
 pub(crate) mod tier_review;
 pub(crate) mod tiers;
+pub mod waiting_clients;
 pub mod wake;
 pub(crate) mod wake_ahead;
 pub(crate) mod wake_for_jobs;

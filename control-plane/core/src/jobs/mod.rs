@@ -30,8 +30,8 @@ use crate::{
     deletion::purge::Purge,
     direct_ports::publish::PublishPorts,
     hosts::{
-        architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller,
-        power::Machines, railway::Railway,
+        architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, log_purge::LogPurge,
+        poll::HostPoller, power::Machines, railway::Railway,
     },
     pageservers::{
         failover::PageserverFailover, failure_detection::FailureDetection, secondaries::AssignSecondaries,
@@ -84,6 +84,7 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
+        runner.spawn(every(10 * SECOND), LogPurge::new(core));
         runner.spawn(polls(), RecordArchitectures::new(core));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.

@@ -147,9 +147,7 @@ impl Series {
             awake.into_iter().filter(|one| is_meant(&one.id)).map(|one| (one.id.clone(), one)).collect();
         let places = &self.places;
         let mut running = if awake.is_empty() { Vec::new() } else { places.all(&self.hosts.known()).await };
-        for compute in awake.keys().filter(|id| self.hosts.is_door(id)).cloned() {
-            running.extend(self.hosts.place(&compute, "").map(|(host, root)| Place { host, compute, root }));
-        }
+        running.extend(Place::of_direct_ports(&self.hosts, awake.keys()));
         running.retain(|place| awake.contains_key(&place.compute));
         // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
         let goes_on = |_: &Place| ready(only.is_some() || !self.storage.pageservers.is_in_takeover());
