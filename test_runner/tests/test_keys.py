@@ -59,9 +59,9 @@ CHANGES = {
 
 # A key that is limited to its own branches has the routes of the level `branches`, and the server log, except these.
 NOT_FOR_OWN_BRANCHES = re.compile(
-    r"snapshot|upgrades|imports|replicas|consumption|masking/(?!check)|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
+    r"snapshot|upgrades|imports|replicas|consumption|masking/(?!check)|{project}/roles|/(operations|log|usage|troubles|tier|budget)$"
 )
-AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/schema", "/compare_schema")
+AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/download", "/schema", "/compare_schema")
 
 
 def routes(key: Key) -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -117,7 +117,7 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
             for scope, key in services.items():
                 if (send(scope, key)[0] != 403) != (method == "POST" and path in FOR_SERVICES[scope]):
                     wrong.append(f"{method} {at}, {scope}")
-            is_open = (needs in RIGHTS[:2] and not NOT_FOR_OWN_BRANCHES.search(path)) or path.endswith("/server-log")
+            is_open = (needs in RIGHTS[:2] and not NOT_FOR_OWN_BRANCHES.search(path)) or "/server-log" in path
             if (send("own", own)[0] != 403) != (is_open and made is mine):
                 wrong.append(f"{method} {at}, own branches")
         if re.search("{(branch|endpoint|operation|deleted)}", path):
