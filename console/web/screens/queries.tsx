@@ -57,7 +57,7 @@ function CurrentQueries({ project }: Params) {
   if (isReady && asked !== at) setAsked(at);
   const roles = useBranchDatabases(project, branch);
   const hasRole = roles.value !== undefined || roles.problem !== undefined;
-  const database = useDatabase(project, { branch, database: name, role: diagnosingRole(roles.value, name) });
+  const database = useDatabase(project, { branch, database: name, role: diagnosingRole(roles.value, name), use_reserved: true });
   // The administrative role may lack the privilege to create objects in this database.
   const maintained = useDatabase(project, { branch, database: name });
   const extension = useQuery(database, asked === at && hasRole ? EXTENSION : undefined, readExtension);
