@@ -90,5 +90,5 @@ test("the creation of a snapshot is named as such", async () => {
   const json = { entries: [{ ...entries[0], action: "create_snapshot" }] };
   await page.route("**/ogel/v1/log*", (route) => route.fulfill({ json }));
   await page.goto(`${console.url}/log`);
-  await page.getByRole("gridcell", { name: /snapshot of main/ }).waitFor();
+  await page.getByRole("gridcell", { name: /snapshot of main/ }).first().waitFor();
 });
