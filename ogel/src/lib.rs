@@ -147,6 +147,8 @@ enum Command {
     Slot(commands::slot::Args),
     /// Create, list and revoke API keys
     Key(commands::key::Args),
+    /// Send the cluster's failures and warnings to a webhook, a chat or e-mail, and request a heartbeat URL
+    Notify(commands::notify::Args),
     /// Show the audit log: changes, password reads and refused requests
     Audit(commands::audit::Args),
     /// Print environment variables that point Neon API clients to this cluster: eval "$(ogel env)"
@@ -341,6 +343,7 @@ async fn dispatch(
         Command::Recover(args) => commands::recover::run(&layout, &args, json).await,
         Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
         Command::Key(args) => commands::key::run(&layout, &args, json).await,
+        Command::Notify(args) => commands::notify::run(&layout, &args, json).await,
         Command::Audit(args) => commands::audit::run(&layout, &args, json).await,
         Command::Env => commands::api::env(&layout, json).await,
         Command::Api(args) => commands::api::run(&layout, &args).await,

@@ -23,6 +23,7 @@ mod key_passwords;
 mod keys;
 mod logs;
 mod masking;
+mod notifications;
 mod optional;
 mod overview;
 mod own_branches;
@@ -94,6 +95,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(imports::routes())
         .merge(key_passwords::routes())
         .merge(masking::routes())
+        .merge(notifications::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(project_roles::routes())

@@ -13,6 +13,7 @@
 //! - [`process`]: what a process does.
 //! - [`catalog`]: roles and databases of a running PostgreSQL.
 //! - [`metrics`]: what a compute counts.
+//! - [`notifications`]: the destinations of notifications.
 //! - [`overview`]: what people see first of many projects.
 //! - [`pageservers`]: which pageserver serves a project.
 //! - [`platform`]: the control plane's `/ogel/v1`.
@@ -49,6 +50,7 @@ pub mod host;
 pub mod ignored_settings;
 pub mod keys;
 pub mod metrics;
+pub mod notifications;
 pub mod overview;
 pub mod pageservers;
 pub mod platform;

@@ -4,7 +4,7 @@ use clap::Command;
 
 /// A visible command that is not listed here appears at the end.
 const GROUPS: [(&str, &[&str]); 7] = [
-    ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "service", "destroy"]),
+    ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "notify", "service", "destroy"]),
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
     ("Projects and access", &["project", "use", "database", "role", "key", "audit", "usage"]),
     ("Branches and history", &["branch", "snapshot", "history", "diff", "undo", "mask"]),

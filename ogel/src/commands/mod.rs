@@ -36,6 +36,7 @@ pub mod login;
 pub mod logs;
 pub mod mask;
 pub mod node;
+pub mod notify;
 pub mod pageserver;
 mod paused_jobs;
 mod place;

@@ -2,6 +2,7 @@
 //!
 //! [`start`] enforces limits, sets passwords and updates the catalog; `launch` only sends the request to the host.
 
+pub mod failed_cron_jobs;
 pub(crate) mod followers;
 pub(crate) mod hand_over;
 pub(crate) mod launch;

@@ -19,6 +19,7 @@ use crate::{
     Core,
     branches::expiry::Expiry,
     computes::{
+        failed_cron_jobs::WatchCronJobs,
         hand_over::HandOverComputes,
         start_missing::StartMissing,
         stop_stray::StopStray,
@@ -83,6 +84,7 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Expiry::new(core)));
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
+        runner.spawn(every(core.config.minutes(1).unsigned_abs()), WatchCronJobs::new(core));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
         runner.spawn(every(10 * SECOND), LogPurge::new(core));
         runner.spawn(polls(), RecordArchitectures::new(core));
