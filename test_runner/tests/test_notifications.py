@@ -21,6 +21,7 @@ from harness.cluster import RELEASE, Cluster, wait_until
 from harness.project import AS_DEPLOYED, Project
 from harness.receivers import SMTP_PASSWORD, HttpReceiver, Receivers, SmtpReceiver, start_receivers
 from harness.servers import Servers
+from test_standby import paired, until_agreed
 
 PATH = "/ogel/v1/notifications/destinations"
 # The control plane then assesses the cluster once a second.
@@ -266,6 +267,13 @@ def killed(servers: Servers, *names: str) -> Iterator[None]:
 
 
 @contextmanager
+def frozen(servers: Servers, name: str) -> Iterator[None]:
+    servers.freeze(name)
+    yield
+    servers.thaw(name)
+
+
+@contextmanager
 def store_outage(servers: Servers) -> Iterator[None]:
     store = servers.dir / "remote"
     store.rename(servers.dir / "unmounted")
@@ -326,7 +334,7 @@ def test_notifications_take_less_than_a_minute_also_in_a_store_outage(
     watch = Watch(servers := make_servers(pageservers=1), receivers)
     with (
         watch.expecting(store_outage(servers), "job", "catalog_upload"),
-        watch.expecting(killed(servers, "safekeeper-1"), "service", "safekeeper"),
+        watch.expecting(frozen(servers, "safekeeper-1"), "service", "safekeeper"),
     ):
         pass
 
@@ -345,13 +353,15 @@ def test_each_kind_of_failure(make_servers: Callable[..., Servers], receivers: R
 
 @pytest.mark.slow
 def test_a_failover_continues_an_open_finding(make_servers: Callable[..., Servers], receivers: Receivers) -> None:
-    servers = make_servers(pageservers=1, control_planes=2, env={"control-plane": dict(SHORT_MINUTES)})
-    servers.start(*(name for name in servers.names if name != "control-plane-2")).sql("SELECT 1")
-    servers.start("control-plane-2")
-    webhook = receivers.webhook(servers)
+    servers = paired(make_servers)
+    servers.env["control-plane"] = dict(SHORT_MINUTES)
+    active, _ = until_agreed(servers.start())
+    servers.sql("SELECT 1")
+    webhook = receivers.http()
+    webhook.secret = servers.ogel("notify", "add", webhook.url, plane=active)["signing_secret"]
     with killed(servers, "safekeeper-1"):
         await_states(webhook, ["open"], "service", "safekeeper")
-        servers.kill("control-plane-1")
+        servers.kill(active)
         await_states(webhook, ["open"], "service", "control-plane")
     wait_until(lambda: "resolved" in webhook.states("service", "safekeeper"), "the standby reports the end")
     assert len({one["id"] for one in webhook.findings("service", "safekeeper")}) == 1
@@ -382,6 +392,9 @@ def test_a_thousand_failing_projects_cause_at_most_ten_messages(
     await_states(watch.webhook, ["open"] * 1000, "compute")
     with killed(servers, "control-plane-1"), closing(sqlite3.connect(file)) as catalog, catalog:
         catalog.execute("DELETE FROM trouble")
-    await_states(watch.webhook, ["open"] * 1000 + ["resolved"] * 1000, "compute")
+    wait_until(lambda: watch.webhook.states("compute").count("resolved") == 1000, "all findings end")
+    # A message that was delivered just before the kill is repeated, with the same ID.
+    distinct = {request.headers["webhook-id"]: json.loads(request.body) for request in watch.webhook.accepted()}
+    assert sum(one["check"] == "compute" for body in distinct.values() for one in body["data"]["findings"]) == 2000
     wait_until(lambda: watch.smtp.count("resolved: p"), "the e-mail arrives")
     assert max(len(watch.webhook.messages()), len(watch.smtp.mails)) <= 10

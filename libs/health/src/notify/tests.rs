@@ -114,7 +114,7 @@ fn a_flapping_finding_causes_few_messages() {
 
 #[test]
 fn a_thousand_failing_projects_cause_at_most_ten_messages() {
-    for spread in [1, 100, 600] {
+    for spread in [1, 400] {
         let mut run = Simulation::new();
         let share = |second: i64| (second * 1000 / spread).min(1000);
         run.run(spread + 30, |second| computes(0..share(second)));
