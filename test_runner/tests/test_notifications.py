@@ -118,7 +118,12 @@ def test_g6_a_failing_destination_is_reported_without_its_secrets(watched: Clust
     invalid: list[dict[str, Any]] = [{"url": f"ftp://127.0.0.1/{refusing.token}"}, {"url": "mailto:b@example.com"}]
     invalid += [{"url": refusing.url, "name": refusing.url}, {"url": refusing.url, "smtp": login}]
     invalid += [{"url": "mailto:b@example.com?bcc=c@example.com", "smtp": login}]
-    changes = [{"tls": "off"}, {"from": "a@example.com\r\nBcc: c@example.com"}, {"server": "127.0.0.1"}, {"user": None}]
+    changes: list[dict[str, Any]] = [
+        {"tls": "off"},
+        {"from": "a@example.com\r\nBcc: c@example.com"},
+        {"server": "127.0.0.1"},
+        {"user": None},
+    ]
     invalid += [{"url": "mailto:b@example.com", "smtp": login | change} for change in changes]
     for body in invalid:
         with pytest.raises(Refused) as refused:
