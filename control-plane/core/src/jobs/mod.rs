@@ -46,7 +46,7 @@ use crate::{
     },
     usage::{
         budget_review::BudgetReviews, compute_metering::ComputeMetering, deleted_sizes::DeletedSizes,
-        storage_metering::StorageMetering,
+        storage_metering::StorageMetering, store_sizes::ListObjectStore,
     },
 };
 
@@ -102,6 +102,7 @@ pub fn spawn(
         runner.spawn(polls(), TierReviews::new(core));
     }
     runner.spawn(every(60 * SECOND), BudgetReviews::new(core));
+    runner.spawn(every(core.config.minutes(1).unsigned_abs()), ListObjectStore::new(core));
     runner.spawn(every(SECOND), DeletedSizes::new(core));
     runner.spawn(every(SECOND), core.audit_log.clone());
     runner.spawn(every(SECOND), SafekeeperRepair::new(core));
