@@ -145,6 +145,8 @@ enum Command {
     Database(commands::catalog::DatabaseArgs),
     /// List and drop the replication slots of a project
     Slot(commands::slot::Args),
+    /// List the sessions of a branch with their lock waits, and cancel or terminate them
+    Session(commands::session::Args),
     /// Create, list and revoke API keys
     Key(commands::key::Args),
     /// Send the cluster's failures and warnings to a webhook, a chat or e-mail, and request a heartbeat URL
@@ -342,6 +344,7 @@ async fn dispatch(
         Command::Pageserver(args) => commands::pageserver::run(&layout, &args, json).await,
         Command::Recover(args) => commands::recover::run(&layout, &args, json).await,
         Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
+        Command::Session(args) => commands::session::run(&layout, &args, json).await,
         Command::Key(args) => commands::key::run(&layout, &args, json).await,
         Command::Notify(args) => commands::notify::run(&layout, &args, json).await,
         Command::Audit(args) => commands::audit::run(&layout, &args, json).await,

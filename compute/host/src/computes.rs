@@ -606,6 +606,7 @@ impl Host {
             pageserver: PageserverOrder::new(file, &self.config.pageserver, spec.pageserver.as_deref())?,
             spec: ComputeSpec { sql_port: Some(sql_port), pageserver: None, ..spec },
             direct,
+            session_requests: Arc::default(),
             node: Node::spawn(Spec {
                 name,
                 program,

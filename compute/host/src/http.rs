@@ -98,6 +98,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .merge(crate::masking_source::routes())
         .merge(super::paused_jobs::routes())
         .merge(super::server_log::routes())
+        .merge(super::sessions::routes())
         .merge(super::slots::routes())
         .merge(super::suspension::routes())
         .merge(super::upgrade_http::routes())

@@ -62,6 +62,7 @@ mod readiness;
 mod registration;
 mod schema_entries;
 mod server_log;
+mod sessions;
 mod settings;
 mod shared_memory;
 mod slots;

@@ -6,7 +6,8 @@
 //! - [`authority`]: which roles and databases a request may change.
 //! - [`catalog`]: roles and databases.
 //! - [`publishing`]: the slots of owners who publish.
-//! - `sql`: what those two share.
+//! - [`sessions`]: lists, cancels and terminates the sessions of clients.
+//! - `sql`: what those three share.
 //! - [`pg_metrics`]: what PostgreSQL counts.
 
 pub mod access;
@@ -21,6 +22,7 @@ mod privileges;
 pub mod publishing;
 mod role_removal;
 mod routes;
+pub mod sessions;
 pub mod sql;
 
 pub use routes::{Surface, routes, serve};

@@ -105,6 +105,7 @@ const MIGRATIONS: [&str; 30] = [
     include_str!("migrations/0029.sql"),
     include_str!("migrations/0030.sql"),
     include_str!("migrations/0031.sql"),
+    include_str!("migrations/0032.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

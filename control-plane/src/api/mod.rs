@@ -3,7 +3,7 @@
 //!
 //! A route says with `needs` which right opens it to a key with limits. The gate sees to that, and to the `{project}`
 //! of its path; a route without one leaves out by itself what the key may not see. A key that is limited to its own
-//! branches can use only the routes that `own_branches` lists.
+//! branches can use only the routes that `own_branches` lists, and an on-call key only those that `on_call` lists.
 //!
 //! Changes are carried out to their end even when the one who asked goes away, and answered when they are done.
 
@@ -24,6 +24,7 @@ mod keys;
 mod logs;
 mod masking;
 mod notifications;
+mod on_call;
 mod optional;
 mod overview;
 mod own_branches;
@@ -36,8 +37,10 @@ mod prometheus;
 mod recover;
 mod replicas;
 mod roles;
+mod route_list;
 mod series;
 mod server_log;
+mod sessions;
 mod slots;
 mod sql;
 mod superuser_session;
@@ -104,6 +107,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(activity::routes())
         .merge(series::routes())
         .merge(server_log::routes())
+        .merge(sessions::routes())
         .merge(slots::routes())
         .merge(sql::routes())
         .merge(tiers::routes())

@@ -7,8 +7,9 @@ use axum::{extract::RawPathParams, http::Method};
 use control_plane_catalog::{Branch, Record, Store, find, problem::Problem};
 use control_plane_core::access;
 
-/// The methods and routes. `P` stands for `projects/{project}`, and `B` for `P/branches/{branch}`.
-const ROUTES: &[(&str, &str)] = &[
+use super::route_list::{self, RouteList};
+
+const ROUTES: RouteList = &[
     ("GET", "/api/v2/auth"),
     ("GET", "/api/v2/users/me"),
     ("GET", "/api/v2/users/me/organizations"),
@@ -55,6 +56,9 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/ogel/v1/B/series"),
     ("GET", "/ogel/v1/B/activity"),
     ("GET", "/ogel/v1/B/slots"),
+    ("GET", "/ogel/v1/B/sessions"),
+    ("POST", "/ogel/v1/B/sessions/{backend}/cancel"),
+    ("POST", "/ogel/v1/B/sessions/{backend}/terminate"),
     ("POST", "/ogel/v1/P/sql"),
     ("DELETE", "/ogel/v1/sql/{session}"),
     ("POST", "/ogel/v1/sql/{session}/run"),
@@ -62,8 +66,7 @@ const ROUTES: &[(&str, &str)] = &[
 ];
 
 pub fn allows(method: &Method, route: &str) -> bool {
-    let short = route.replace("projects/{project}", "P").replace("P/branches/{branch}", "B");
-    ROUTES.iter().any(|(methods, listed)| *listed == short && methods.split(' ').any(|listed| listed == method))
+    route_list::contains(ROUTES, method, route)
 }
 
 /// Refuses such a key a path that names another branch, or an object of one.

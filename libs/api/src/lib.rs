@@ -23,6 +23,7 @@
 //! - [`replicas`]: endpoints that only read.
 //! - [`roles`]: the privileges of roles.
 //! - [`server_log`]: PostgreSQL's log.
+//! - [`sessions`]: the sessions of a running compute.
 //! - [`slots`]: replication slots of projects that publish.
 //! - [`standby`]: which of two control planes is active.
 //! - [`extensions`]: bundles of extensions, and their settings in projects.
@@ -63,6 +64,7 @@ pub mod replicas;
 pub mod roles;
 pub mod series;
 pub mod server_log;
+pub mod sessions;
 pub mod slots;
 pub mod standby;
 pub mod suspension;

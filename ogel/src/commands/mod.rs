@@ -52,6 +52,7 @@ mod role_branches;
 pub mod safekeeper;
 pub mod server_log;
 pub mod service;
+pub mod session;
 pub mod slot;
 pub mod snapshot;
 pub mod status;

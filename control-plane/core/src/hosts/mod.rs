@@ -18,6 +18,7 @@ mod readers;
 pub(crate) mod registry;
 mod restarts;
 mod server_log;
+mod sessions;
 mod slots;
 mod upgrades;
 
