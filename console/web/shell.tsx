@@ -101,7 +101,7 @@ function Menu({ route, project, linkTo }: { route?: Route; project?: string; lin
       {project ? (
         <>
           <a href="/">← Projects</a>
-          <p class="shell-group">Project</p>
+          {ofProject.some((one) => one.scope !== "branch") && <p class="shell-group">Project</p>}
           <ul>{ofProject.filter((one) => one.scope !== "branch").map(link)}</ul>
           <p class="shell-group">Branch</p>
           <ul>{ofProject.filter((one) => one.scope === "branch").map(link)}</ul>

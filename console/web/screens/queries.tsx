@@ -11,6 +11,7 @@ import { OnBranch } from "../parts/on-branch";
 import { PasswordPrompt } from "../parts/password";
 import { Segments } from "../parts/segments";
 import { useQuery } from "../parts/use-query";
+import { isOnCall } from "../permissions";
 import { go, place } from "../router";
 import { Counts } from "./queries/counts";
 import { HiddenRows } from "./queries/hidden-rows";
@@ -33,7 +34,7 @@ function ChooseTime() {
 
 export default function Queries(params: Params) {
   const minutes = chosenMinutes();
-  if (minutes === undefined) return <CurrentQueries {...params} />;
+  if (minutes === undefined) return isOnCall() ? <WithoutSql {...params} /> : <CurrentQueries {...params} />;
   return (
     <div class="stack queries">
       <header class="head">
@@ -44,6 +45,19 @@ export default function Queries(params: Params) {
       </header>
       <ChooseTime />
       <OnBranch project={params.project}>{(branch) => <PastQueries project={params.project} branch={branch.id} minutes={minutes} />}</OnBranch>
+    </div>
+  );
+}
+
+function WithoutSql({ project }: Params) {
+  return (
+    <div class="stack queries">
+      <header>
+        <h1>Queries</h1>
+        <p class="muted">Active statements, without their values.</p>
+      </header>
+      <ChooseTime />
+      <RunningNow project={project} branch={place.value.query.get("branch") ?? undefined} />
     </div>
   );
 }
@@ -75,12 +89,12 @@ function CurrentQueries({ project }: Params) {
         />
       </header>
       <ChooseTime />
+      <RunningNow project={project} branch={branch} />
       {asked !== at || !hasRole ? (
         asked !== at && isReady === false && <Asleep what="its queries" wake={() => setAsked(at)} />
       ) : (
         <>
           <HiddenRows database={database} />
-          <RunningNow database={database} />
           <Loaded got={extension} what="The statistics" isWaking={isReady === false}>
             {({ schema, isLoaded, libraries }) => {
               if (!isLoaded) return <NotLoaded project={project} branch={branch} libraries={libraries} />;

@@ -9,6 +9,7 @@ import { Select } from "../parts/field";
 import { OnBranch } from "../parts/on-branch";
 import { PasswordPrompt } from "../parts/password";
 import { Segments } from "../parts/segments";
+import { mayWriteData } from "../permissions";
 import { place, setQuery } from "../router";
 import type { ServerLog, StoredBranch } from "../types";
 import { asQuery, ChooseRange, chosenRange, DownloadLog } from "./server-log/range";
@@ -61,9 +62,11 @@ function OfBranch({ project, branch }: { project: string; branch: StoredBranch }
         {computes.length > 1 && (
           <Select label="Compute" value={compute.id} options={computes} onChange={(id) => setQuery("compute", id)} />
         )}
-        <button type="button" class="button" onClick={() => setIsOpen(true)}>
-          Set slow-statement threshold
-        </button>
+        {mayWriteData() && (
+          <button type="button" class="button" onClick={() => setIsOpen(true)}>
+            Set slow-statement threshold
+          </button>
+        )}
         <DownloadLog path={`${path}/download?${selection}`} name={`${compute.id}.log`} />
       </div>
       <ChooseRange range={range} />
