@@ -145,11 +145,12 @@ def test_only_the_listed_transaction_of_a_client_is_signalled_and_no_compute_is_
     stored = project.api.catalog("SELECT scope || may FROM api_key WHERE name = 'careful'")
     assert stored == {'"on_call""read"'}
     admin = create_key(project.api, "admin")
-    for fields, status in [
+    refused: list[tuple[dict[str, Any], int]] = [
         ({"scope": "on_call", "right": "write"}, 400),
         ({"right": "read", "server_log": True}, 400),
         ({"on_call": True}, 422),
-    ]:
+    ]
+    for fields, status in refused:
         assert admin.send("POST", "/api/v2/api_keys", {"key_name": "wrong", **fields})[0] == status, fields
 
 
