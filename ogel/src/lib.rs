@@ -123,6 +123,8 @@ enum Command {
     ServerLog(commands::server_log::Args),
     /// Show what sessions waited for in a period, and the likely cause
     Diagnose(commands::diagnose::Args),
+    /// Find problems of tables and indexes, and measure which indexes would help
+    Advise(commands::advise::Args),
     /// Explain why the compute of a branch is running, suspended or stopped
     Why(commands::why::Args),
     /// Start, stop or kill the compute of a branch
@@ -361,6 +363,7 @@ async fn dispatch(
         Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
         Command::Compute(args) => commands::compute::run(&layout, &args, json).await,
         Command::Diagnose(args) => commands::diagnose::run(&layout, &args, json).await,
+        Command::Advise(args) => commands::advise::run(&layout, &args, json).await,
         Command::Why(args) => commands::why::run(&layout, &args, json).await,
         Command::Extension(args) => commands::extension::run(&layout, &args, json).await,
         Command::Install(args) => commands::install::run(&args, repository, json),

@@ -90,6 +90,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .at("/v1/computes/{id}/log", get("Returns the last lines of a compute's log.", log))
         .merge(crate::activity::routes())
         .merge(pageserver_http::routes())
+        .merge(super::advice::routes())
         .merge(super::cache_budget::kept::routes())
         .merge(super::cron::routes())
         .merge(super::extensions::routes())

@@ -27,6 +27,7 @@
 //! files, and their ports ask for a password.
 
 mod activity;
+mod advice;
 mod architecture;
 mod bounds;
 mod cache_budget;

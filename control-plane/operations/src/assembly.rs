@@ -6,6 +6,7 @@ use control_plane_catalog::Store;
 use control_plane_core::{Core, config::Config, part};
 
 use crate::{
+    advice::Advisor,
     history::RowHistory,
     imports::{Drivers, Imports},
     masked::{MaskedProjects, Refresher, Running, Sources},
@@ -28,6 +29,7 @@ pub struct Parts {
     pub notifications: Arc<Notifications>,
     pub sql: Arc<Sessions>,
     pub history: Arc<RowHistory>,
+    pub advisor: Arc<Advisor>,
 }
 
 impl Deref for Parts {
@@ -64,6 +66,7 @@ impl Parts {
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, point_in_time);
         let sql = Arc::new(Sessions::new(config, activity, &targets));
         let history = part!(RowHistory: store, storage, hosts, activity, point_in_time, targets);
-        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, notifications, sql, history))
+        let advisor = Advisor::new(store, hosts, point_in_time);
+        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, notifications, sql, history, advisor))
     }
 }

@@ -9,6 +9,7 @@
 
 mod account;
 mod activity;
+mod advice;
 mod branches;
 mod csv;
 mod deleted;
@@ -87,6 +88,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(deleted::routes())
         .merge(endpoints::routes());
     let ours = platform::routes()
+        .merge(advice::routes())
         .merge(branches::platform_routes())
         .merge(csv::routes())
         .merge(deleted::platform_routes())

@@ -52,6 +52,7 @@ const ROUTES: RouteList = &[
     ("POST", "/ogel/v1/B/look"),
     ("POST", "/ogel/v1/B/diff"),
     ("GET", "/ogel/v1/B/transactions"),
+    ("GET", "/ogel/v1/B/advice"),
     ("GET", "/ogel/v1/B/wal"),
     ("GET", "/ogel/v1/B/series"),
     ("GET", "/ogel/v1/B/activity"),

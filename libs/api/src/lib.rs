@@ -1,5 +1,6 @@
 //! What our services say to each other and to programs over HTTP, as types: a field that is renamed no longer compiles at the other end.
 //!
+//! - [`advice`]: advice on tables and indexes.
 //! - [`audit`]: the audit log.
 //! - [`branches`]: branches as `ogel` works with them.
 //! - [`busy`]: what keeps a compute from falling asleep.
@@ -35,6 +36,7 @@
 
 #![warn(missing_docs)]
 
+pub mod advice;
 pub mod audit;
 pub mod branches;
 pub mod busy;

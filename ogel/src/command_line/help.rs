@@ -8,7 +8,8 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
     ("Projects and access", &["project", "use", "database", "role", "key", "audit", "usage"]),
     ("Branches and history", &["branch", "snapshot", "history", "diff", "undo", "mask"]),
-    ("PostgreSQL", &["compute", "why", "diagnose", "tier", "server-log", "session", "replica", "slot", "extension", "upgrade"]),
+    ("PostgreSQL", &["compute", "tier", "replica", "slot", "extension", "upgrade"]),
+    ("Diagnosis", &["why", "diagnose", "session", "server-log", "advise"]),
     ("Backup and migration", &["backup", "restore", "takeover", "recover", "import", "export"]),
     ("Advanced", &["store", "encryption", "pageserver", "safekeeper", "keys", "token", "api", "env"]),
 ];

@@ -1,5 +1,6 @@
 //! One file per command, or per family of commands.
 
+pub mod advise;
 pub mod api;
 pub mod audit;
 pub mod backup;

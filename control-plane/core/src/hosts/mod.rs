@@ -1,5 +1,6 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+mod advice;
 pub(crate) mod architectures;
 pub mod bundles;
 mod comparison;
