@@ -125,7 +125,8 @@ pub async fn facts(socket: &Path) -> Result<Facts, ApiError> {
     client.simple_query(SETTINGS).await.map_err(refused)?;
     let server = select(&mut client, SERVER).await.map_err(refused)?.pop().unwrap_or_default();
     let names = format!(
-        "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND {NOT_SYSTEM_TEMPLATE} ORDER BY oid"
+        "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND {NOT_SYSTEM_TEMPLATE}
+         ORDER BY oid"
     );
     let names = all_rows(&mut client, &names).await.map_err(refused)?;
     drop(client);

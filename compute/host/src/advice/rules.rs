@@ -160,8 +160,8 @@ fn small_cache(facts: &Facts) -> Option<AdviceFinding> {
     let text = Text {
         title: "the cache is smaller than the working set".into(),
         evidence: format!(
-            "The tables that are scanned repeatedly occupy {}, and the largest is {}. Shared buffers and the file cache \
-             hold {}.",
+            "The tables that are scanned repeatedly occupy {}, and the largest is {}. Shared buffers and the file \
+             cache hold {}.",
             bytes(pages),
             largest.name,
             size(facts.server.cache_bytes as u64)

@@ -100,7 +100,8 @@ impl<'a> DatabaseCopy<'a> {
         if !self.admitted_roles.iter().any(|admitted| admitted == role) {
             let (name, database) = (identifier(role), identifier(self.name));
             let admit = format!(
-                "ALTER ROLE {name} LOGIN PASSWORD NULL CONNECTION LIMIT -1; GRANT CONNECT ON DATABASE {database} TO {name}"
+                "ALTER ROLE {name} LOGIN PASSWORD NULL CONNECTION LIMIT -1;
+                 GRANT CONNECT ON DATABASE {database} TO {name}"
             );
             self.supervisor.simple_query(&admit).await?;
             self.admitted_roles.push(role.to_owned());

@@ -35,7 +35,8 @@ const WITH_INDEXES: &str = "RESET enable_indexscan; RESET enable_indexonlyscan; 
     RESET enable_mergejoin; RESET max_parallel_workers_per_gather";
 const SEARCH_PATH: &str = "SELECT pg_catalog.quote_ident(pg_catalog.unnest(pg_catalog.current_schemas(false)))";
 /// A plan does not count the pages that triggers and foreign keys read.
-const PAGES_SO_FAR: &str = "SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_blocks_fetched(oid)) FROM pg_catalog.pg_class WHERE oid >= 16384";
+const PAGES_SO_FAR: &str = "SELECT pg_catalog.sum(pg_catalog.pg_stat_get_xact_blocks_fetched(oid))
+    FROM pg_catalog.pg_class WHERE oid >= 16384";
 
 /// A failure of the statement, or a reason to end the measurement.
 enum Error {

@@ -175,8 +175,7 @@ impl<'a> Search<'a> {
                 let statement = &mut self.report.statements[one.position];
                 (statement.outcome, statement.after) = (StatementOutcome::Improved, one.after);
                 statement.unproven_sql.clear();
-                let assumption =
-                    "its result does not show how many rows its range selects, so a narrow one was assumed";
+                let assumption = "its result does not show how many rows its range selects, so its width was assumed";
                 statement.note = one.probe.assumes_range.then(|| assumption.into());
             }
             let built = &self.copy.built[*index];
