@@ -91,6 +91,13 @@ export const routes: Route[] = [
     load: () => import("./screens/monitoring"),
   },
   {
+    path: "/projects/:project/advice",
+    name: "Advice",
+    permits: anyKey,
+    scope: "branch",
+    load: () => import("./screens/advice"),
+  },
+  {
     path: "/projects/:project/roles",
     name: "Roles and databases",
     permits: anyKey,

@@ -28,6 +28,7 @@ export type Snapshot = Schemas["Snapshot"];
 // /ogel/v1
 
 export type ActivityReport = Schemas["ActivityReport"];
+export type Advice = Schemas["Advice"];
 export type AllDeleted = Schemas["AllDeleted"];
 export type ApplyReport = Schemas["ApplyReport"];
 export type AuditEntry = Schemas["AuditEntry"];
@@ -58,6 +59,7 @@ export type Limits = Schemas["Limits"];
 export type LogEntry = Schemas["LogEntry"];
 export type LogPage = Schemas["Log"];
 export type Loss = Schemas["Mark"];
+export type MeasureLine = Schemas["MeasureLine"];
 export type Measurement = Schemas["Measurement"];
 export type Newer = Schemas["Newer"];
 export type OnConflict = Schemas["OnConflict"];
