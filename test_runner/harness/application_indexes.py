@@ -171,7 +171,8 @@ CASES = [
         "event_push_actions_highlights_index",
         "event_push_actions (user_id, room_id, topological_ordering, stream_ordering) WHERE highlight = 1",
         """SELECT COUNT(*), thread_id FROM event_push_actions
-           WHERE user_id = '@u5' AND room_id = '!r3' AND stream_ordering > 20000 AND highlight = 1 GROUP BY thread_id""",
+           WHERE user_id = '@u5' AND room_id = '!r3' AND stream_ordering > 20000 AND highlight = 1
+           GROUP BY thread_id""",
     ),
     Case(
         "synapse",
