@@ -94,6 +94,7 @@ export const routes: Route[] = [
     path: "/projects/:project/advice",
     name: "Advice",
     permits: anyKey,
+    onCall: true,
     scope: "branch",
     load: () => import("./screens/advice"),
   },

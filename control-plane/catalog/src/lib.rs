@@ -74,7 +74,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 30] = [
+const MIGRATIONS: [&str; 31] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),

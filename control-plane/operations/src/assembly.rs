@@ -67,6 +67,8 @@ impl Parts {
         let sql = Arc::new(Sessions::new(config, activity, &targets));
         let history = part!(RowHistory: store, storage, hosts, activity, point_in_time, targets);
         let advisor = Advisor::new(store, hosts, point_in_time);
-        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, notifications, sql, history, advisor))
+        Ok(
+            part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, notifications, sql, history, advisor),
+        )
     }
 }

@@ -1,6 +1,6 @@
 //! What an on-call key can do (G10). A route is refused until it is listed here, whatever level it needs.
 //!
-//! List only routes that run no SQL of the caller, start no compute, and return no password, row or literal.
+//! List only routes that run no SQL of the caller, wake no branch, and return no password, row or literal.
 
 use axum::http::Method;
 use control_plane_catalog::ApiKey;

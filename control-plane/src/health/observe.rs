@@ -20,7 +20,10 @@ use ogel_api::{
     },
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
-use ogel_health::{findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts, Subject}, sessions};
+use ogel_health::{
+    findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts, Subject},
+    sessions,
+};
 use ogel_ids::TimelineId;
 
 use super::services::{self, OWN_NAME, Service};
@@ -157,7 +160,8 @@ pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     let unresponsive = visible.iter().filter(|one| hung.contains(&one.id)).map(subject).collect();
     let ages = visible.iter().filter_map(|branch| Some((subject(branch), parts.series.wraparound_age(&branch.id)?)));
     let sessions = visible.iter().filter_map(|one| Some((subject(one), conditions.remove(&one.id)?))).collect();
-    let mut facts = ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), sessions, notices: Vec::new() };
+    let mut facts =
+        ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), sessions, notices: Vec::new() };
     let unchecked = |cause: String| {
         let text = format!("could not check replication slots, upgrades, settings and roles: {cause}");
         vec![("catalog", Subject { project: None, name: OWN_NAME.into() }, text)]

@@ -158,11 +158,11 @@ pub fn minutes_of(from: Timestamp, to: Timestamp) -> (i64, i64) {
 
 /// Sums the executions of each statement, database and role.
 #[derive(Default)]
-pub struct CallTotals(BTreeMap<(Statement, String, String), Calls>);
+struct CallTotals(BTreeMap<(Statement, String, String), Calls>);
 
 impl CallTotals {
     /// Adds a minute.
-    pub fn add(&mut self, minute: &Minute) {
+    fn add(&mut self, minute: &Minute) {
         for calls in &minute.calls {
             let key = (calls.statement.clone(), calls.database.clone(), calls.role.clone());
             self.0.entry(key).or_default().add(calls);
@@ -170,7 +170,7 @@ impl CallTotals {
     }
 
     /// The statements with the largest execution time.
-    pub fn largest(self, limit: usize) -> Vec<Calls> {
+    fn largest(self, limit: usize) -> Vec<Calls> {
         let named = |((statement, database, role), calls)| Calls { statement, database, role, ..calls };
         let mut all: Vec<Calls> = self.0.into_iter().map(named).collect();
         all.sort_by(|left, right| right.total_ms.total_cmp(&left.total_ms));

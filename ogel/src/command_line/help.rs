@@ -3,7 +3,7 @@
 use clap::Command;
 
 /// A visible command that is not listed here appears at the end.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "notify", "service", "destroy"]),
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
     ("Projects and access", &["project", "use", "database", "role", "key", "audit", "usage"]),

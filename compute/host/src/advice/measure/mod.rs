@@ -16,7 +16,7 @@ mod values;
 
 use std::path::Path;
 
-use compute_migrate::upgrade::care::tokens::{self, Kind};
+use ogel_activity::redact;
 use ogel_api::{
     advice::{MeasureSpec, MeasuredStatement, Measurement, StatementOutcome},
     upgrade::Statement,
@@ -63,13 +63,10 @@ pub async fn run(compute: &str, socket: &Path, spec: &MeasureSpec) -> Result<Mea
 
 /// `pg_stat_statements` keeps comments, and sometimes literals (G3).
 fn not_reached(statement: &Statement) -> MeasuredStatement {
-    let words = tokens::scan(&statement.query);
-    let is_ordinal = |at: usize| words[at].text.len() <= 2 && at > 0 && words[at - 1].is_any(&["BY", ","]);
-    let is_value = |at: usize| words[at].kind == Kind::String || words[at].kind == Kind::Number && !is_ordinal(at);
     MeasuredStatement {
         database: statement.database.clone(),
         role: statement.role.clone(),
-        query: tokens::rewrite(&words, |at| is_value(at).then(|| "?".into())),
+        query: redact::statement(&statement.query),
         calls: statement.calls,
         outcome: StatementOutcome::Skipped,
         note: Some("a limit was reached before it was measured".into()),

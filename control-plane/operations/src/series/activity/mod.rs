@@ -17,8 +17,8 @@ use futures::{StreamExt, future::join_all, stream};
 use jiff::Timestamp;
 use ogel_activity::{
     batch::{self, Batch, Conditions, Cursor, FinalActivity, FinalActivityRequest},
-    minute::{Calls, Group, Load, Minute, Session, Time, WaitClass},
-    report::{self, Builder, CallTotals, Report},
+    minute::{Group, Load, Session, Time, WaitClass},
+    report::{self, Builder, Report},
 };
 use ogel_api::{
     host::HostState,
@@ -65,36 +65,15 @@ impl Series {
     /// The activity of a branch in a range of at most [`report::MAX_MINUTES`].
     pub async fn activity(&self, branch: &str, from: Timestamp, to: Timestamp) -> Result<Report, Problem> {
         let range = report::minutes_of(from, to);
-        Ok(self.fold_minutes(branch, range, Builder::new(range), Builder::add).await?.finish())
-    }
-
-    /// The statements of a branch with the largest execution time in a range, from `pg_stat_statements`.
-    pub async fn top_statements(
-        &self,
-        branch: &str,
-        from: Timestamp,
-        to: Timestamp,
-        limit: usize,
-    ) -> Result<Vec<Calls>, Problem> {
-        let totals = self.fold_minutes(branch, report::minutes_of(from, to), CallTotals::default(), CallTotals::add);
-        Ok(totals.await?.largest(limit))
-    }
-
-    async fn fold_minutes<T: Send + 'static>(
-        &self,
-        branch: &str,
-        range: (i64, i64),
-        mut totals: T,
-        add: fn(&mut T, &Minute),
-    ) -> Result<T, Problem> {
         if range.1 >= super::minutes::minute_of(Timestamp::now()) - 1 {
             self.refresh_activity(branch).await?;
         }
         let branch = branch.to_owned();
         let stored = self.minutes.with(move |connection| store::read(connection, &branch, range)).await?;
         let folded = ogel_service::task::spawn_blocking(move || {
-            stored.minutes().for_each(|minute| add(&mut totals, &minute));
-            totals
+            let mut report = Builder::new(range);
+            stored.minutes().for_each(|minute| report.add(&minute));
+            report.finish()
         });
         folded.await.map_err(Problem::internal)
     }
