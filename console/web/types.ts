@@ -78,6 +78,7 @@ export type Session = Schemas["ConsoleSession"];
 export type Slot = Schemas["Slot"];
 export type SlotList = Schemas["Slots"];
 export type SqlSession = Schemas["SqlSession"];
+export type StorageMeasurement = Schemas["StorageMeasurement"];
 export type StorageUsage = Schemas["StorageUsage"];
 export type StoredBranch = Schemas["BranchCard"];
 export type TableChanges = Schemas["TableChanges"];

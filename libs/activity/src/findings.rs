@@ -269,7 +269,7 @@ impl Cause {
             ),
             Self::MissingIndex => (
                 "A statement read many pages to return few rows.",
-                "Check its plan with EXPLAIN, and index the columns that it filters on.",
+                "Run `ogel advise --measure`, or check its plan with EXPLAIN.",
             ),
             Self::ColdCache => (
                 "Sessions waited for pages that were not in the compute's caches.",

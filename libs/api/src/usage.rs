@@ -57,6 +57,7 @@ pub struct StorageUsage {
 
 /// The age of one kind of size.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = StorageMeasurement)]
 pub struct Measurement {
     /// The time of the oldest figure; null if there is none yet.
     pub measured_at: Option<Timestamp>,

@@ -2,7 +2,7 @@ import { Bytes, bytes, Money } from "../../parts/amounts";
 import { Badge } from "../../parts/state";
 import { type Column, Table } from "../../parts/table";
 import { Ago } from "../../parts/time";
-import type { Measurement, ProjectStorage, StorageUsage } from "../../types";
+import type { ProjectStorage, StorageMeasurement, StorageUsage } from "../../types";
 
 const size = (name: string, of: (one: ProjectStorage) => number | undefined, isWide = false) => ({
   name,
@@ -56,7 +56,7 @@ export function Storage({ storage, currency }: { storage: StorageUsage; currency
   );
 }
 
-function Note({ name, of: { measured_at, other_bytes, error } }: { name: string; of: Measurement }) {
+function Note({ name, of: { measured_at, other_bytes, error } }: { name: string; of: StorageMeasurement }) {
   return (
     <li>
       {name}:{" "}
