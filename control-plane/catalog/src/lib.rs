@@ -201,13 +201,10 @@ impl Store {
         let job = move |connection: &mut Connection| {
             let is_current = |tail: &WalTail| tail.is_current(connection).unwrap_or(false);
             let defers = upload == Upload::Deferred && TAIL.with_borrow(|tail| tail.as_ref().is_some_and(is_current));
-            let changes = connection.total_changes();
             let result = connection.transaction().map_err(Problem::from).and_then(|transaction| {
                 CALLER.sync_scope(caller, || work(&transaction))?;
                 Ok(transaction.commit()?)
             });
-            // A read can cause the upload of deferred changes, but must not wait for the object store.
-            let has_changed = connection.total_changes() != changes;
             let copied = result.and_then(|()| {
                 let copy = |tail: &mut WalTail| match defers {
                     true => tail.defer(connection).map(|()| None),
@@ -215,7 +212,7 @@ impl Store {
                 };
                 let copied = TAIL.with_borrow_mut(|tail| tail.as_mut().map(copy));
                 let copied = copied.transpose().map_err(|error| Problem::internal(format!("{error:#}")))?;
-                Ok(copied.flatten().filter(|_| has_changed))
+                Ok(copied.flatten())
             });
             let _nobody_waits_any_more = done.send(copied);
         };

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 use ogel_api::extensions::CronRuns;
 use rusqlite::Transaction;
 
-use crate::{Core, access, hosts::Hosts, jobs::runner::BackgroundJob};
+use crate::{access, hosts::Hosts, jobs::runner::BackgroundJob};
 
 const PARALLEL: usize = 8;
 
@@ -56,8 +56,8 @@ pub struct WatchCronJobs {
 }
 
 impl WatchCronJobs {
-    pub fn new(core: &Core) -> Self {
-        Self { store: core.store.clone(), hosts: core.hosts.clone() }
+    pub fn new(store: &Store, hosts: &Arc<Hosts>) -> Self {
+        Self { store: store.clone(), hosts: hosts.clone() }
     }
 
     async fn check(&self, endpoint: String) -> Result<(), Problem> {

@@ -84,7 +84,7 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Expiry::new(core)));
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
-        runner.spawn(every(core.config.minutes(1).unsigned_abs()), WatchCronJobs::new(core));
+        runner.spawn(every(core.config.minutes(1).unsigned_abs()), WatchCronJobs::new(&core.store, &core.hosts));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
         runner.spawn(every(10 * SECOND), LogPurge::new(core));
         runner.spawn(polls(), RecordArchitectures::new(core));
@@ -102,7 +102,8 @@ pub fn spawn(
         runner.spawn(polls(), TierReviews::new(core));
     }
     runner.spawn(every(60 * SECOND), BudgetReviews::new(core));
-    runner.spawn(every(core.config.minutes(1).unsigned_abs()), ListObjectStore::new(core));
+    let listing = ListObjectStore::new(&core.config, &core.hosts, &core.store_sizes);
+    runner.spawn(every(core.config.minutes(1).unsigned_abs()), listing);
     runner.spawn(every(SECOND), DeletedSizes::new(core));
     runner.spawn(every(SECOND), core.audit_log.clone());
     runner.spawn(every(SECOND), SafekeeperRepair::new(core));

@@ -22,7 +22,7 @@ use ogel_service::auth::TokenSource;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
-use crate::{Core, config::Config, hosts::Hosts, jobs::runner::BackgroundJob};
+use crate::{config::Config, hosts::Hosts, jobs::runner::BackgroundJob};
 
 /// Stores charge for listings. With 1,000 objects in a response, this allows one request in 100 seconds.
 const OBJECTS_PER_MINUTE: i64 = 600;
@@ -84,8 +84,8 @@ pub struct ListObjectStore {
 }
 
 impl ListObjectStore {
-    pub fn new(core: &Core) -> Self {
-        let (config, hosts, sizes) = (core.config.clone(), core.hosts.clone(), core.store_sizes.clone());
+    pub fn new(config: &Arc<Config>, hosts: &Arc<Hosts>, sizes: &Arc<StoreSizes>) -> Self {
+        let (config, hosts, sizes) = (config.clone(), hosts.clone(), sizes.clone());
         Self { config, hosts, sizes, due: Instant::now() }
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::{
-    activity,
+    activity::{self, minute_of},
     sample::{Counters, Sample},
 };
 
@@ -44,10 +44,6 @@ pub struct Minutes(Arc<Mutex<Connection>>);
 
 fn stored(value: Option<u64>) -> Option<i64> {
     value.map(|value| i64::try_from(value).unwrap_or(i64::MAX))
-}
-
-pub(super) fn minute_of(at: Timestamp) -> i64 {
-    at.as_millisecond().div_euclid(MINUTE_MS)
 }
 
 impl Minutes {

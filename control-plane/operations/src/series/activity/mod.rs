@@ -54,6 +54,11 @@ struct Collected {
     at: Instant,
 }
 
+/// The number of the minute, counted from the Unix epoch.
+pub(super) fn minute_of(at: Timestamp) -> i64 {
+    at.as_second().div_euclid(60)
+}
+
 fn as_load(Waited { waiter, ms, sustained_ms }: Waited) -> Load {
     let Waiter { is_wake, database, role, application, .. } = waiter;
     let session = Some(Session { database, role, application, ..Session::default() });
@@ -65,7 +70,7 @@ impl Series {
     /// The activity of a branch in a range of at most [`report::MAX_MINUTES`].
     pub async fn activity(&self, branch: &str, from: Timestamp, to: Timestamp) -> Result<Report, Problem> {
         let range = report::minutes_of(from, to);
-        if range.1 >= super::minutes::minute_of(Timestamp::now()) - 1 {
+        if range.1 >= minute_of(Timestamp::now()) - 1 {
             self.refresh_activity(branch).await?;
         }
         let branch = branch.to_owned();
@@ -109,7 +114,7 @@ impl Series {
 
     /// Queues a proxy's report, whose response must not wait for the disk.
     pub fn note_waits(&self, waits: Vec<Waited>) {
-        let (mut queue, minute) = (self.collection.waits.lock(), super::minutes::minute_of(Timestamp::now()));
+        let (mut queue, minute) = (self.collection.waits.lock(), minute_of(Timestamp::now()));
         let room = MAX_QUEUED_WAITS.saturating_sub(queue.len());
         queue.extend(waits.into_iter().take(room).map(|waited| (minute, waited)));
     }
