@@ -228,7 +228,8 @@ def test_g8_a_measurement_is_limited_and_leaves_nothing(request: pytest.FixtureR
             process.send_signal(signal.SIGINT)
         assert process.wait(60) != 0
     wait_until(lambda: not api.catalog(copies) and computes() <= {project.endpoint()}, "the copy is removed")
-    assert not api.lives(api.catalog(tenant)[0], timeline)
+    (tenant_id,) = api.catalog(tenant)
+    assert not api.lives(tenant_id, timeline)
 
 
 @pytest.mark.slow
