@@ -17,7 +17,6 @@
 //! | `readers.rs` | followers' notes and the marker of a takeover |
 //! | `writers.rs` | safekeepers stop when another cluster has taken over |
 //! | `prune.rs`, `age.rs` | old copies go |
-//! | `sizes.rs` | the size of the repository by tenant |
 //! | `scrubber/` | finds and repairs damage in the primary store |
 //! | `restore.rs`, `salvage.rs`, `mirror.rs` | a new first store |
 //!
@@ -45,7 +44,6 @@ mod salvage;
 mod scrub;
 mod scrubber;
 mod service;
-mod sizes;
 mod survey;
 #[cfg(test)]
 mod tests;

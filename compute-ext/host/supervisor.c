@@ -70,8 +70,7 @@ authenticated(Port *port, int status)
 		next_hook(port, status);
 	if (status != STATUS_OK)
 		return;
-	/* The supervisor streams without a database, and queries with one. */
-	if (am_walsender && (!supervisor_session || am_db_walsender))
+	if (am_walsender && !supervisor_session)
 		leave_a_connection();
 }
 

@@ -12,7 +12,6 @@
 
 #include "catalog/objectaccess.h"
 #include "libpq/auth.h"
-#include "miscadmin.h"
 #include "replay_refusals.h"
 #include "replication/walsender.h"
 #include "utils/fmgroids.h"
@@ -52,8 +51,7 @@ authenticated(Port *port, int status)
 {
 	if (next_login_hook)
 		next_login_hook(port, status);
-	/* The supervisor queries as a WAL sender if all connections are in use. */
-	if (status == STATUS_OK && am_walsender && !(supervisor_session && am_db_walsender))
+	if (status == STATUS_OK && am_walsender)
 		refuse_replication(FATAL);
 }
 

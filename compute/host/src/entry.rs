@@ -2,10 +2,7 @@
 
 use std::{
     path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::atomic::{AtomicU16, Ordering},
     time::Instant,
 };
 
@@ -13,7 +10,6 @@ use compute::exit_code::CLEAN_STOP_FILE;
 use ogel_api::{host::ComputeSpec, proxy::TicketSecret};
 use ogel_ids::TimelineId;
 use ogel_process::node::{Node, Phase};
-use tokio::sync::Mutex;
 
 use crate::{
     counter::Counter, cpu_share::CpuShare, direct_port::DirectPort, readiness::Readiness, switch::PageserverOrder,
@@ -37,8 +33,6 @@ pub struct Entry {
     pub counter: Counter,
     pub cpu_share: CpuShare,
     pub readiness: Readiness,
-    /// Held while a request lists or signals sessions.
-    pub session_requests: Arc<Mutex<()>>,
 }
 
 impl Entry {

@@ -8,7 +8,6 @@ import { Fleet } from "./operator/fleet";
 import { Health } from "./operator/health";
 import { Hosts } from "./operator/hosts";
 import { Keys } from "./operator/keys";
-import { Notifications } from "./operator/notifications";
 
 /** For whoever runs the installation. */
 export default function Operator() {
@@ -31,7 +30,6 @@ export default function Operator() {
       </section>
       <Drills />
       <Keys />
-      <Notifications />
       <Addresses />
     </div>
   );

@@ -23,7 +23,6 @@ pub mod imports;
 pub mod masking;
 pub mod names;
 pub mod new;
-pub mod notifications;
 pub mod operation_log;
 pub mod pageservers;
 pub mod password_reads;
@@ -74,7 +73,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 31] = [
+const MIGRATIONS: [&str; 29] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -104,8 +103,6 @@ const MIGRATIONS: [&str; 31] = [
     include_str!("migrations/0028.sql"),
     include_str!("migrations/0029.sql"),
     include_str!("migrations/0030.sql"),
-    include_str!("migrations/0031.sql"),
-    include_str!("migrations/0032.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

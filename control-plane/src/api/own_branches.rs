@@ -7,9 +7,8 @@ use axum::{extract::RawPathParams, http::Method};
 use control_plane_catalog::{Branch, Record, Store, find, problem::Problem};
 use control_plane_core::access;
 
-use super::route_list::{self, RouteList};
-
-const ROUTES: RouteList = &[
+/// The methods and routes. `P` stands for `projects/{project}`, and `B` for `P/branches/{branch}`.
+const ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/v2/auth"),
     ("GET", "/api/v2/users/me"),
     ("GET", "/api/v2/users/me/organizations"),
@@ -35,7 +34,6 @@ const ROUTES: RouteList = &[
     ("GET", "/api/v2/B/roles/{role}"),
     ("GET POST", "/api/v2/B/roles/{role}/reveal_password"),
     ("GET", "/ogel/v1/overview"),
-    ("GET", "/ogel/v1/health"),
     ("GET", "/ogel/v1/deleted"),
     ("POST", "/ogel/v1/P/deleted/{deleted}/undelete"),
     ("GET", "/ogel/v1/P/branches"),
@@ -45,21 +43,15 @@ const ROUTES: RouteList = &[
     ("GET", "/ogel/v1/P/masking"),
     ("POST", "/ogel/v1/P/masking/check"),
     ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log"),
-    ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log/download"),
     ("DELETE", "/ogel/v1/B"),
     ("POST", "/ogel/v1/B/reset"),
     ("POST", "/ogel/v1/B/reach"),
     ("POST", "/ogel/v1/B/look"),
     ("POST", "/ogel/v1/B/diff"),
     ("GET", "/ogel/v1/B/transactions"),
-    ("GET", "/ogel/v1/B/advice"),
     ("GET", "/ogel/v1/B/wal"),
     ("GET", "/ogel/v1/B/series"),
-    ("GET", "/ogel/v1/B/activity"),
     ("GET", "/ogel/v1/B/slots"),
-    ("GET", "/ogel/v1/B/sessions"),
-    ("POST", "/ogel/v1/B/sessions/{backend}/cancel"),
-    ("POST", "/ogel/v1/B/sessions/{backend}/terminate"),
     ("POST", "/ogel/v1/P/sql"),
     ("DELETE", "/ogel/v1/sql/{session}"),
     ("POST", "/ogel/v1/sql/{session}/run"),
@@ -67,7 +59,8 @@ const ROUTES: RouteList = &[
 ];
 
 pub fn allows(method: &Method, route: &str) -> bool {
-    route_list::contains(ROUTES, method, route)
+    let short = route.replace("projects/{project}", "P").replace("P/branches/{branch}", "B");
+    ROUTES.iter().any(|(methods, listed)| *listed == short && methods.split(' ').any(|listed| listed == method))
 }
 
 /// Refuses such a key a path that names another branch, or an object of one.

@@ -113,12 +113,6 @@ pub enum HistoryLine {
     Error(HistoryError),
 }
 
-impl From<HistoryError> for HistoryLine {
-    fn from(error: HistoryError) -> Self {
-        Self::Error(error)
-    }
-}
-
 /// A failure after the response has begun.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HistoryError {

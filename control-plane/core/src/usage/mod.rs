@@ -8,4 +8,3 @@ pub mod hours;
 pub(crate) mod meters;
 pub(crate) mod prices;
 pub(crate) mod storage_metering;
-pub mod store_sizes;

@@ -3,6 +3,5 @@
 pub mod doors;
 pub mod http;
 pub mod mandate;
-pub mod optional;
 pub mod planes;
 pub mod timelines;

@@ -3,7 +3,7 @@
 pub mod apply;
 pub mod diff;
 pub mod list;
-pub(super) mod response;
+mod response;
 
 use ogel_api::history::HistoryScope;
 
