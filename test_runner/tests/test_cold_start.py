@@ -53,7 +53,11 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
 def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project: MakeProject) -> None:
     """Its first server has created them, so the saved list names only those of other databases."""
     project = make_project()
-    project.sql("CREATE EXTENSION ogel; CREATE TABLE t AS SELECT 1 AS a")
+    project.sql("CREATE EXTENSION ogel")
+    # No other process may connect first, and use the prefetched pages. The catalog loader skips a database without
+    # tables, and the supervisor skips a template.
+    ((database,),) = project.sql("SELECT quote_ident(current_database())")
+    project.sql(f"ALTER DATABASE {database} IS_TEMPLATE true")
     project.restart_compute()
     assert project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0] > 10
 

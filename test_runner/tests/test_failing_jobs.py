@@ -40,6 +40,8 @@ OF_SERVERS |= {"registration", "certificates", "pageserver_secondaries"}
 OF_TLS = {"cluster_certificates", "compute_certificates"}
 # Its failures are forgotten when nothing is left to do. The store outage in `test_health.py` makes it fail.
 ONLY_REAL_FAULTS = {"archive"}
+# It runs only when a project leaves a pageserver. `test_secondary.py` makes it fail.
+ONLY_REAL_FAULTS |= {"key_removal"}
 
 
 def all_jobs() -> set[str]:
