@@ -52,14 +52,21 @@ def test_the_first_connection_asks_for_its_pages_together(make_cluster: Callable
 
 def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project: MakeProject) -> None:
     """Its first server has created them, so the saved list names only those of other databases."""
-    project = make_project()
-    project.sql("CREATE EXTENSION ogel")
-    # No other process may connect first, and use the prefetched pages. The catalog loader skips a database without
-    # tables, and the supervisor skips a template.
-    ((database,),) = project.sql("SELECT quote_ident(current_database())")
-    project.sql(f"ALTER DATABASE {database} IS_TEMPLATE true")
-    project.restart_compute()
-    assert project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0] > 10
+
+    def prefetched(**settings: str) -> int:
+        project = make_project(**settings)
+        project.sql("CREATE EXTENSION ogel")
+        # A process that connects first uses the prefetched pages. The catalog loader skips a database without
+        # tables, and the supervisor skips a template.
+        ((database,),) = project.sql("SELECT quote_ident(current_database())")
+        project.sql(f"ALTER DATABASE {database} IS_TEMPLATE true")
+        project.restart_compute()
+        return int(project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0])
+
+    # Ordinary readahead prefetches catalog pages too.
+    baseline = prefetched(**{"ogel.hot_pages": "0"})
+    # On a busy machine the pages can be in memory before the client needs them, so only a high count is conclusive.
+    wait_until(lambda: prefetched() > baseline + 10, "the first client prefetches more than ordinary readahead")
 
 
 def test_the_database_that_was_used_is_ready_before_its_first_client(make_project: MakeProject) -> None:
