@@ -14,6 +14,7 @@
 #include "access/rmgr.h"
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
+#include "activity.h"
 #include "backpressure.h"
 #include "base_backup.h"
 #include "counters.h"
@@ -198,6 +199,7 @@ shmem_request(void)
 	RequestAddinShmemSpace(page_address_shmem_size());
 	RequestAddinShmemSpace(backpressure_shmem_size());
 	RequestAddinShmemSpace(counters_shmem_size());
+	RequestAddinShmemSpace(activity_shmem_size());
 	RequestAddinShmemSpace(extent_fill_shmem_size());
 	RequestAddinShmemSpace(relation_fill_shmem_size());
 	RequestAddinShmemSpace(hot_pages_shmem_size());
@@ -231,6 +233,7 @@ shmem_startup(void)
 	file_cache_shmem_init();
 	kept_cache_adopt();
 	counters_shmem_init();
+	activity_shmem_init();
 	extent_fill_shmem_init();
 	relation_fill_shmem_init();
 	hot_pages_shmem_init();
@@ -293,6 +296,7 @@ _PG_init(void)
 	slot_state_install();
 	state_keeper_register();
 	supervisor_install();
+	activity_install();
 	session_ticket_install();
 	listen_feed_install();
 	processor_share_install();

@@ -17,6 +17,7 @@
 //! | `readers.rs` | followers' notes and the marker of a takeover |
 //! | `writers.rs` | safekeepers stop when another cluster has taken over |
 //! | `prune.rs`, `age.rs` | old copies go |
+//! | `sizes.rs` | the size of the repository by tenant |
 //! | `scrubber/` | finds and repairs damage in the primary store |
 //! | `restore.rs`, `salvage.rs`, `mirror.rs` | a new first store |
 //!
@@ -44,6 +45,7 @@ mod salvage;
 mod scrub;
 mod scrubber;
 mod service;
+mod sizes;
 mod survey;
 #[cfg(test)]
 mod tests;

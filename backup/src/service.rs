@@ -31,6 +31,7 @@ use super::{
     prune::prune,
     rollback::Rollback,
     safekeepers::OverHttp,
+    sizes::{self, RepositorySizes},
     writers::{self, Writers},
 };
 
@@ -51,6 +52,7 @@ const PROBLEMS_TOLD: usize = 3;
 const BACKUP: Job = Job::routine("backup", "could not make a backup");
 const PRUNING: Job = Job::routine("pruning", "could not prune old backups");
 const REPAIR: Job = Job::routine("store_repair", "could not repair the object store from the backups");
+const SIZES: Job = Job::routine("backup_sizes", "could not measure the size of the backup repository");
 const FAILOVER_WATCH: Job = Job::routine("failover_watch", "could not check for a failover to another cluster");
 
 /// Settings of automatic pruning.
@@ -194,6 +196,10 @@ pub async fn run(args: &CopyArgs, (listen_http, every_s): (&str, u64), pruning: 
         async move { Json(status) }
     };
     let own = Routes::default().at("/v1/status", get("Get the age of the newest backup and any problems.", tell));
+    let sizes = Arc::new(Mutex::new(RepositorySizes::default()));
+    let last_sizes = sizes.clone();
+    let report_sizes = move || std::future::ready(Json(last_sizes.lock().clone()));
+    let own = own.at("/v1/sizes", get("Get the size of the backup repository by tenant.", report_sizes));
     let own = own.merge(ogel_diagnostics::release::route());
     let router = base_routes(readiness, Arc::new(registry)).merge(own).into_router("OgelBase copier");
     let measure = async {
@@ -210,13 +216,19 @@ pub async fn run(args: &CopyArgs, (listen_http, every_s): (&str, u64), pruning: 
     };
     tokio::select! {
         served = serve(listener, router, shutdown.clone()) => served?,
-        () = work(args, Duration::from_secs(every_s), pruning, &status, &has_looked) => {}
+        () = work(args, Duration::from_secs(every_s), pruning, (&status, &sizes), &has_looked) => {}
         () = measure => {}
     }
     shutdown.result()
 }
 
-async fn work(args: &CopyArgs, every: Duration, pruning: Pruning, status: &Mutex<Status>, has_looked: &Notify) {
+async fn work(
+    args: &CopyArgs,
+    every: Duration,
+    pruning: Pruning,
+    (status, sizes): (&Mutex<Status>, &Mutex<RepositorySizes>),
+    has_looked: &Notify,
+) {
     let (copier, writers) = loop {
         match args.open() {
             Ok(opened) => break opened,
@@ -235,7 +247,27 @@ async fn work(args: &CopyArgs, every: Duration, pruning: Pruning, status: &Mutex
         watch_for_marker(&writers, every.min(MARKER_INTERVAL), (status, &copy_now), has_looked),
         prune_periodically(&writers, pruning, status),
         repair_periodically(&writers, every),
+        measure_after_backups(&writers, status, sizes),
     );
+}
+
+async fn measure_after_backups(writers: &Writers, status: &Mutex<Status>, sizes: &Mutex<RepositorySizes>) {
+    let mut measured_backup = None;
+    loop {
+        while status.lock().newest_copy_at == measured_backup {
+            sleep(Duration::from_secs(1)).await;
+        }
+        measured_backup.clone_from(&status.lock().newest_copy_at);
+        let result = sizes::measure(&writers.second).await;
+        SIZES.report("", &result);
+        match result {
+            Ok((measured, pause)) => {
+                *sizes.lock() = measured;
+                sleep(pause).await;
+            }
+            Err(error) => sizes.lock().error = Some(format!("could not list the backup repository: {error}")),
+        }
+    }
 }
 
 async fn repair_periodically(writers: &Writers, every: Duration) {

@@ -22,6 +22,7 @@
 #include "guc.h"
 #include "storage/fd.h"
 #include "utils/wait_event.h"
+#include "waits.h"
 
 #define CACHE_FILE		"ogel_file_cache"
 
@@ -37,8 +38,8 @@ file_cache_io_prepare(void)
 {
 	if (wait_read == 0)
 	{
-		wait_write = WaitEventExtensionNew("OgelFileCacheWrite");
-		wait_read = WaitEventExtensionNew("OgelFileCacheRead");
+		wait_write = WaitEventExtensionNew(WAIT_FILE_CACHE_WRITE);
+		wait_read = WaitEventExtensionNew(WAIT_FILE_CACHE_READ);
 	}
 }
 

@@ -70,7 +70,8 @@ authenticated(Port *port, int status)
 		next_hook(port, status);
 	if (status != STATUS_OK)
 		return;
-	if (am_walsender && !supervisor_session)
+	/* The supervisor streams without a database, and queries with one. */
+	if (am_walsender && (!supervisor_session || am_db_walsender))
 		leave_a_connection();
 }
 

@@ -39,6 +39,7 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "activity.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
 #include "commands/async.h"
@@ -252,6 +253,7 @@ feed(Oid database, uint64 heard_term, ListenPosition heard)
 	uint64		term = strtou64(ogel_term, NULL, 10);
 	StringInfoData message;
 
+	activity_mark_internal();
 	listen_queue_enter(database, heard_term == 0 ? LISTEN_FROM_NOW : heard_term == term ? heard : 0);
 	pq_beginmessage(&message, PqMsg_AuthenticationRequest);
 	pq_sendint32(&message, AUTH_REQ_OK);

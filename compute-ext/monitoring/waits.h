@@ -11,6 +11,9 @@
 #include "counters.h"
 #include "portability/instr_time.h"
 
+#define WAIT_FILE_CACHE_READ	"OgelFileCacheRead"
+#define WAIT_FILE_CACHE_WRITE	"OgelFileCacheWrite"
+
 extern uint32 wait_event_of(WaitKind kind);
 extern const char *wait_name(WaitKind kind);
 

@@ -12,6 +12,7 @@
 
 #include "catalog/objectaccess.h"
 #include "libpq/auth.h"
+#include "miscadmin.h"
 #include "replay_refusals.h"
 #include "replication/walsender.h"
 #include "utils/fmgroids.h"
@@ -51,7 +52,8 @@ authenticated(Port *port, int status)
 {
 	if (next_login_hook)
 		next_login_hook(port, status);
-	if (status == STATUS_OK && am_walsender)
+	/* The supervisor queries as a WAL sender if all connections are in use. */
+	if (status == STATUS_OK && am_walsender && !(supervisor_session && am_db_walsender))
 		refuse_replication(FATAL);
 }
 

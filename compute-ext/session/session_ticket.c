@@ -21,6 +21,9 @@
  * SCRAM, as they would prove to know a password, and nobody can repeat what
  * they say.  A server that was given no secret asks for the password.
  *
+ * The ticket "diagnosis" needs no signature, only that secret.  The control
+ * plane presents it when clients have all connections (hazard G11).
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -42,6 +45,7 @@
 #include "libpq/scram.h"
 #include "miscadmin.h"
 #include "page_token.h"
+#include "postmaster/postmaster.h"
 #include "session_ticket.h"
 #include "storage/ipc.h"
 #include "storage/smgr.h"
@@ -58,6 +62,9 @@
 
 /* Also the salt: in proxy/src/server.rs, too */
 static const char TICKET[] = "ogel.ticket";
+
+/* Also in control-plane/operations/src/sql/reserved.rs */
+static const char DIAGNOSIS[] = "diagnosis";
 
 static ClientAuthentication_hook_type next_hook = NULL;
 static smgr_init_hook_type next_init_hook = NULL;
@@ -144,7 +151,7 @@ process_started(void)
 	if (MyProcPort == NULL)
 		return;
 	ticket = session_take_option(MyProcPort, TICKET);
-	if (ticket == NULL || ticket_secret() == NULL || !is_signed(ticket))
+	if (ticket == NULL || ticket_secret() == NULL || (strcmp(ticket, DIAGNOSIS) != 0 && !is_signed(ticket)))
 		return;
 	shown = ticket;
 	own_family = MyProcPort->raddr.addr.ss_family;
@@ -220,6 +227,19 @@ admit(Port *port)
 	MyClientConnectionInfo.auth_method = uaSCRAM;
 }
 
+/*
+ * The session belongs to pg_monitor, and may use the reserved connections,
+ * except for one that remains for the supervisor and superusers.  Only this
+ * process sees the lower reserve, which InitPostgres() checks next.
+ */
+static void
+admit_for_diagnosis(void)
+{
+	admitted_role = ROLE_PG_MONITOR;
+	SuperuserReservedConnections = Min(SuperuserReservedConnections, 1);
+	ReservedConnections = 0;
+}
+
 static void
 authenticated(Port *port, int status)
 {
@@ -230,7 +250,10 @@ authenticated(Port *port, int status)
 		if (status == STATUS_OK)
 		{
 			session_ask_for_secret(port, shown);
-			admit(port);
+			if (strcmp(shown, DIAGNOSIS) == 0)
+				admit_for_diagnosis();
+			else
+				admit(port);
 		}
 		shown = NULL;
 	}

@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "access/xlog.h"
+#include "activity.h"
 #include "aux_file.h"
 #include "file_cache.h"
 #include "first_database.h"
@@ -201,6 +202,7 @@ state_keeper_main(Datum arg)
 	CurrentResourceOwner = ResourceOwnerCreate(NULL, "ogel state keeper");
 	MemoryContextSwitchTo(context);
 	first_database_prepare();
+	activity_serve();
 	slot_state_keep_lost();
 	publish_let_slots_move();
 	saved_up_to = GetLastImportantRecPtr();

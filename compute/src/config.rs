@@ -106,6 +106,9 @@ pub struct Args {
     /// Set by a host: where the file cache is kept while the compute is suspended
     #[arg(long, hide = true)]
     pub kept_cache_dir: Option<PathBuf>,
+    /// Set by a host: record the activity history, and save its last minutes in this directory
+    #[arg(long, hide = true)]
+    pub activity_dir: Option<PathBuf>,
     /// What it may take of this machine.
     #[command(flatten)]
     pub limits: LimitArgs,
@@ -156,6 +159,7 @@ pub struct Config {
     pub follows: bool,
     pub has_tier_cache: bool,
     pub kept_cache_dir: Option<PathBuf>,
+    pub activity_dir: Option<PathBuf>,
     max_lag_mb: u32,
     /// Of a replica with `hot_standby_feedback`: for how long each of its words holds. Set by
     /// [`Config::add_stored_settings`].
@@ -254,6 +258,7 @@ impl TryFrom<Args> for Config {
             follows: args.follow,
             has_tier_cache: args.tier_cache,
             kept_cache_dir: args.kept_cache_dir,
+            activity_dir: args.activity_dir,
             max_lag_mb: args.max_lag_mb,
             feedback_hold: None,
             feedback_hold_s: args.feedback_hold_s,

@@ -83,3 +83,12 @@ test("a start can be taken back by a command", async () => {
   await page.getByText("Copied").waitFor();
   assert.equal(await copied(page), `ogel api -X POST /projects/${entries[0].project}/endpoints/${entries[0].endpoint}/suspend`);
 });
+
+test("the creation of a snapshot is named as such", async () => {
+  const { entries } = await console.fixture("/ogel/v1/log?limit=1");
+  const page = await console.open("/");
+  const json = { entries: [{ ...entries[0], action: "create_snapshot" }] };
+  await page.route("**/ogel/v1/log*", (route) => route.fulfill({ json }));
+  await page.goto(`${console.url}/log`);
+  await page.getByRole("gridcell", { name: /snapshot of main/ }).first().waitFor();
+});

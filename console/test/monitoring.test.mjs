@@ -49,6 +49,7 @@ test("the charts go on by themselves, with one cursor, and wake nobody", async (
   await page.clock.runFor(31_000);
   assert.equal(asked.filter((one) => one === "GET series").length, 3);
   assert.deepEqual(asked.filter((one) => !/^GET (series|branches)$/.test(one)), []);
+  await charts.first().evaluate((chart) => chart.scrollIntoView());
   const box = await charts.first().boundingBox();
   await page.mouse.move(box.x + 100, box.y + 60);
   await page.mouse.move(box.x + 140, box.y + 60);

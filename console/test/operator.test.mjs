@@ -77,6 +77,17 @@ test("a restore drill is begun, runs alone, and tells how it went", async () => 
   assert.equal(await drills.getByText("The last restore test failed").count(), 0);
 });
 
+test("a test message reports whether it was delivered", async () => {
+  const page = await console.open("/operator");
+  const notifications = page.getByRole("region", { name: "Notifications" });
+  await notifications.getByRole("grid").scrollIntoViewIfNeeded();
+  await notifications.getByRole("button", { name: "Send test to team" }).click();
+  await notifications.getByText("410 Gone").waitFor();
+  await notifications.getByRole("button", { name: "Send test to on-call" }).click();
+  await page.getByText("Sent a test message to on-call").waitFor();
+  assert.equal(await notifications.getByText("410 Gone").count(), 0);
+});
+
 test("the state of the backups is shown, also if there are none", async () => {
   const finding = (check, subject, status) => ({ check, subject, status, detail: "", hint: "" });
   const service = (last_success_s) => ({

@@ -61,3 +61,15 @@ test("months go back as far as somebody wants, and not into the future", async (
   await page.reload();
   await page.getByRole("heading", { name: "Nothing was used in" }).waitFor();
 });
+
+test("history and backups are shown beside the logical size, or as unknown with the cause", async () => {
+  const page = await console.open("/log");
+  const measured = { measured_at: new Date().toISOString() };
+  const projects = [{ project: "p", project_name: "shop", is_deleted: false, logical_bytes: 1e9, history_bytes: 3e9, wal_bytes: 2e9, backup_bytes: null }];
+  const storage = { projects, logical: measured, history: measured, backups: { error: "could not query the backup service" } };
+  await page.route("**/ogel/v1/usage*", (route) => route.fulfill({ json: { currency: "USD", cost: "0", lines: [], storage } }));
+  await page.goto(`${console.url}/usage`);
+  const section = page.getByRole("region", { name: "Stored now" });
+  await section.getByText("could not query the backup service").waitFor();
+  assert.deepEqual(await cells(section.getByRole("row").last()), ["shop ", "1 GB", "3 GB", "2 GB", "unknown", "unknown"]);
+});

@@ -32,6 +32,17 @@ const LIMIT_MS = 30_000;
 /** Set as soon as a request is refused for want of a login. */
 export const isLoggedOut = signal(false);
 
+/** What the last response for each path has omitted because a service has failed, and why. */
+export const omissions = signal(new Map<string, string>());
+
+function noteOmission(path: string, omitted: string | null): void {
+  if (omitted === (omissions.peek().get(path) ?? null)) return;
+  const all = new Map(omissions.peek());
+  if (omitted === null) all.delete(path);
+  else all.set(path, omitted);
+  omissions.value = all;
+}
+
 export const get = <T>(path: string, options?: Options) => request<T>("GET", path, undefined, options);
 export const post = <T>(path: string, body?: unknown, options?: Options) => request<T>("POST", path, body, options);
 export const put = <T>(path: string, body: unknown, options?: Options) => request<T>("PUT", path, body, options);
@@ -54,6 +65,18 @@ async function request<T>(method: string, path: string, body: unknown, options: 
   try {
     const text = await response.text();
     return { value: (text === "" ? undefined : JSON.parse(text, dropNull)) as T };
+  } catch (error) {
+    return { problem: broken(error, options) };
+  }
+}
+
+/** A response as a file. One that is interrupted is a problem. */
+export async function download(path: string): Promise<Answer<Blob>> {
+  const options = { limitMs: 3_600_000 };
+  const { response, problem } = await send("GET", path, undefined, options);
+  if (problem) return { problem };
+  try {
+    return { value: await response.blob() };
   } catch (error) {
     return { problem: broken(error, options) };
   }
@@ -95,6 +118,7 @@ async function send(method: string, path: string, body: unknown, options: Option
       body: body === undefined || isBinary ? body : JSON.stringify(body),
       signal: options.signal ? AbortSignal.any([limit, options.signal]) : limit,
     });
+    noteOmission(path, response.ok ? response.headers.get("ogel-omitted") : null);
     if (response.ok) return { response };
     if (response.status === 401 && path !== "/ogel/v1/session") isLoggedOut.value = true;
     return { problem: await refusal(response) };

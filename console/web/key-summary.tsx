@@ -1,19 +1,23 @@
 import { useState } from "preact/hooks";
 import { Dialog } from "./parts/dialog";
+import { kindOf } from "./parts/key-kind";
 import { Clock } from "./parts/time";
-import { currentKey, may, mayCreateProjects, mayWriteData } from "./permissions";
+import { currentKey, may, mayCreateProjects, mayReadLog, mayWriteData } from "./permissions";
 
 /** Names the key of the login, and shows what it may do. */
 export function KeySummary() {
   const [isOpen, setIsOpen] = useState(false);
   const key = currentKey();
   if (!key) return null;
+  const where = key.own_branches ? " on its own branches" : "";
   const abilities: [string, boolean][] = [
-    ["Read the data of all branches", !key.own_branches],
+    ["Read the data of all branches", may("read") && !key.own_branches],
     ["Create branches", may("branches")],
     ["Connect to branches that it created with their own passwords", may("branches")],
     ["Reset and delete unprotected branches that others created", may("branches") && !key.own_branches],
-    [`Change data and read the server log${key.own_branches ? " on its own branches" : ""}`, mayWriteData()],
+    [`See, cancel and terminate sessions${where}`, mayWriteData() || key.on_call],
+    [`Read the server log${where}`, mayReadLog()],
+    [`Change data${where}`, mayWriteData()],
     ["Read all passwords, and change roles, settings and the default branch", may("write")],
     ["Create projects", mayCreateProjects()],
     ["Delete projects, delete permanently and set quotas", may("all")],
@@ -36,7 +40,7 @@ export function KeySummary() {
     <>
       <button type="button" class="button quiet shell-key" onClick={() => setIsOpen(true)}>
         <span class="cut">
-          Key <bdi>{key.name}</bdi>: {key.own_branches ? "own branches" : key.right}
+          Key <bdi>{key.name}</bdi>: {kindOf(key)}
         </span>
       </button>
       {isOpen && (

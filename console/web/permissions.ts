@@ -11,9 +11,13 @@ export const currentKey = () => session.value?.key;
 
 export const hasOnlyOwnBranches = () => currentKey()?.own_branches === true;
 
+/** Such a key has no level, and only the screens with `onCall` in `routes.ts`. */
+export const isOnCall = () => currentKey()?.on_call === true;
+
 export function may(permission: Permission): boolean {
   const key = currentKey();
   if (!key) return true;
+  if (key.on_call) return false;
   if (permission === "unrestricted") return key.right === "all" && !key.projects;
   return LEVELS.indexOf(key.right) >= LEVELS.indexOf(permission);
 }
@@ -22,6 +26,8 @@ export const mayCreateProjects = () => may("write") && !currentKey()?.projects;
 
 /** Otherwise SQL runs on a temporary copy. */
 export const mayWriteData = () => may("write") || hasOnlyOwnBranches();
+
+export const mayReadLog = () => mayWriteData() || currentKey()?.server_log === true;
 
 export const mayChange = ({ is_default, is_protected }: StoredBranch) =>
   may(is_default || is_protected ? "write" : "branches");

@@ -4,7 +4,7 @@ import { url } from "./api";
 import { useBranches } from "./parts/branches";
 import { Empty } from "./parts/empty";
 import { Loaded } from "./parts/failure";
-import { hasOnlyOwnBranches, mayWriteData } from "./permissions";
+import { hasOnlyOwnBranches, isOnCall, mayWriteData } from "./permissions";
 import { go } from "./router";
 import { isPermitted, type Route } from "./routes";
 
@@ -16,7 +16,9 @@ interface Props {
 
 /** Shows a screen if the key may use it, so that it sends no requests that would be refused. */
 export function Permitted({ route, project, children }: Props) {
-  if (hasOnlyOwnBranches() && route.path === "/projects/:project") return <ToBranches project={project} />;
+  if (route.path === "/projects/:project" && !isPermitted(route)) {
+    return <Redirect to={url`/projects/${project}/${isOnCall() ? "queries" : "branches"}`} />;
+  }
   if (!isPermitted(route)) {
     return (
       <Empty isScreen title="Not permitted">
@@ -35,8 +37,8 @@ export function Permitted({ route, project, children }: Props) {
   );
 }
 
-function ToBranches({ project }: { project: string }) {
-  useEffect(() => go(url`/projects/${project}/branches`, { replace: true }), [project]);
+function Redirect({ to }: { to: string }) {
+  useEffect(() => go(to, { replace: true }), [to]);
   return null;
 }
 

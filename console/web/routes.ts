@@ -1,7 +1,7 @@
 // All screens. The menu shows them in this order; those of a project begin with /projects/:project.
 import type { ComponentType } from "preact";
 import type { Params } from "./params";
-import { hasOnlyOwnBranches, may, mayWriteData } from "./permissions";
+import { hasOnlyOwnBranches, isOnCall, may, mayReadLog, mayWriteData } from "./permissions";
 
 export interface Route {
   path: string;
@@ -10,6 +10,8 @@ export interface Route {
   scope?: "branch" | "both";
   /** Whether the key may use the screen. By default, any key may that is not limited to its own branches. */
   permits?: () => boolean;
+  /** Whether an on-call key may use the screen. By default, it may not. */
+  onCall?: boolean | (() => boolean);
   runsSql?: boolean;
   load: () => Promise<{ default: ComponentType<Params> }>;
 }
@@ -17,10 +19,13 @@ export interface Route {
 const anyKey = () => true;
 const unrestricted = () => may("unrestricted");
 
-export const isPermitted = ({ permits }: Route) => permits?.() ?? !hasOnlyOwnBranches();
+export function isPermitted({ permits, onCall = false }: Route): boolean {
+  if (isOnCall()) return typeof onCall === "function" ? onCall() : onCall;
+  return permits?.() ?? !hasOnlyOwnBranches();
+}
 
 export const routes: Route[] = [
-  { path: "/", name: "Projects", permits: anyKey, load: () => import("./screens/projects") },
+  { path: "/", name: "Projects", permits: anyKey, onCall: true, load: () => import("./screens/projects") },
   { path: "/usage", name: "Usage", load: () => import("./screens/usage") },
   { path: "/log", name: "Operations", load: () => import("./screens/log") },
   { path: "/audit", name: "Audit log", permits: unrestricted, load: () => import("./screens/audit") },
@@ -65,6 +70,7 @@ export const routes: Route[] = [
     path: "/projects/:project/queries",
     name: "Queries",
     permits: mayWriteData,
+    onCall: true,
     scope: "branch",
     load: () => import("./screens/queries"),
   },
@@ -72,6 +78,7 @@ export const routes: Route[] = [
     path: "/projects/:project/server-log",
     name: "Server log",
     permits: mayWriteData,
+    onCall: mayReadLog,
     scope: "branch",
     load: () => import("./screens/server-log"),
   },
@@ -79,8 +86,17 @@ export const routes: Route[] = [
     path: "/projects/:project/monitoring",
     name: "Monitoring",
     permits: anyKey,
+    onCall: true,
     scope: "branch",
     load: () => import("./screens/monitoring"),
+  },
+  {
+    path: "/projects/:project/advice",
+    name: "Advice",
+    permits: anyKey,
+    onCall: true,
+    scope: "branch",
+    load: () => import("./screens/advice"),
   },
   {
     path: "/projects/:project/roles",

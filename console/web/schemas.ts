@@ -3,6 +3,37 @@ export type paths = Record<string, never>;
 export type webhooks = Record<string, never>;
 export interface components {
     schemas: {
+        ActivityReport: {
+            applications: components["schemas"]["NameShare"][];
+            blockers: components["schemas"]["BlockerShare"][];
+            calls: components["schemas"]["StatementCalls"][];
+            findings: components["schemas"]["LoadFinding"][];
+            from: string;
+            load: components["schemas"]["ClassLoad"][];
+            roles: components["schemas"]["NameShare"][];
+            sampled_s: number[];
+            statements: components["schemas"]["StatementShare"][];
+            step_s: number;
+            storage: components["schemas"]["StorageCounters"];
+            to: string;
+            unattributed_s: number;
+            waits: components["schemas"]["WaitShare"][];
+        };
+        Advice: {
+            findings: components["schemas"]["AdviceFinding"][];
+            incomplete: string[];
+            notes: string[];
+        };
+        AdviceFinding: {
+            database?: string;
+            evidence: string;
+            object?: string;
+            remedy: string;
+            rule: components["schemas"]["AdviceRule"];
+            sql: string[];
+            title: string;
+        };
+        AdviceRule: "sequence_exhaustion" | "autovacuum_disabled" | "autovacuum_starved" | "invalid_index" | "unindexed_foreign_key" | "bloat" | "small_cache" | "pinned_sessions" | "duplicate_index" | "unused_index";
         AftercareTask: {
             database: string;
             error?: string;
@@ -61,10 +92,38 @@ export interface components {
             retention_s: number;
         };
         AuditOutcome: "succeeded" | "refused" | "failed" | "unknown";
+        Backend: {
+            application: string;
+            blocked_by: number[];
+            blocks: number;
+            database?: string;
+            id: string;
+            is_internal: boolean;
+            pid: number;
+            role?: string;
+            state?: string;
+            state_ms?: number;
+            statement?: string;
+            transaction_ms?: number;
+            wait?: string;
+        };
+        Backends: {
+            is_running: boolean;
+            sessions: components["schemas"]["Backend"][];
+        };
         BareNames: "default" | "single";
         BegunStep: {
             ms?: number;
             step: components["schemas"]["UpgradeStep"];
+        };
+        Blocker: {
+            pid?: number;
+            session: components["schemas"]["SampledSession"];
+            state: string;
+        };
+        BlockerShare: {
+            blocker: components["schemas"]["Blocker"];
+            seconds: number;
         };
         Branch: components["schemas"]["Counters"] & {
             created_at: string;
@@ -108,6 +167,10 @@ export interface components {
             stage: components["schemas"]["BudgetStage"];
         };
         BudgetStage: "none" | "within" | "near" | "beyond" | "stopped";
+        ClassLoad: {
+            class: components["schemas"]["WaitClass"];
+            sessions: (number | null)[];
+        };
         ClusterHealth: {
             findings: components["schemas"]["DiagnosticCheck"][];
             healthy: boolean;
@@ -143,9 +206,11 @@ export interface components {
         ConsoleKey: {
             expires_at?: string;
             name: string;
+            on_call: boolean;
             own_branches: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
+            server_log: boolean;
         };
         ConsoleSession: {
             commit?: string;
@@ -239,6 +304,25 @@ export interface components {
             size_bytes?: number;
         };
         DeletedKind: "project" | "branch" | "snapshot";
+        Destination: {
+            created_at: string;
+            delivered_at?: string;
+            enabled: boolean;
+            error?: string;
+            failures_only: boolean;
+            id: number;
+            name: string;
+            project?: string;
+            project_name?: string;
+            type: components["schemas"]["DestinationType"];
+            waiting: number;
+        };
+        DestinationTest: {
+            delivered: boolean;
+            error?: string;
+            id: number;
+        };
+        DestinationType: "webhook" | "slack" | "email" | "heartbeat";
         DiagnosticCheck: {
             check: string;
             detail: string;
@@ -298,6 +382,7 @@ export interface components {
             reason_code?: components["schemas"]["ComputeReason"];
             since: string;
             trouble?: components["schemas"]["Trouble"];
+            waiting_clients?: number;
         };
         EndpointDefaults: {
             autoscaling_limit_max_cu?: number;
@@ -313,6 +398,10 @@ export interface components {
             };
         };
         EndpointType: "read_write" | "read_only";
+        ExecutionCost: {
+            ms: number;
+            pages: number;
+        };
         ExtensionToUpdate: {
             database: string;
             from: string;
@@ -339,9 +428,11 @@ export interface components {
             last_used_at?: string;
             last_used_from_addr: string;
             name: string;
+            on_call?: boolean;
             own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
+            server_log?: boolean;
         }[];
         "GET /ogel/v1/projects/{project}/tier": {
             awake_level: components["schemas"]["Level"];
@@ -507,6 +598,18 @@ export interface components {
             project: string;
             project_name?: string;
         };
+        LoadCause: "lock_queue" | "connections" | "missing_index" | "cold_cache" | "pageserver_stalled" | "quorum_lost" | "commit_latency" | "backpressure" | "cpu" | "local_disk" | "slow_wake" | "contention" | "unknown";
+        LoadFinding: {
+            blocker?: components["schemas"]["Blocker"];
+            cause: components["schemas"]["LoadCause"];
+            class: components["schemas"]["WaitClass"];
+            from: string;
+            remedy: string;
+            seconds: number;
+            statement?: components["schemas"]["RedactedStatement"];
+            summary: string;
+            to: string;
+        };
         Log: {
             entries: components["schemas"]["LogEntry"][];
             next?: string;
@@ -572,6 +675,42 @@ export interface components {
             rules?: string;
             stricter: string[];
         };
+        MeasuredIndex: {
+            database: string;
+            size_bytes: number;
+            sql: string[];
+            statements: number[];
+            table: string;
+            wal_bytes_per_row?: number;
+        };
+        MeasuredStatement: {
+            after?: components["schemas"]["ExecutionCost"];
+            before?: components["schemas"]["ExecutionCost"];
+            calls: number;
+            database: string;
+            estimated_cost_ratio?: number;
+            note?: string;
+            outcome: components["schemas"]["StatementOutcome"];
+            query: string;
+            role: string;
+            unproven_sql: string[];
+        };
+        MeasureLine: {
+            progress: string;
+        } | {
+            measurement: components["schemas"]["Measurement"];
+        } | {
+            error: components["schemas"]["HistoryError"];
+        };
+        Measurement: {
+            incomplete: string[];
+            indexes: components["schemas"]["MeasuredIndex"][];
+            statements: components["schemas"]["MeasuredStatement"][];
+        };
+        NameShare: {
+            name: string;
+            seconds: number;
+        };
         Newer: {
             newest: string;
             released: string;
@@ -585,9 +724,11 @@ export interface components {
             id: number;
             key: string;
             name: string;
+            on_call?: boolean;
             own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
+            server_log?: boolean;
         };
         ObstacleKind: "quorum" | "disk_space" | "unlogged_tables" | "other";
         OnConflict: "stop" | "keep" | "overwrite";
@@ -679,10 +820,24 @@ export interface components {
             enable_logical_replication: boolean;
         };
         ProjectState: "awake" | "asleep";
+        ProjectStorage: {
+            backup_bytes?: number;
+            history_bytes?: number;
+            is_deleted: boolean;
+            logical_bytes?: number;
+            monthly_cost?: string;
+            project: string;
+            project_name: string;
+            wal_bytes?: number;
+        };
         Recovery: {
             deleted_at: string;
             deletion_method: string;
             recoverable_until: string;
+        };
+        RedactedStatement: {
+            query_id?: string;
+            text: string;
         };
         RefreshDetails: {
             full_reason?: string;
@@ -729,6 +884,12 @@ export interface components {
             message: string;
             table: string;
         };
+        SampledSession: {
+            application: string;
+            database: string;
+            role: string;
+            statement: components["schemas"]["RedactedStatement"];
+        };
         Series: {
             from: string;
             marks: components["schemas"]["Mark"][];
@@ -744,6 +905,7 @@ export interface components {
             message: string;
             prefix: string;
             severity: string;
+            time?: string;
         };
         ServiceJobs: {
             jobs: components["schemas"]["JobState"][];
@@ -784,8 +946,43 @@ export interface components {
             calls: number;
             database: string;
             mean_ms: number;
+            mean_pages?: number;
+            mean_rows?: number;
             query: string;
             role: string;
+        };
+        StatementCalls: {
+            calls: number;
+            database: string;
+            pages: number;
+            role: string;
+            rows: number;
+            statement: components["schemas"]["RedactedStatement"];
+            total_ms: number;
+        };
+        StatementOutcome: "improved" | "unproven" | "not_improved" | "skipped";
+        StatementShare: {
+            class: components["schemas"]["WaitClass"];
+            database: string;
+            seconds: number;
+            statement: components["schemas"]["RedactedStatement"];
+        };
+        StorageCounters: {
+            file_cache_hits: number;
+            pageserver_pages: number;
+            pageserver_requests: number;
+            pageserver_us: number;
+        };
+        StorageMeasurement: {
+            error?: string;
+            measured_at?: string;
+            other_bytes?: number;
+        };
+        StorageUsage: {
+            backups: components["schemas"]["StorageMeasurement"];
+            history: components["schemas"]["StorageMeasurement"];
+            logical: components["schemas"]["StorageMeasurement"];
+            projects: components["schemas"]["ProjectStorage"][];
         };
         TableChanges: {
             deleted: number;
@@ -879,6 +1076,7 @@ export interface components {
             forecast?: string;
             from: string;
             lines: components["schemas"]["Line"][];
+            storage?: components["schemas"]["StorageUsage"];
             to: string;
         };
         Values: {
@@ -893,6 +1091,12 @@ export interface components {
             rows_per_s: (number | null)[];
             size_bytes: (number | null)[];
             transactions_per_s: (number | null)[];
+        };
+        WaitClass: "cpu" | "lock" | "pageserver" | "file_cache" | "quorum" | "backpressure" | "pool" | "wake" | "io" | "contention" | "client" | "other";
+        WaitShare: {
+            class: components["schemas"]["WaitClass"];
+            event: string;
+            seconds: number;
         };
         WalHistory: {
             from: string;

@@ -6,6 +6,7 @@ import { useGet } from "./data";
 import { KeySummary } from "./key-summary";
 import { Empty } from "./parts/empty";
 import { GoTo, openGoTo } from "./go-to";
+import { Outage } from "./outage";
 import type { Params } from "./params";
 import { Icon } from "./parts/icon";
 import { toast } from "./parts/toast";
@@ -70,6 +71,7 @@ export function Shell() {
       </aside>
       <GoTo project={project} linkTo={selection.linkTo} route={found?.route} />
       <main class="shell-main" id="main" ref={main} tabIndex={-1}>
+        <Outage path={path} />
         {project && <Selector projectName={name} selection={found?.route.scope && selection} />}
         {found ? (
           <Permitted route={found.route} project={found.params.project}>
@@ -99,7 +101,7 @@ function Menu({ route, project, linkTo }: { route?: Route; project?: string; lin
       {project ? (
         <>
           <a href="/">← Projects</a>
-          <p class="shell-group">Project</p>
+          {ofProject.some((one) => one.scope !== "branch") && <p class="shell-group">Project</p>}
           <ul>{ofProject.filter((one) => one.scope !== "branch").map(link)}</ul>
           <p class="shell-group">Branch</p>
           <ul>{ofProject.filter((one) => one.scope === "branch").map(link)}</ul>

@@ -13,6 +13,8 @@ export interface SessionWanted {
   password?: string;
   /** Read-only, as it was then. */
   at?: Time;
+  /** If all connections are in use, connect as `pg_monitor`, which sees only statistics. */
+  use_reserved?: boolean;
 }
 
 export type { SqlSession };
@@ -46,7 +48,7 @@ export type Line =
   | { problem: Problem };
 
 export function open(project: string, wanted: SessionWanted, options?: Options): Promise<Answer<SqlSession>> {
-  return post<SqlSession>(url`/ogel/v1/projects/${project}/sql`, wanted, { limitMs: OPEN_LIMIT_MS, ...options });
+  return post<SqlSession>(url`/ogel/v1/projects/${project}/sql`, { use_reserved: false, ...wanted }, { limitMs: OPEN_LIMIT_MS, ...options });
 }
 
 export function run(session: string, sql: string, maxRows?: number, options?: Options): AsyncGenerator<Line> {

@@ -99,6 +99,7 @@ async fn open_catalog(
 
 async fn open_parts(config: &Config, store: Store, objects: Option<ObjectStore>) -> anyhow::Result<Arc<Parts>> {
     let parts = Parts::open(config.clone(), store).await?;
+    parts.notifications.reload().await.map_err(|problem| anyhow::anyhow!(problem.message))?;
     if let Some(objects) = objects {
         parts.hosts.bundles.objects.get_or_init(|| objects);
     }
@@ -187,6 +188,7 @@ async fn work(
     shutdown.hand_over_first(stopping.clone().prepare(parts.upgrades.under_way.clone()));
     let settled = Arc::new(Notify::new());
     let jobs = jobs::spawn(&parts, platform, settled.clone(), &shutdown);
+    health::watch::WatchHealth::spawn(&parts, &shutdown);
     // Whoever waits for this finds the databases awake that were. Requests are answered before.
     tokio::select! {
         _late = timeout(SETTLE_TIMEOUT, settled.notified()) => {

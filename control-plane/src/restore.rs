@@ -9,7 +9,7 @@ use clap::Parser;
 use control_plane_catalog::{
     Record, Unfinished,
     copy::{Copies, Piece},
-    migrate,
+    migrate, notifications,
     problem::Problem,
     secrets::Vault,
     timelines,
@@ -123,6 +123,7 @@ impl RestoreCommand {
             }
         }
         let mut told = self.describe(&tx)?;
+        told["destinations"] = notifications::disable_all(&tx)?.into();
         told["architectures"] = json!(architectures(&tx)?);
         told["timelines"] = found::known_timelines(&tx)?.into();
         told["names"] = json!(timelines::names(&tx).map_err(|problem| anyhow!(problem.message))?.timelines);

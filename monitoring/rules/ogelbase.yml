@@ -3,18 +3,18 @@ groups:
   - name: health
     rules:
       - alert: ClusterUnhealthy
-        expr: ogel_health_failures > 0
+        expr: ogel_health_finding{status="failed"}
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} problems put durability or availability at risk. `ogel status` lists them"
+          summary: "{{ $labels.subject }} fails the check {{ $labels.check }}. `ogel status` shows the cause and the remedy"
           runbook: docs/monitoring.md#cluster-health
       - alert: ClusterWarnings
-        expr: ogel_health_warnings > 0
+        expr: ogel_health_finding{status="warning"}
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} warnings need attention, such as an expiring token. `ogel status` lists them"
+          summary: "{{ $labels.subject }} has a warning from the check {{ $labels.check }}. `ogel status` shows the remedy"
           runbook: docs/monitoring.md#cluster-health
       - alert: TransactionIdWraparound
         expr: pg_database_wraparound_age_datfrozenxid_seconds > 1e9 or pg_database_wraparound_age_datminmxid_seconds > 1e9

@@ -98,15 +98,16 @@ tests:
   - name: health
     interval: 1m
     input_series:
-      - {series: ogel_health_failures, values: 1x30}
-      - {series: ogel_health_warnings, values: 2x30}
+      - {series: 'ogel_health_finding{status="failed",check="quorum",subject="cluster"}', values: 1x30}
+      - {series: 'ogel_health_finding{status="warning",check="cron",subject="shop/main",project="pr"}', values: 1x30}
+      - {series: 'ogel_health_finding{status="warning",check="budget",subject="shop",project="pr"}', values: 1x30}
       - {series: 'pg_database_wraparound_age_datfrozenxid_seconds{name="shop/main",datname="shop"}', values: 1200000000x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="ClusterUnhealthy"}', value: 1}
-          - {labels: '{alertname="ClusterWarnings"}', value: 1}
+          - {labels: '{alertname="ClusterWarnings"}', value: 2}
           - {labels: '{alertname="TransactionIdWraparound"}', value: 1}
 
   - name: wakes

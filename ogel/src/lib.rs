@@ -121,6 +121,10 @@ enum Command {
     Logs(commands::logs::Args),
     /// Show PostgreSQL's log for a branch, with errors and slow statements
     ServerLog(commands::server_log::Args),
+    /// Show what sessions waited for in a period, and the likely cause
+    Diagnose(commands::diagnose::Args),
+    /// Find problems of tables and indexes, and measure which indexes would help
+    Advise(commands::advise::Args),
     /// Explain why the compute of a branch is running, suspended or stopped
     Why(commands::why::Args),
     /// Start, stop or kill the compute of a branch
@@ -143,8 +147,12 @@ enum Command {
     Database(commands::catalog::DatabaseArgs),
     /// List and drop the replication slots of a project
     Slot(commands::slot::Args),
+    /// List the sessions of a branch with their lock waits, and cancel or terminate them
+    Session(commands::session::Args),
     /// Create, list and revoke API keys
     Key(commands::key::Args),
+    /// Send the cluster's failures and warnings to a webhook, a chat or e-mail, and request a heartbeat URL
+    Notify(commands::notify::Args),
     /// Show the audit log: changes, password reads and refused requests
     Audit(commands::audit::Args),
     /// Print environment variables that point Neon API clients to this cluster: eval "$(ogel env)"
@@ -338,7 +346,9 @@ async fn dispatch(
         Command::Pageserver(args) => commands::pageserver::run(&layout, &args, json).await,
         Command::Recover(args) => commands::recover::run(&layout, &args, json).await,
         Command::Slot(args) => commands::slot::run(&layout, &args, json).await,
+        Command::Session(args) => commands::session::run(&layout, &args, json).await,
         Command::Key(args) => commands::key::run(&layout, &args, json).await,
+        Command::Notify(args) => commands::notify::run(&layout, &args, json).await,
         Command::Audit(args) => commands::audit::run(&layout, &args, json).await,
         Command::Env => commands::api::env(&layout, json).await,
         Command::Api(args) => commands::api::run(&layout, &args).await,
@@ -352,6 +362,8 @@ async fn dispatch(
         Command::ServerLog(args) => commands::server_log::run(&layout, &args, json).await,
         Command::Logs(args) => commands::logs::run(&layout, &args, json).await,
         Command::Compute(args) => commands::compute::run(&layout, &args, json).await,
+        Command::Diagnose(args) => commands::diagnose::run(&layout, &args, json).await,
+        Command::Advise(args) => commands::advise::run(&layout, &args, json).await,
         Command::Why(args) => commands::why::run(&layout, &args, json).await,
         Command::Extension(args) => commands::extension::run(&layout, &args, json).await,
         Command::Install(args) => commands::install::run(&args, repository, json),

@@ -5,10 +5,11 @@ mod place;
 pub mod responses;
 mod trust;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context, bail, ensure};
-use ogel_api::v2;
+use ogel_api::{client::optional, v2};
+use parking_lot::Mutex;
 use reqwest::{Client as Http, Method, RequestBuilder, Response, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::Value;
 
@@ -182,6 +183,11 @@ impl Api {
         self.send(self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD)).await
     }
 
+    /// A GET whose response is read as it arrives, without a time limit.
+    pub async fn download(&self, path: &str) -> anyhow::Result<Response> {
+        self.send(self.request(Method::GET, path, None).timeout(LONGEST_HELD)).await
+    }
+
     /// Asks for something that lasts as long as the answer is held. The first line of that is returned, too.
     pub async fn hold(&self, path: &str, body: &Value) -> anyhow::Result<(Value, Held)> {
         let (mut answer, mut line) = (self.stream(path, body).await?, Vec::new());
@@ -228,6 +234,7 @@ impl Api {
         };
         let status = response.status();
         if status.is_success() {
+            warn_of_omission(&response);
             return Ok(response);
         }
         let body = response.bytes().await?;
@@ -317,6 +324,15 @@ impl Api {
 /// Whether a project is the database that `ogel up` has made.
 pub fn is_of_ogel_up(project: &v2::Project) -> bool {
     project.creation_source == ogel_api::endpoint_cache::CREATION_SOURCE
+}
+
+/// A command can repeat a request, but prints each warning once.
+fn warn_of_omission(response: &Response) {
+    static PRINTED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let omitted = response.headers().get(optional::OMITTED).and_then(|value| value.to_str().ok());
+    if let Some(omitted) = omitted.filter(|omitted| PRINTED.lock().insert((*omitted).to_owned())) {
+        say(&optional::warning(omitted));
+    }
 }
 
 /// Empty if the response has none.

@@ -26,6 +26,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_PAUSE: Duration = Duration::from_millis(250);
 /// A host is lost after six seconds of silence, and its databases start elsewhere then.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// Both use reserved connections.
+const FULL_HINT: &str =
+    "Find and terminate leaked sessions on the console's Queries screen, or with `ogel psql --superuser`.";
 
 /// Who is logged in, and where.
 pub struct Identity {
@@ -45,14 +48,14 @@ impl Identity {
         is_new: bool,
         mut stream: Option<&mut Stream>,
     ) -> Result<Server, Failure> {
-        let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text);
+        let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text).with_hint(FULL_HINT);
         let (mut began, mut ticket) = (Instant::now(), None);
         loop {
             if pool.is_paused() {
                 pool.until_paused_is(false).await;
                 (known, began) = (None, Instant::now());
             }
-            let slot = match pool.take(&self.key, is_new, began).await {
+            let slot = match self.wait(proxy, pool.take(&self.key, is_new, began)).await {
                 Some(Given::Server(server)) => return Ok(server),
                 Some(Given::Slot(slot)) => slot,
                 None => return Err(full("all connections of the database are in use").into()),
@@ -90,13 +93,18 @@ impl Identity {
                 Some(of) if pool.make_room(&self.key, of, !is_new).await => {}
                 // Each try costs the compute a process.
                 Some(_) if !is_new && began.elapsed() < pool.patience => {
-                    sleep((began.elapsed() / 10).clamp(RETRY_PAUSE, ASK_AGAIN_PAUSE)).await;
+                    self.wait(proxy, sleep((began.elapsed() / 10).clamp(RETRY_PAUSE, ASK_AGAIN_PAUSE))).await;
                 }
                 // Clients that have a server let others have it; those of other proxies do so, too.
                 None if pool.note_full() || !is_new => {}
-                _ => return Err(refusal.into()),
+                None => return Err(refusal.with_hint(FULL_HINT).into()),
+                Some(_) => return Err(refusal.into()),
             }
         }
+    }
+
+    fn wait<T>(&self, proxy: &Proxy, wait: impl Future<Output = T>) -> impl Future<Output = T> {
+        proxy.waits.for_connection(&self.target.endpoint, &self.key, wait)
     }
 
     /// Another server for a client that was let in before, at a compute that runs at this `place`. Nothing is woken,

@@ -76,6 +76,7 @@ mod slot;
 mod states;
 mod target;
 mod vanished;
+mod waits;
 mod wake;
 
 use std::{process::ExitCode, sync::Arc, time::Duration};

@@ -86,6 +86,8 @@ pub enum Given {
 }
 
 struct Waiter {
+    /// When the client began to wait. It joins the queue again after each refusal of the compute.
+    began: Instant,
     key: Arc<Key>,
     /// The client has just logged in.
     is_new: bool,
@@ -440,7 +442,7 @@ impl Pool {
                 return Some(Given::Slot(other.end()));
             }
             let (given, receiver) = oneshot::channel();
-            state.waiters.push_back(Waiter { key: key.clone(), is_new, since: Instant::now(), given });
+            state.waiters.push_back(Waiter { key: key.clone(), is_new, began, since: Instant::now(), given });
             self.waiting.store(state.waiters.len(), Ordering::Relaxed);
             state.ask_for_one(key, None);
             receiver
@@ -603,6 +605,18 @@ impl Pools {
         let all = self.all.lock();
         let counts = all.values().map(|pool| (pool.state.lock().open, pool.waiting.load(Ordering::Relaxed)));
         counts.fold((0, 0), |(open, waiting), (more, wait)| (open + more, waiting + wait))
+    }
+
+    /// The number of clients that have waited for a server for at least `minimum`, for each compute that has any.
+    pub fn waiting_for(&self, minimum: Duration) -> std::collections::BTreeMap<String, u32> {
+        let count = |pool: &Pool| {
+            let state = pool.state.lock();
+            let waiters = state.waiters.iter().filter(|one| !one.given.is_closed() && one.began.elapsed() >= minimum);
+            u32::try_from(waiters.count()).unwrap_or(u32::MAX)
+        };
+        let all = self.all.lock();
+        let busy = all.iter().filter(|(_, pool)| pool.waiting.load(Ordering::Relaxed) > 0);
+        busy.map(|(endpoint, pool)| (endpoint.clone(), count(pool))).filter(|(_, count)| *count > 0).collect()
     }
 
     /// Ends servers that nobody uses, and forgets computes that nobody uses.

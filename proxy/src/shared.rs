@@ -29,10 +29,12 @@ use crate::{
     pool::Pools,
     states::States,
     target,
+    waits::Waits,
 };
 
 /// How often the control plane is told which databases are used.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 /// Why the database's name is not enough where several branches have it.
 pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
 const ALL_THE_SAME: &str = "If the client is meant for the default branch and cannot specify an endpoint, run `ogel project set \
@@ -46,6 +48,7 @@ pub struct Proxy {
     /// Which databases are used.
     pub activity: Activity,
     pub released: Released,
+    pub waits: Waits,
     /// Which computes are awake.
     pub states: States,
     pub pauses: Pauses,
@@ -88,6 +91,7 @@ impl Proxy {
             metrics: Metrics::new(registry),
             activity: Activity::default(),
             released: Released::default(),
+            waits: Waits::default(),
             states: States::default(),
             pauses: Pauses::default(),
             closing: Closing::default(),
@@ -157,7 +161,20 @@ impl Proxy {
     pub async fn report(&self) {
         let life = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64);
         let pauses = self.pauses.follow(&self.directory, &self.pools, life);
-        tokio::join!(self.report_uses(life), self.report_released(life), pauses);
+        tokio::join!(self.report_uses(life), self.report_released(life), self.report_waiting(life), pauses);
+    }
+
+    /// Short waits are normal when clients share connections, and are left out.
+    async fn report_waiting(&self, life: u64) {
+        let mut was_empty = true;
+        loop {
+            sleep(WAITING_INTERVAL).await;
+            let waiting = self.pools.waiting_for(WAITING_INTERVAL);
+            if !(std::mem::replace(&mut was_empty, waiting.is_empty()) && was_empty) {
+                let report = proxy::Activity { life, waiting_clients: Some(waiting), ..proxy::Activity::default() };
+                self.directory.report(&report).await;
+            }
+        }
     }
 
     /// A control plane that does not hear of it finds out at its next look.
@@ -171,12 +188,12 @@ impl Proxy {
     async fn report_uses(&self, life: u64) {
         loop {
             sleep(REPORT_INTERVAL).await;
-            let (uses, sent_bytes) = (self.activity.take(), self.activity.sent());
+            let (uses, sent_bytes, waits) = (self.activity.take(), self.activity.sent(), self.waits.take());
             // Without servers there is nothing to let go of, and an idle installation has nothing to say.
-            if uses.is_empty() && sent_bytes.is_empty() && self.pools.count().0 == 0 {
+            if uses.is_empty() && sent_bytes.is_empty() && waits.is_empty() && self.pools.count().0 == 0 {
                 continue;
             }
-            let report = proxy::Activity { uses, life, sent_bytes, ..proxy::Activity::default() };
+            let report = proxy::Activity { uses, life, sent_bytes, waits, ..proxy::Activity::default() };
             let Some(sleepy) = self.directory.report(&report).await else { continue };
             self.activity.note_told(&report.sent_bytes);
             for endpoint in sleepy {

@@ -28,6 +28,7 @@ pub async fn wake(
     stream: &mut Option<&mut Stream>,
 ) -> Result<Result<Awake, String>, Failure> {
     proxy.metrics.wakes.inc();
+    let _waiting = proxy.waits.for_wake(&target.endpoint, key);
     let mut waking = proxy.directory.wake(&target.endpoint);
     let woken = match timeout(SAY_AFTER, &mut waking).await {
         Ok(woken) => woken,

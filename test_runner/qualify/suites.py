@@ -47,7 +47,7 @@ def whole(name: str, profile: str = "release", packages: tuple[str, ...] = (), n
 
 SUITES = [
     Suite("test-chart", is_required=True, needs_build=False, needs_helm=True),
-    Suite("test-slow", is_required=True, packages=("iptables", "locales"), needs_console=True),
+    Suite("test-slow", is_required=True, packages=("iptables", "locales", "pgbadger"), needs_console=True),
     Suite("regress SUITES=core", is_required=True, resumes=False),
     Suite("twin", seeds=200, required_seeds=3),
     Suite("twin-proxy", seeds=500, required_seeds=5),

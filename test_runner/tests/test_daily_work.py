@@ -216,3 +216,12 @@ def test_owners_from_earlier_releases_get_the_logging_privilege(shared: Cluster)
         shared.ogel("compute", verb, "main")
     query = "SELECT 1 WHERE has_parameter_privilege('earlier', 'log_min_duration_statement', 'SET')"
     wait_until(lambda: sql(shared.url(), query), "the privilege is granted")
+
+
+def test_the_local_project_has_an_activity_history_that_needs_a_write_key(shared: Cluster) -> None:
+    shared.sql("SELECT pg_sleep(2.1), 'hunter2'")
+    shared.restart_compute()
+    assert "SELECT pg_sleep($1), $2" in follow("diagnose", shared)
+    key, path = branches_key(shared), f"projects/{id_of(shared, 'main')}/branches"
+    branch = key.ask("GET", f"/api/v2/{path}")["branches"][0]["id"]
+    assert key.send("GET", f"/ogel/v1/{path}/{branch}/activity")[0] == 403

@@ -7,13 +7,13 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-ENTRIES = dict(re.findall(r"^### ([FHMR]\d+)\. .*\n((?:(?!##).*\n)+)", (ROOT / "docs/hazards.md").read_text() + "\n", re.M))
+ENTRIES = dict(re.findall(r"^### ([FGHMR]\d+)\. .*\n((?:(?!##).*\n)+)", (ROOT / "docs/hazards.md").read_text() + "\n", re.M))
 
 
 def test_every_number_is_explained():
     found = subprocess.run(["git", "grep", "-hIoP", r"\bH[1-9][0-9]{0,2}\b"], cwd=ROOT, capture_output=True, text=True, check=True)
     assert set(found.stdout.split()) - set(ENTRIES) == set()
-    for series in "FHMR":
+    for series in "FGHMR":
         numbers = [int(name[1:]) for name in ENTRIES if name[0] == series]
         assert numbers == list(range(1, len(numbers) + 1))
 

@@ -57,11 +57,20 @@ CHANGES = {
 }
 
 
-# A key that is limited to its own branches has the routes of the level `branches`, and the server log, except these.
+# A key that is limited to its own branches can read their server log and activity history, which need a higher level.
+OWN_DIAGNOSIS = re.compile(r"/server-log|{branch}/activity$")
+# It also has the routes of the level `branches`, except these.
 NOT_FOR_OWN_BRANCHES = re.compile(
-    r"snapshot|upgrades|imports|replicas|consumption|masking/(?!check)|{project}/roles|/(operations|log|usage|health|troubles|tier|budget)$"
+    r"snapshot|upgrades|imports|replicas|consumption|masking/(?!check)|{project}/roles|/(operations|log|usage|troubles|tier|budget)$"
 )
-AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/schema", "/compare_schema")
+AUDITED_READS = ("/reveal_password", "/connection_uri", "/server-log", "/download", "/schema", "/compare_schema")
+SESSIONS = re.compile(r"{branch}/sessions(/{backend}/(cancel|terminate))?$")
+# All that an on-call key can read besides the sessions. Its server log is a separate grant.
+ON_CALL_READS = re.compile(
+    r"/api/v2/(auth|projects(/{project}(/branches|/endpoints|/branches/{branch}/endpoints)?)?)"
+    r"|/ogel/v1/(overview|health|troubles|replicas)"
+    r"|/ogel/v1/projects/{project}/(replicas|states|why|branches(/{branch}/(series|activity|advice))?)"
+)
 
 
 def routes(key: Key) -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -94,12 +103,17 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
     }
     services = {scope: create_key(api, scope, "--for", scope) for scope in FOR_SERVICES}
     own = create_key(api, "own", "--own-branches", "-p", "mine")
+    on_call = {
+        "on call": create_key(api, "on call", "--on-call", "-p", "mine"),
+        "on call, log": create_key(api, "on call, log", "--on-call", "--server-log"),
+    }
     expired = create_key(api, "expired", "--expires", "3s")
     audited: Counter[tuple[str | None, str, int]] = Counter()
 
     def send(name: str, key: Key) -> tuple[int, str]:
         status, text = key.send(method, at, body)
-        if status == 403 or (name not in FOR_SERVICES and (method != "GET" or path.endswith(AUDITED_READS))):
+        is_audited = method != "GET" or path.endswith(AUDITED_READS) or SESSIONS.search(path) or name in on_call
+        if status == 403 or (name not in FOR_SERVICES and is_audited):
             audited[name, f"{method} {path}", status] += 1
         return status, text
 
@@ -117,8 +131,13 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
             for scope, key in services.items():
                 if (send(scope, key)[0] != 403) != (method == "POST" and path in FOR_SERVICES[scope]):
                     wrong.append(f"{method} {at}, {scope}")
-            is_open = (needs in RIGHTS[:2] and not NOT_FOR_OWN_BRANCHES.search(path)) or path.endswith("/server-log")
-            if (send("own", own)[0] != 403) != (is_open and made is mine):
+            for name, key in on_call.items():
+                is_read = ON_CALL_READS.fullmatch(path) or (name == "on call, log" and "/server-log" in path)
+                is_listed = bool(SESSIONS.search(path) or (method == "GET" and is_read))
+                if (send(name, key)[0] != 403) != (is_listed and (made is mine or name == "on call, log")):
+                    wrong.append(f"{method} {at}, {name}")
+            is_open = (needs in RIGHTS[:2] and not NOT_FOR_OWN_BRANCHES.search(path)) or OWN_DIAGNOSIS.search(path)
+            if (send("own", own)[0] != 403) != (bool(is_open or SESSIONS.search(path)) and made is mine):
                 wrong.append(f"{method} {at}, own branches")
         if re.search("{(branch|endpoint|operation|deleted)}", path):
             ids = {kind: mine[f"{kind}s"][0]["id"] for kind in ("endpoint", "operation")}
@@ -156,7 +175,10 @@ def test_each_route_with_each_kind_of_key(cluster: Cluster):
         kind: "".join(keys[kind].send("GET", path)[1] for path in reads)
         for kind in [("branches", True), ("write", False)]
     }
+    diagnosed = "".join(on_call["on call"].send("GET", path)[1] for path in reads)
+    assert project in diagnosed
     for secret in (password, *others):
+        assert secret not in diagnosed, secret
         assert secret in seen["write", False] and secret not in seen["branches", True], secret
 
 

@@ -37,6 +37,10 @@ def targets(cluster: Cluster) -> list[dict]:
         return json.load(response)
 
 
+def databases(cluster: Cluster, name: str) -> list[dict]:
+    return [one for one in targets(cluster) if one["labels"]["job"] == "postgres" and one["labels"]["name"] == name]
+
+
 def test_a_healthy_pageserver_counts_no_request_errors(cluster: Cluster, shop: dict):
     errors = metrics.of(ports(cluster)["pageserver"])["pageserver_request_errors_total"]
     assert sum(errors.values.values()) == 0
@@ -44,9 +48,12 @@ def test_a_healthy_pageserver_counts_no_request_errors(cluster: Cluster, shop: d
 
 def test_the_page_names_every_metric_and_no_other(cluster: Cluster, shop: dict):
     at = ports(cluster)
-    (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]
+    (database,) = databases(cluster, "shop/main")
     path, port = database["labels"]["__metrics_path__"], int(database["targets"][0].rpartition(":")[2])
     assert port == at["host"]
+    cluster.sql("SELECT")
+    (local,) = wait_until(lambda: databases(cluster, "main/main"), "the local project is a target", 20)
+    assert metrics.of(port, local["labels"]["__metrics_path__"])["pg_up"].values == {"pg_up": 1}
     # The compute is asked how it started a moment after that.
     wait_until(
         lambda: (
@@ -83,7 +90,7 @@ def test_a_database_counts_for_prometheus_and_for_the_console(cluster: Cluster, 
     assert api.ask("GET", "/ogel/v1/prometheus/targets") == targets(cluster)
 
     def awake() -> list[dict]:
-        return [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]
+        return databases(cluster, "shop/main")
 
     (database,) = awake()
     labels, port = database["labels"], int(database["targets"][0].rpartition(":")[2])
@@ -159,7 +166,7 @@ def test_a_database_counts_for_prometheus_and_for_the_console(cluster: Cluster, 
 
 def test_statements_are_counted_where_owners_can_make_nothing(cluster: Cluster, shop: dict):
     """The function that tells of them runs with the supervisor's rights: one of an owner's is not asked."""
-    (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]
+    (database,) = databases(cluster, "shop/main")
     path, port = database["labels"]["__metrics_path__"], int(database["targets"][0].rpartition(":")[2])
     with psycopg.connect(shop["connection_string"], autocommit=True) as owner:
         owner.execute("CREATE EXTENSION pg_stat_statements")
@@ -176,7 +183,7 @@ def test_statements_are_counted_where_owners_can_make_nothing(cluster: Cluster, 
 @pytest.mark.slow
 def test_who_asks_for_it_hears_how_it_is_now(cluster: Cluster, shop: dict):
     """Others may hear what was read some seconds ago."""
-    (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]
+    (database,) = databases(cluster, "shop/main")
     path, port = database["labels"]["__metrics_path__"], int(database["targets"][0].rpartition(":")[2])
     metrics.of(port, path)
     with psycopg.connect(shop["connection_string"], application_name="newcomer") as client:
@@ -188,7 +195,7 @@ def test_who_shows_no_token_learns_no_names_of_people(make_cluster):
     """With tokens: metrics are open, but for roles and applications."""
     cluster = make_cluster().up("--auth")
     made = cluster.ogel("project", "create", "shop")
-    (database,) = [one for one in targets(cluster) if one["labels"]["job"] == "postgres"]
+    (database,) = databases(cluster, "shop/main")
     path, port = database["labels"]["__metrics_path__"], int(database["targets"][0].rpartition(":")[2])
     token = (cluster.dir / "auth" / "admin.token").read_text().strip()
     with psycopg.connect(made["connection_string"], application_name="the-till"):

@@ -33,6 +33,7 @@ version="SELECT current_setting('server_version_num')::int / 10000"
 echo "versions: $(ogel psql -- -Atc "$version") $(ogel psql -p old -- -Atc "$version")"
 ogel upgrade main -p old --yes >/dev/null
 echo "upgraded: $(ogel psql -p old -- -Atc "$version")"
+test -s /usr/lib/ogelbase/monitoring/ogelbase.yml
 ogel status
 ogel down
 """

@@ -68,6 +68,13 @@ def test_whoever_has_read_a_ticket_cannot_use_it(compute: Compute, ticket: str):
             compute.log_in(password, ticket)
 
 
+def test_g11_the_ticket_for_diagnosis_needs_the_secret(compute: Compute, ticket: str):
+    assert compute.come_back("diagnosis")["session_authorization"] == "pg_monitor"
+    for password in ["first", "diagnosis", compute.secret + ticket]:
+        with pytest.raises(Refused):
+            compute.log_in(password, "diagnosis")
+
+
 def test_a_ticket_leads_back_whatever_keeps_others_out(compute: Compute, ticket: str):
     changes = [
         "ALTER ROLE guest RENAME TO renamed",

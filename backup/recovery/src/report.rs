@@ -27,6 +27,9 @@ pub struct Report {
     without_last_wal: Vec<String>,
     /// Passwords that work but cannot be shown.
     passwords_unknown: usize,
+    /// Destinations of notifications that receive nothing until `ogel notify enable`.
+    #[serde(default)]
+    disabled_destinations: usize,
     pub problems: Vec<String>,
 }
 
@@ -100,6 +103,7 @@ impl Report {
             remade: staged.orphans.iter().map(|orphan| name(orphan.timeline)).collect(),
             without_last_wal: staged.filled.iter().map(|filled| name(filled.timeline)).collect(),
             passwords_unknown: staged.catalog.passwords - staged.catalog.passwords_known,
+            disabled_destinations: staged.catalog.destinations,
             problems: staged.problems.clone(),
         }
     }
@@ -144,6 +148,13 @@ impl Report {
             ));
         }
         lines.push(AFTER_A_RESTORE.to_owned());
+        if self.disabled_destinations > 0 {
+            lines.push(format!(
+                "Notifications and heartbeats are disabled for {} destinations. If this cluster replaces the \
+                 original, run `ogel notify enable`.",
+                self.disabled_destinations
+            ));
+        }
         if self.passwords_unknown > 0 {
             lines.push(format!(
                 "Passwords that still work but cannot be decrypted for `ogel url` and `ogel psql`: {}. Copy the \

@@ -49,6 +49,9 @@ pub struct Catalog {
     pub architectures: Vec<(TenantId, String, String)>,
     pub passwords: usize,
     pub passwords_known: usize,
+    /// The number of destinations of notifications, which are now disabled.
+    #[serde(default)]
+    pub destinations: usize,
 }
 
 impl Catalog {

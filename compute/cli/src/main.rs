@@ -27,9 +27,10 @@ use compute::{
     propose::Progress,
 };
 use compute_host::{self as host, control_group};
-use compute_http::{self as http, access::Access};
+use compute_http::{self as http, access::Access, activity::Recording};
 use compute_migrate::{export, upgrade};
 use ogel_service::{Shutdown, config, freed_memory, listen, logging, metrics::registry::Registry, names, privacy};
+use tokio::task::JoinHandle;
 
 const HELP: &str = "\
 Runs a stateless PostgreSQL server that stores its WAL on a quorum of safekeepers.
@@ -233,6 +234,8 @@ async fn serve(
         (socket, gate.clone())
     });
     let position = config.follows.then(Position::default);
+    let record = |directory| Recording::start(config.timeline, board.clone(), directory);
+    let activity = config.activity_dir.as_deref().map(record).transpose()?;
     let http_server = match &config.http_listen {
         None => None,
         Some(address) => {
@@ -254,13 +257,9 @@ async fn serve(
                     is_replica: config.follows,
                 },
                 connection_string: sql_listen.connection_string(),
+                activity: activity.clone(),
             };
-            let access = Access {
-                verifier: config.verifier.clone(),
-                allow_unauthenticated: config.allow_unauthenticated,
-                timeline: (config.tenant, config.timeline),
-            };
-            let routes = http::routes(surface, Arc::new(metrics(position.as_ref(), &progress)), access);
+            let routes = http::routes(surface, Arc::new(metrics(position.as_ref(), &progress)), access(&config));
             Some(ogel_service::task::spawn(http::serve(listener, routes, shutdown.clone())))
         }
     };
@@ -278,12 +277,31 @@ async fn serve(
         stop,
     };
     let outcome = supervisor.run().await;
+    finish(&shutdown, http_server, activity).await;
+    outcome
+}
+
+async fn finish(
+    shutdown: &Shutdown,
+    http_server: Option<JoinHandle<std::io::Result<()>>>,
+    activity: Option<Recording>,
+) {
     shutdown.begin();
+    if let Some(Err(error)) = activity.map(|activity| activity.save()) {
+        tracing::warn!(error = format!("{error:#}"), "the last minutes of the activity history are lost");
+    }
     if let Some(server) = http_server {
         // Whoever still reads a status gets it, but does not keep us.
         let _late = tokio::time::timeout(std::time::Duration::from_millis(500), server).await;
     }
-    outcome
+}
+
+fn access(config: &Config) -> Access {
+    Access {
+        verifier: config.verifier.clone(),
+        allow_unauthenticated: config.allow_unauthenticated,
+        timeline: (config.tenant, config.timeline),
+    }
 }
 
 /// A replica has a position, and a primary has progress.

@@ -54,6 +54,7 @@ use super::{
     installations::{Installation, Installations},
     program::{STOP_TIMEOUT, own_program},
     readiness::{self, Readiness},
+    server_log::{self, Archive},
     settings,
     socket::Socket,
     start_point,
@@ -108,6 +109,7 @@ pub struct Host {
     users: Mutex<Users>,
     pub ended: Arc<EndedFolders>,
     pub kept_caches: CacheStore,
+    pub server_logs: Archive,
     pub ports: Ports,
     pub handover: Handover,
     pub suspensions: Suspensions,
@@ -136,6 +138,8 @@ impl Host {
             privacy::create_folder(&config.data_dir.join(folder), others)
                 .with_context(|| format!("could not create directory {folder}"))?;
         }
+        privacy::create_folder(&config.data_dir.join(crate::activity::DIRECTORY), Others::StayOut)
+            .context("could not create the directory for the activity history")?;
         let (private, public) = SigningKey::generate();
         let key = config.data_dir.join("host.key");
         durable_file::replace_secret(&key, private.as_bytes()).context("could not write host.key")?;
@@ -154,6 +158,8 @@ impl Host {
         Ok(Self {
             kept_caches: CacheStore::new(&config, ended.clone())
                 .context("could not prepare the directory for kept caches")?,
+            server_logs: Archive::new(&config.data_dir, config.server_log_bytes)
+                .context("could not prepare the directory for server logs")?,
             upgrades,
             imports,
             bundles,
@@ -500,7 +506,7 @@ impl Host {
         if entry.direct.is_some() {
             self.suspensions.forget(&entry.id);
         } else if !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
-            super::server_log::retain(self, &entry.id);
+            server_log::retain(self, entry);
         }
         self.ended.take(&entry.node.spec.data).context("could not move the compute's directory for deletion")?;
         let _is_not_there = fs::remove_file(self.token_file(entry));
@@ -600,6 +606,7 @@ impl Host {
             pageserver: PageserverOrder::new(file, &self.config.pageserver, spec.pageserver.as_deref())?,
             spec: ComputeSpec { sql_port: Some(sql_port), pageserver: None, ..spec },
             direct,
+            session_requests: Arc::default(),
             node: Node::spawn(Spec {
                 name,
                 program,

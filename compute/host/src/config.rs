@@ -69,6 +69,9 @@ pub struct Args {
     /// How long the file cache of a suspended or restarting compute is kept, unencrypted; 0 keeps none
     #[arg(long, env = "OGEL_KEEP_CACHE_S", value_name = "SECONDS", default_value_t = 86400)]
     pub keep_cache_s: u64,
+    /// Disk space per project for the server logs of earlier runs of its computes; the host uses at most 16 times this
+    #[arg(long, env = "OGEL_SERVER_LOG_MB", value_name = "MB", default_value_t = 128)]
+    pub server_log_mb: u32,
     /// APT sources file (*.list or *.sources) from which `ogel extension add` downloads packages [default: the system's
     /// sources, then PostgreSQL's repository]
     #[arg(long, env = "OGEL_EXTENSION_APT_SOURCES", value_name = "FILE")]
@@ -129,6 +132,7 @@ pub struct Config {
     pub limits: Limits,
     pub file_cache_budget_mb: Option<u64>,
     pub keep_cache_for: Duration,
+    pub server_log_bytes: u64,
     pub extension_apt_sources: Option<PathBuf>,
 }
 
@@ -163,6 +167,7 @@ impl TryFrom<Args> for Config {
             file_cache_budget_mb: args.file_cache_budget_mb,
             extension_apt_sources: args.extension_apt_sources.map(std::path::absolute).transpose()?,
             keep_cache_for: Duration::from_secs(args.keep_cache_s),
+            server_log_bytes: u64::from(args.server_log_mb) << 20,
         })
     }
 }

@@ -2,7 +2,10 @@
 
 use std::{
     path::Path,
-    sync::atomic::{AtomicU16, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
     time::Instant,
 };
 
@@ -10,6 +13,7 @@ use compute::exit_code::CLEAN_STOP_FILE;
 use ogel_api::{host::ComputeSpec, proxy::TicketSecret};
 use ogel_ids::TimelineId;
 use ogel_process::node::{Node, Phase};
+use tokio::sync::Mutex;
 
 use crate::{
     counter::Counter, cpu_share::CpuShare, direct_port::DirectPort, readiness::Readiness, switch::PageserverOrder,
@@ -33,6 +37,8 @@ pub struct Entry {
     pub counter: Counter,
     pub cpu_share: CpuShare,
     pub readiness: Readiness,
+    /// Held while a request lists or signals sessions.
+    pub session_requests: Arc<Mutex<()>>,
 }
 
 impl Entry {

@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf, sync::atomic::Ordering, time::Instant};
 
 use anyhow::Context;
 use compute::config::TICKET_SECRET;
-use ogel_api::endpoint_cache::shell_settings;
+use ogel_api::{copies::DISPOSABLE, endpoint_cache::shell_settings};
 use ogel_process::{
     node::{NotReady, Phase},
     ports,
@@ -74,6 +74,9 @@ impl Host {
             add("--kept-cache-dir", directory.into());
         }
         let (stored, explicit) = settings_of(entry);
+        if !spec.follows && !stored.iter().chain(&explicit).any(|setting| is_unrecorded(setting)) {
+            add("--activity-dir", crate::activity::directory(self).into());
+        }
         stored.iter().for_each(|setting| add("--stored-setting", settings::argument(setting)));
         explicit.iter().for_each(|setting| add("--pg-setting", settings::argument(setting)));
         if let Some(uid) = entry.uid {
@@ -100,6 +103,11 @@ impl Host {
         durable_file::replace_secret(&file, token.as_bytes()).context("could not write the compute's token")?;
         Ok(Some(file))
     }
+}
+
+/// Temporary copies have no activity history, nor has a masked project while it is filled from its source (G3).
+fn is_unrecorded(setting: &str) -> bool {
+    setting.split_once('=').is_some_and(|(name, value)| [DISPOSABLE, "ogel.isolated"].contains(&name) && value != "off")
 }
 
 /// The stored settings, which a compute ignores if they are invalid, and those that it must accept.

@@ -12,6 +12,7 @@
 //!   tls-copy*                    the last valid files for TLS between services
 //!   logs/ID.log                  what it printed
 //!   logs/ID.postgres             the end of PostgreSQL's log from earlier runs
+//!   activity/                    the last minutes of stopped computes, until the control plane has stored them
 //!   architecture                 in a local cluster: the CPU architecture of its data
 //!   bundles/, apt/               added extensions, and package lists
 //!   extension/, ogel-postgresql* PostgreSQL with those extensions
@@ -25,6 +26,8 @@
 //! Where the host is root, the computes of each tenant run as a system user of their own: they cannot read each other's
 //! files, and their ports ask for a password.
 
+mod activity;
+mod advice;
 mod architecture;
 mod bounds;
 mod cache_budget;
@@ -60,6 +63,7 @@ mod readiness;
 mod registration;
 mod schema_entries;
 mod server_log;
+mod sessions;
 mod settings;
 mod shared_memory;
 mod slots;
@@ -173,6 +177,7 @@ pub async fn run(mut config: Config) -> anyhow::Result<()> {
 
 async fn clean_up_earlier_run(host: &Host, computes: &Path) -> anyhow::Result<()> {
     end_leftovers(computes, |_| true).await;
+    server_log::inherit(host, computes);
     host.ended.take_all(computes).context("could not remove the directories of an earlier host's computes")?;
     host.inherit_caches().await.context("could not check the kept caches of an earlier host")?;
     host.upgrades.remove_leftovers().await;

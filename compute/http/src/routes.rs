@@ -43,6 +43,7 @@ use utoipa::ToSchema;
 
 use crate::{
     access::{Access, CATALOG, IsLocal},
+    activity::Recording,
     authority, catalog,
     pg_metrics::{self, PgMetrics},
 };
@@ -71,6 +72,8 @@ pub struct Surface {
     pub suspension: Suspension,
     /// For clients.
     pub connection_string: String,
+    /// The activity history, if it is recorded.
+    pub activity: Option<Recording>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -141,9 +144,10 @@ enum StopKind {
 
 /// All paths, each for those who may use it.
 pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Router {
-    let statistics = (PgMetrics::new(surface.board.clone()), access.clone());
+    let statistics = (PgMetrics::new(surface.board.clone(), surface.activity.clone()), access.clone());
     let base = base_routes(surface.board.readiness.clone(), registry)
         .wrap(|router| router.layer(from_fn_with_state(statistics, pg_metrics::add_to_answer)));
+    let activity = surface.activity.clone().map(Recording::routes).unwrap_or_default();
     // Whoever may use it may read and change all data: only those who are known by a token do.
     let catalog = get("Lists roles and databases.", read_catalog)
         .post("Applies changes to roles and databases in order, stopping at the first failure.", change_catalog);
@@ -166,6 +170,7 @@ pub fn routes(surface: Surface, registry: Arc<Registry>, access: Access) -> Rout
             post("Rereads the pageserver address file, and switches to that pageserver.", switch_pageserver),
         )
         .with_state(surface)
+        .merge(activity)
         .merge(base);
     access.protect(routes.into_router("OgelBase compute"))
 }

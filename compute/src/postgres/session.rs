@@ -75,7 +75,12 @@ pub async fn connect_to(socket: &Path, database: &str) -> Result<Option<Client>,
         .parameter("application_name", "ogel-supervisor");
     options.timeout = TIME_LIMIT;
     options = SETTINGS.iter().fold(options, |options, (name, value)| options.setting(name, value));
-    match Client::connect(&options).await {
+    let mut connected = Client::connect(&options).await;
+    // Superusers can use all of `max_connections`. A WAL sender runs simple queries too, in a slot of its own (G11).
+    if matches!(&connected, Err(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::TOO_MANY_CONNECTIONS) {
+        connected = Client::connect(&options.parameter("replication", "database")).await;
+    }
+    match connected {
         Err(WireError::Server(refusal)) if CLOSED.contains(&refusal.sqlstate.as_str()) => Ok(None),
         result => result.map(Some),
     }

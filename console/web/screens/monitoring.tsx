@@ -2,32 +2,24 @@ import { useMemo, useRef } from "preact/hooks";
 import { url } from "../api";
 import { useGet } from "../data";
 import type { Params } from "../params";
+import { HOUR, RANGES, chosenMinutes } from "../parts/activity";
 import { Loaded } from "../parts/failure";
 import { marked } from "../parts/marked";
 import { OnBranch } from "../parts/on-branch";
 import { Segments } from "../parts/segments";
 import { Clock, clockTime } from "../parts/time";
-import { place, setQuery } from "../router";
+import { mayWriteData } from "../permissions";
+import { setQuery } from "../router";
 import type { Series } from "../types";
 import { CHARTS } from "./monitoring/charts";
 import { ChartCard, pointed } from "./monitoring/card";
+import { Load } from "./monitoring/load";
 import { sinceMade, timesOf } from "./monitoring/sleep";
 
 const LIVE_S = 10;
-const HOUR = 60;
-const DAY = 24 * HOUR;
-const RANGES = [
-  { value: HOUR, name: "1 hour" },
-  { value: 6 * HOUR, name: "6 hours" },
-  { value: DAY, name: "24 hours" },
-  { value: 3 * DAY, name: "3 days" },
-  { value: 7 * DAY, name: "7 days" },
-  { value: 14 * DAY, name: "14 days" },
-];
 
 export default function Monitoring({ project }: Params) {
-  const wanted = Number(place.value.query.get("minutes"));
-  const minutes = RANGES.find((range) => range.value === wanted)?.value ?? HOUR;
+  const minutes = chosenMinutes() ?? HOUR;
   return (
     <div class="stack">
       <h1>Monitoring</h1>
@@ -37,6 +29,7 @@ export default function Monitoring({ project }: Params) {
             <div class="choices">
               <Segments label="Time" options={RANGES} value={minutes} onChange={(value) => setQuery("minutes", value === HOUR ? "" : String(value))} />
             </div>
+            {mayWriteData() && <Load project={project} branch={branch.id} minutes={minutes} />}
             <Charts key={branch.id} path={url`/ogel/v1/projects/${project}/branches/${branch.id}/series?minutes=${minutes}`} made={branch.created_at} />
           </>
         )}

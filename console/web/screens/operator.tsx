@@ -8,6 +8,7 @@ import { Fleet } from "./operator/fleet";
 import { Health } from "./operator/health";
 import { Hosts } from "./operator/hosts";
 import { Keys } from "./operator/keys";
+import { Notifications } from "./operator/notifications";
 
 /** For whoever runs the installation. */
 export default function Operator() {
@@ -30,6 +31,7 @@ export default function Operator() {
       </section>
       <Drills />
       <Keys />
+      <Notifications />
       <Addresses />
     </div>
   );

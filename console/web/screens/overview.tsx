@@ -13,6 +13,7 @@ import { Ago, Clock } from "../parts/time";
 import type { Project, StoredBranch, Why } from "../types";
 import { Cards } from "./overview/cards";
 import { Details } from "./overview/details";
+import { WaitingClients } from "./overview/waiting";
 
 const SOON_S = 10;
 
@@ -41,6 +42,7 @@ export default function Overview({ project }: Params) {
           <Loaded got={why} what="Its state">
             {(all) => <State project={project} branch={main?.id} why={all.find((one) => one.branch === main?.name) ?? all[0]} />}
           </Loaded>
+          <WaitingClients project={project} branches={branches.value?.branches ?? []} />
           {main && <Cards project={project} branch={main.id} />}
           <div class="overview-rest">
             <section>

@@ -12,7 +12,7 @@ import { AwakeWeek } from "../parts/sparkline";
 import { Badge, StateBadge, settingsOf } from "../parts/state";
 import { type Column, Table } from "../parts/table";
 import { Ago } from "../parts/time";
-import { mayCreateProjects, onlyIf } from "../permissions";
+import { isOnCall, mayCreateProjects, onlyIf } from "../permissions";
 import { place, setQuery } from "../router";
 import type { OverviewPage, OverviewProject } from "../types";
 import { CreateProject } from "./projects/create";
@@ -65,7 +65,7 @@ function columns(sorted: Order, currency: string, local: string | undefined): Co
 
 function State(one: OverviewProject) {
   const badge = <StateBadge isAwake={one.state === "awake"} isStopped={one.is_off} reason={one.reason} code={one.reason_code} trouble={one.trouble} />;
-  return one.trouble ? <a href={settingsOf(one.id)}>{badge}</a> : badge;
+  return one.trouble && !isOnCall() ? <a href={settingsOf(one.id)}>{badge}</a> : badge;
 }
 
 function Name({ one, isLocal }: { one: OverviewProject; isLocal: boolean }) {
@@ -99,7 +99,7 @@ export default function Projects() {
         </div>
         {count > 0 && create}
       </header>
-      <DeletedList />
+      {!isOnCall() && <DeletedList />}
       <Loaded got={got} what="The projects">
         {(value) =>
           value.projects.length > 0 ? (

@@ -9,11 +9,15 @@ import { Select } from "../parts/field";
 import { OnBranch } from "../parts/on-branch";
 import { PasswordPrompt } from "../parts/password";
 import { Segments } from "../parts/segments";
+import { mayWriteData } from "../permissions";
 import { place, setQuery } from "../router";
 import type { ServerLog, StoredBranch } from "../types";
+import { asQuery, ChooseRange, chosenRange, DownloadLog } from "./server-log/range";
 import { Threshold } from "./server-log/threshold";
 
 const EVERY_S = 5;
+/** A filter can make the host search the whole log. */
+const FILTERED_EVERY_S = 30;
 const LIMIT = 200;
 const FILTERS = [
   { value: "all", name: "All" },
@@ -40,9 +44,11 @@ function OfBranch({ project, branch }: { project: string; branch: StoredBranch }
   const { query } = place.value;
   const filter = FILTERS.find(({ value }) => value === query.get("filter"))?.value ?? "all";
   const compute = branch.endpoints.find(({ id }) => id === query.get("compute")) ?? mainCompute(branch);
-  const path =
-    compute && url`/ogel/v1/projects/${project}/endpoints/${compute.id}/server-log?filter=${filter}&limit=${LIMIT}`;
-  const log = useGet<ServerLog>(path, EVERY_S);
+  const range = chosenRange();
+  const selection = new URLSearchParams({ filter, ...(range && asQuery(range)) });
+  const path = compute && url`/ogel/v1/projects/${project}/endpoints/${compute.id}/server-log`;
+  const everyS = filter === "all" ? EVERY_S : FILTERED_EVERY_S;
+  const log = useGet<ServerLog>(path && `${path}?${selection}&limit=${LIMIT}`, range ? 0 : everyS);
   const [isOpen, setIsOpen] = useState(false);
   if (!compute) return <Empty title="This branch has no compute" />;
   const computes = branch.endpoints.map(({ id, is_read_only }) => ({
@@ -56,10 +62,14 @@ function OfBranch({ project, branch }: { project: string; branch: StoredBranch }
         {computes.length > 1 && (
           <Select label="Compute" value={compute.id} options={computes} onChange={(id) => setQuery("compute", id)} />
         )}
-        <button type="button" class="button" onClick={() => setIsOpen(true)}>
-          Set slow-statement threshold
-        </button>
+        {mayWriteData() && (
+          <button type="button" class="button" onClick={() => setIsOpen(true)}>
+            Set slow-statement threshold
+          </button>
+        )}
+        <DownloadLog path={`${path}/download?${selection}`} name={`${compute.id}.log`} />
       </div>
+      <ChooseRange range={range} />
       <Loaded got={log} what="The messages">
         {({ entries }) =>
           entries.length > 0 ? (

@@ -12,6 +12,7 @@ import { DayChart } from "./usage/chart";
 import { Download } from "./usage/download";
 import { Months } from "./usage/months";
 import { daysOf, isMonth, monthName, query, thisMonth } from "./usage/month";
+import { Storage } from "./usage/storage";
 import { sums } from "./usage/sums";
 import { Breakdown } from "./usage/breakdown";
 import { Totals, measureOf } from "./usage/totals";
@@ -43,6 +44,7 @@ export default function Usage({ project }: Params) {
           )
         }
       </Loaded>
+      {got.value?.storage && <Storage storage={got.value.storage} currency={got.value.currency} />}
     </div>
   );
 }

@@ -161,7 +161,10 @@ impl Deletion {
             tx.execute("DELETE FROM upgrade WHERE project = ?", [&self.id])?;
             tx.execute("DELETE FROM revocation WHERE project = ?", [&self.id])?;
             tx.execute("DELETE FROM masking WHERE project = ?", [&self.id])?;
+            tx.execute("DELETE FROM destination WHERE project = ?", [&self.id])?;
         }
+        let endpoints = "SELECT id FROM deleted_endpoint WHERE deletion = ?";
+        tx.execute(&format!("DELETE FROM failed_cron_job WHERE endpoint IN ({endpoints})"), [&self.id])?;
         for table in ["deleted_branch", "deleted_snapshot"] {
             let hand_over = format!(
                 "INSERT OR IGNORE INTO unfinished (timeline, tenant) SELECT timeline, ?2 FROM {table} WHERE deletion = ?1"

@@ -23,6 +23,7 @@ pub mod imports;
 pub mod masking;
 pub mod names;
 pub mod new;
+pub mod notifications;
 pub mod operation_log;
 pub mod pageservers;
 pub mod password_reads;
@@ -73,7 +74,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 29] = [
+const MIGRATIONS: [&str; 31] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -103,6 +104,8 @@ const MIGRATIONS: [&str; 29] = [
     include_str!("migrations/0028.sql"),
     include_str!("migrations/0029.sql"),
     include_str!("migrations/0030.sql"),
+    include_str!("migrations/0031.sql"),
+    include_str!("migrations/0032.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

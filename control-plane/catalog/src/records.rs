@@ -167,6 +167,8 @@ table! {
         projects: Option<Vec<String>>,
         /// The key is limited to the branches that it created.
         own_branches: bool,
+        /// An on-call key may also read the server log.
+        server_log: bool,
         expires_at: Option<Timestamp>,
         created_at: Timestamp,
         used_at: Option<Timestamp>,
@@ -278,6 +280,7 @@ impl ApiKey {
             right: Right::All,
             projects: None,
             own_branches: false,
+            server_log: false,
             expires_at: None,
             created_at: now,
             used_at: None,
@@ -286,7 +289,7 @@ impl ApiKey {
 
     /// Enters the key by its hash, and gives it its number.
     pub fn enter(self, tx: &Transaction<'_>, hash: &str) -> Result<Self, Problem> {
-        let Self { name, scope, right, projects, created_at, own_branches, expires_at, .. } = &self;
+        let Self { name, scope, right, projects, created_at, own_branches, server_log, expires_at, .. } = &self;
         let values = params![
             name,
             hash,
@@ -295,11 +298,12 @@ impl ApiKey {
             projects.as_ref().map(Json),
             Time(*created_at),
             own_branches,
+            server_log,
             expires_at.map(Time)
         ];
         tx.execute(
-            "INSERT INTO api_key (name, hash, scope, may, projects, created_at, own_branches, expires_at)
-             VALUES (?, ?, ?, ?, ?, ?, ?, ?)",
+            "INSERT INTO api_key (name, hash, scope, may, projects, created_at, own_branches, server_log, expires_at)
+             VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
             values,
         )?;
         Ok(Self { id: tx.last_insert_rowid(), ..self })

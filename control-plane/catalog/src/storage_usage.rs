@@ -37,16 +37,11 @@ pub fn count(tx: &Transaction<'_>, hour: i64, all: &[Stored]) -> Result<(), Prob
         return Ok(());
     }
     let is_again = counted == hour + 1;
-    let before = {
-        let mut query = tx.prepare_cached("SELECT branch, kib FROM stored WHERE until IS NULL")?;
-        let rows = query.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
-        rows.collect::<rusqlite::Result<HashMap<String, i64>>>()?
-    };
-    let mut gone = before;
+    let mut gone = current(tx)?;
     let mut end = tx.prepare_cached("UPDATE stored SET until = ? WHERE branch = ? AND until IS NULL")?;
     let mut begin = tx.prepare_cached("INSERT INTO stored (since, branch, project, kib) VALUES (?, ?, ?, ?)")?;
     for Stored { branch, project, kib } in all {
-        let (kib, before) = (i64::try_from(*kib).unwrap_or(i64::MAX), gone.remove(branch));
+        let (kib, before) = (i64::try_from(*kib).unwrap_or(i64::MAX), gone.remove(branch).map(u64::cast_signed));
         if before == Some(kib) || before.is_some() && is_again {
             continue;
         }
@@ -59,6 +54,13 @@ pub fn count(tx: &Transaction<'_>, hour: i64, all: &[Stored]) -> Result<(), Prob
         end.execute(params![hour, branch])?;
     }
     make_progress(tx, "stored", hour + 1)
+}
+
+/// KiB by branch ID, from the last count.
+pub fn current(tx: &Transaction<'_>) -> Result<HashMap<String, u64>, Problem> {
+    let mut query = tx.prepare_cached("SELECT branch, kib FROM stored WHERE until IS NULL")?;
+    let rows = query.query_map([], |row| Ok((row.get(0)?, row.get::<_, i64>(1)?.cast_unsigned())))?;
+    Ok(rows.collect::<rusqlite::Result<_>>()?)
 }
 
 /// What all branches store now, as it was counted last.

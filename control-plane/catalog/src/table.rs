@@ -6,6 +6,7 @@ use jiff::Timestamp;
 use ogel_api::{
     deleted::DeletedKind,
     extensions::{Bundle, Enabled},
+    notifications::DestinationType,
     platform::{Limits, Tier},
     postgres::PgMajor,
     roles::Privileges,
@@ -83,6 +84,7 @@ columns!(Time as Time: Timestamp);
 columns!(Text as Text<Self>: TenantId, TimelineId);
 columns!(Json as Json<Self>: EndpointDefaults, EndpointSettings, Limits, BareNames, KeyScope, Right, Tier, DeletedKind);
 columns!(Json as Json<Self>: Vec<String>, Vec<Timestamp>, Privileges, PortPolicy, BTreeMap<String, String>);
+columns!(Json as Json<Self>: DestinationType);
 // These responses of the API are stored as they are, so a new field needs a default.
 columns!(Json as Json<Self>: Import, Upgrade, Bundle, Enabled, MaskingRefresh, Vec<MaskedTable>);
 

@@ -38,7 +38,7 @@ use crate::{
     replication::{Publishing, slot_watch::SlotWatch},
     roles::{Roles, known_roles::KnownRoles},
     storage::{Storage, pending::PendingTimelines},
-    usage::{budgets::Budgets, meters::Meters, prices::PriceList},
+    usage::{budgets::Budgets, meters::Meters, prices::PriceList, store_sizes::StoreSizes},
 };
 
 /// Creates a component from the variables that its fields are named after.
@@ -72,6 +72,7 @@ pub struct Core {
     pub pending: Arc<PendingTimelines>,
     pub runs: Arc<ComputeRuns>,
     pub meters: Arc<Meters>,
+    pub store_sizes: Arc<StoreSizes>,
     pub budgets: Arc<Budgets>,
     pub activity: Arc<Activity>,
     pub maintenance: Arc<MaintenanceWatch>,
@@ -148,6 +149,7 @@ impl Core {
         let pending = Arc::new(PendingTimelines::new(&store));
         let runs = Arc::new(ComputeRuns::new(&store, &hosts, &metrics));
         let meters = Arc::new(Meters::new(&store, &storage));
+        let store_sizes = Arc::new(StoreSizes::new(&config)?);
         let budgets = Arc::new(Budgets::new(&store, &prices));
         let activity = Arc::new(Activity::new(&config, &store, &zone));
         let maintenance = Arc::new(MaintenanceWatch::new(&zone, &hosts, &budgets));
@@ -187,6 +189,6 @@ impl Core {
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,
             direct_ports, known_roles, start_failures, followers, starter, stopper, waker, states, logins, tiers, roles,
             endpoints, deletions, branches, restorer, projects, publishing, point_in_time, snapshots, replicas, pauses,
-            pageservers, extensions, project_extensions, audit_log))
+            pageservers, extensions, project_extensions, audit_log, store_sizes))
     }
 }

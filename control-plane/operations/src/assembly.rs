@@ -6,9 +6,11 @@ use control_plane_catalog::Store;
 use control_plane_core::{Core, config::Config, part};
 
 use crate::{
+    advice::Advisor,
     history::RowHistory,
     imports::{Drivers, Imports},
     masked::{MaskedProjects, Refresher, Running, Sources},
+    notifications::Notifications,
     restore_tests::RestoreTests,
     series::{Series, gauges::Gauges},
     sql::{Sessions, SqlTargets},
@@ -24,8 +26,10 @@ pub struct Parts {
     pub upgrades: Arc<Upgrades>,
     pub imports: Arc<Imports>,
     pub masked: Arc<MaskedProjects>,
+    pub notifications: Arc<Notifications>,
     pub sql: Arc<Sessions>,
     pub history: Arc<RowHistory>,
+    pub advisor: Arc<Advisor>,
 }
 
 impl Deref for Parts {
@@ -58,9 +62,13 @@ impl Parts {
         let refresher = part!(Refresher: store, storage, hosts, pending, runs, budgets, starter, restorer,
             project_extensions, sources);
         let masked = part!(MaskedProjects: store, projects, sources, refresher, running);
+        let notifications = Arc::new(Notifications::new(config, store, vault));
         let targets = part!(SqlTargets: store, vault, hosts, known_roles, waker, logins, point_in_time);
         let sql = Arc::new(Sessions::new(config, activity, &targets));
         let history = part!(RowHistory: store, storage, hosts, activity, point_in_time, targets);
-        Ok(part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, sql, history))
+        let advisor = Advisor::new(store, hosts, point_in_time);
+        Ok(
+            part!(Self: core, series, gauges, restore_tests, upgrades, imports, masked, notifications, sql, history, advisor),
+        )
     }
 }

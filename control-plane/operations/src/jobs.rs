@@ -14,8 +14,8 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Parts, imports::resume::ResumeImports, masked::schedule::MaskingSchedule,
-    restore_tests::schedule::RestoreTestSchedule, series::collect::CollectSeries, sql::key_expiry::KeyExpiry,
-    upgrades::completion::CompleteUpgrades,
+    notifications::delivery::DeliverNotifications, restore_tests::schedule::RestoreTestSchedule,
+    series::collect::CollectSeries, sql::key_expiry::KeyExpiry, upgrades::completion::CompleteUpgrades,
 };
 
 /// Starts the jobs of this crate, and then calls [`jobs::spawn`].
@@ -34,6 +34,7 @@ pub fn spawn(
         runner.spawn(every(SECOND), ResumeImports::new(parts));
         runner.spawn(every(SECOND), MaskingSchedule(parts.masked.clone()));
     }
+    runner.spawn(every(SECOND), DeliverNotifications(parts.notifications.clone()));
     runner.spawn(every(SECOND), CollectSeries::new(parts));
     runner.spawn(every(SECOND), KeyExpiry { store: parts.store.clone(), sessions: parts.sql.clone() });
     jobs::spawn(parts, platform, settled, &runner, poller)

@@ -43,7 +43,7 @@ async fn check(State(parts): Server) -> Result<Json<Bundles>, Problem> {
 }
 
 async fn users(State(parts): Server) -> Result<Json<ExtensionUsers>, Problem> {
-    parts.extensions.users().await.map(Json)
+    parts.extensions.users(&parts.storage).await.map(Json)
 }
 
 async fn add(

@@ -6,7 +6,7 @@ use control_plane_catalog::problem::Problem;
 
 /// The ends of the routes that are no `GET` and change nothing that the original has: those of proxies, ways to read,
 /// and whether a compute runs here. A new route is refused until it is named.
-const HARMLESS: [&str; 15] = [
+const HARMLESS: &[&str] = &[
     "/ogel/v1/diagnostics",
     "/ogel/v1/logins",
     "/ogel/v1/activity",
@@ -22,6 +22,8 @@ const HARMLESS: [&str; 15] = [
     "/sql/{session}",
     "/sql/{session}/run",
     "/sql/{session}/cancel",
+    "/sessions/{backend}/cancel",
+    "/sessions/{backend}/terminate",
 ];
 
 pub fn check(request: &Request) -> Result<(), Problem> {

@@ -18,9 +18,12 @@ use control_plane_catalog::{
 use control_plane_core::access;
 use control_plane_operations::Parts;
 use futures::TryFutureExt;
-use ogel_api::v2::{KeyScope, Right};
+use ogel_api::{
+    client::optional,
+    v2::{KeyScope, Right},
+};
 
-use super::{Routes, own_branches};
+use super::{Routes, on_call, own_branches};
 use crate::{audit, authentication, console::login, request::FromService};
 
 /// What stands before the routes below one root.
@@ -63,7 +66,7 @@ impl Gate {
                 key.name
             ))
         };
-        if key.scope != KeyScope::All {
+        if key.scope.is_service() {
             let is_ours = self.root == "/ogel/v1" && request.method() == Method::POST;
             return if is_ours && is_for_service(key.scope, request.uri().path()) { Ok(()) } else { Err(closed()) };
         }
@@ -71,7 +74,9 @@ impl Gate {
         let path = request.extensions().get::<MatchedPath>().map(|path| path.as_str().to_owned());
         let found = path.and_then(|path| self.needs.get_key_value(&(method, path)));
         let ((method, route), needs) = found.ok_or_else(Problem::missing_route)?;
-        if !key.own_branches {
+        if key.scope == KeyScope::OnCall {
+            on_call::allows(&key, method, route).then_some(()).ok_or_else(closed)?;
+        } else if !key.own_branches {
             access::check(needs.ok_or_else(closed)?, "perform this operation")?;
         } else if !own_branches::allows(method, route) {
             return Err(closed());
@@ -95,7 +100,7 @@ impl Gate {
 /// Whether hosts or proxies post to this path.
 fn is_for_service(scope: KeyScope, path: &str) -> bool {
     match scope {
-        KeyScope::All => false,
+        KeyScope::All | KeyScope::OnCall => false,
         KeyScope::Hosts => path == "/hosts",
         KeyScope::Proxies => {
             ["/logins", "/activity", "/states", "/pauses"].contains(&path)
@@ -119,7 +124,10 @@ pub async fn pass(State(gate): State<Arc<Gate>>, mut request: Request, next: Nex
             Err(problem) => problem.into_response(),
         }
     };
-    let mut response = CALLER.scope(key, answered).await;
+    let (mut response, omitted) = optional::collect(CALLER.scope(key, answered)).await;
+    if let Some(omitted) = omitted.and_then(|text| header::HeaderValue::try_from(text).ok()) {
+        response.headers_mut().insert(optional::OMITTED, omitted);
+    }
     // Answers hold passwords, so no cache may keep them.
     response.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
     // Answers also hold what people have written into their databases, which no browser may take for a page.

@@ -47,6 +47,8 @@ fn shown(key: ApiKey) -> ListedKey {
         projects: key.projects,
         expires_at: key.expires_at,
         own_branches: key.own_branches,
+        on_call: key.scope == KeyScope::OnCall,
+        server_log: key.server_log,
     }
 }
 
@@ -67,7 +69,7 @@ async fn list_keys(State(parts): Server) -> Result<Json<Vec<ListedKey>>, Problem
         // The keys that the installation's services show each other are not listed: nobody may give or take them.
         for (hash, _) in &own {
             let key = ApiKey::one(tx, "SELECT * FROM api_key WHERE hash = ?", [hash])?;
-            let id = key.filter(|key| key.scope != KeyScope::All).map(|key| key.id);
+            let id = key.filter(|key| key.scope.is_service()).map(|key| key.id);
             keys.retain(|key| Some(key.id) != id);
         }
         Ok(keys)
@@ -79,7 +81,7 @@ fn check_expiration(scope: KeyScope, expires_at: Option<Timestamp>) -> Result<()
     if expires_at.is_some_and(|at| at <= Timestamp::now()) {
         return Err(Problem::bad_request("the expiration time of a key must be in the future"));
     }
-    if expires_at.is_some() && scope != KeyScope::All {
+    if expires_at.is_some() && scope.is_service() {
         return Err(Problem::bad_request("a key for hosts or proxies cannot expire; hint: omit `expires_at`"));
     }
     match caller::key().and_then(|key| key.expires_at) {
@@ -90,15 +92,28 @@ fn check_expiration(scope: KeyScope, expires_at: Option<Timestamp>) -> Result<()
     }
 }
 
+fn check_on_call(wanted: &CreateApiKey) -> Result<(), Problem> {
+    match wanted.scope {
+        KeyScope::OnCall if wanted.right != Right::default() || wanted.own_branches => Err(Problem::bad_request(
+            "an on-call key cannot have a permission level or its own branches; hint: omit `right` and `own_branches`",
+        )),
+        scope if scope != KeyScope::OnCall && wanted.server_log => Err(Problem::bad_request(
+            "only an on-call key can have `server_log`; hint: other keys read the log with the level `write`",
+        )),
+        _ => Ok(()),
+    }
+}
+
 async fn create_key(State(parts): Server, JsonBody(wanted): JsonBody<CreateApiKey>) -> Result<Json<NewKey>, Problem> {
-    let CreateApiKey { key_name, scope, right, projects, expires_at, own_branches } = wanted;
+    check_on_call(&wanted)?;
+    let CreateApiKey { key_name, scope, right, projects, expires_at, own_branches, server_log } = wanted;
     check_expiration(scope, expires_at)?;
     if own_branches && right != Right::Branches {
         return Err(Problem::bad_request(
             "a key that is limited to its own branches must have the permission level `branches`",
         ));
     }
-    if scope != KeyScope::All && (right != Right::All || projects.is_some()) {
+    if scope.is_service() && (right != Right::All || projects.is_some()) {
         return Err(Problem::bad_request(
             "a key for hosts or proxies cannot have a permission level or projects; hint: omit `right` and `projects`",
         ));
@@ -108,17 +123,39 @@ async fn create_key(State(parts): Server, JsonBody(wanted): JsonBody<CreateApiKe
             "`projects` cannot be empty; hint: specify a project, or omit `projects` to allow all projects",
         ));
     }
+    let on_call = scope == KeyScope::OnCall;
+    // A handler that checks the level must treat an on-call key as the weakest.
+    let right = if on_call { Right::Read } else { right };
     let key = new_api_key();
     let hash = secrets::hash(&key);
     let entered = parts.store.with(move |tx| {
         projects.iter().flatten().try_for_each(|id| find::project(tx, id).map(drop))?;
-        ApiKey { right, projects, expires_at, own_branches, ..ApiKey::new(&key_name, scope, Timestamp::now()) }
-            .enter(tx, &hash)
+        ApiKey {
+            right,
+            projects,
+            expires_at,
+            own_branches,
+            server_log,
+            ..ApiKey::new(&key_name, scope, Timestamp::now())
+        }
+        .enter(tx, &hash)
     });
     let ApiKey { id, name, created_at, right, projects, .. } = entered.await?;
     audit::note_object("id", &id.to_string());
     audit::note_object("key", &name);
-    Ok(Json(NewKey { id, key, name, created_at, created_by: USER.into(), right, projects, expires_at, own_branches }))
+    Ok(Json(NewKey {
+        id,
+        key,
+        name,
+        created_at,
+        created_by: USER.into(),
+        right,
+        projects,
+        expires_at,
+        own_branches,
+        on_call,
+        server_log,
+    }))
 }
 
 async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json<RevokedKey>, Problem> {
@@ -131,7 +168,7 @@ async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json
         for (hash, advice) in &own {
             if ApiKey::one(tx, "SELECT * FROM api_key WHERE hash = ?", [hash])?.is_some_and(|own| own.id == key.id) {
                 let whose = match key.scope {
-                    KeyScope::All => "the cluster administrator",
+                    KeyScope::All | KeyScope::OnCall => "the cluster administrator",
                     KeyScope::Hosts => "the hosts, which need it to start computes",
                     KeyScope::Proxies => "the proxy, which needs it to authenticate clients",
                 };

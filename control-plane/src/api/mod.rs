@@ -3,11 +3,13 @@
 //!
 //! A route says with `needs` which right opens it to a key with limits. The gate sees to that, and to the `{project}`
 //! of its path; a route without one leaves out by itself what the key may not see. A key that is limited to its own
-//! branches can use only the routes that `own_branches` lists.
+//! branches can use only the routes that `own_branches` lists, and an on-call key only those that `on_call` lists.
 //!
 //! Changes are carried out to their end even when the one who asked goes away, and answered when they are done.
 
 mod account;
+mod activity;
+mod advice;
 mod branches;
 mod csv;
 mod deleted;
@@ -22,6 +24,9 @@ mod key_passwords;
 mod keys;
 mod logs;
 mod masking;
+mod notifications;
+mod on_call;
+mod optional;
 mod overview;
 mod own_branches;
 mod pages;
@@ -33,8 +38,10 @@ mod prometheus;
 mod recover;
 mod replicas;
 mod roles;
+mod route_list;
 mod series;
 mod server_log;
+mod sessions;
 mod slots;
 mod sql;
 mod superuser_session;
@@ -81,6 +88,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(deleted::routes())
         .merge(endpoints::routes());
     let ours = platform::routes()
+        .merge(advice::routes())
         .merge(branches::platform_routes())
         .merge(csv::routes())
         .merge(deleted::platform_routes())
@@ -92,13 +100,16 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(imports::routes())
         .merge(key_passwords::routes())
         .merge(masking::routes())
+        .merge(notifications::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
         .merge(project_roles::routes())
         .merge(recover::routes())
         .merge(replicas::routes())
+        .merge(activity::routes())
         .merge(series::routes())
         .merge(server_log::routes())
+        .merge(sessions::routes())
         .merge(slots::routes())
         .merge(sql::routes())
         .merge(tiers::routes())

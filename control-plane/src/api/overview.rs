@@ -1,6 +1,6 @@
 //! `/ogel/v1`: what people see first of their projects. Nobody is woken for it.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, time::Duration};
 
 use axum::{
     Json,
@@ -14,6 +14,7 @@ use control_plane_operations::Parts;
 use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
+    client::optional,
     overview::{
         AskedPage, AskedState, AskedWal, BranchCard, BranchCards, EndpointCard, Overview, ProjectCard, ProjectState,
         WalHistory, WalPoint,
@@ -31,6 +32,8 @@ const WEEK_H: i64 = 7 * 24;
 const PARALLEL_QUESTIONS: usize = 16;
 const DAY: SignedDuration = SignedDuration::from_hours(24);
 const MOST_POINTS: u32 = 500;
+/// The pageserver cannot convert times without a quorum.
+const WAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn routes() -> Routes {
     Routes::default()
@@ -118,7 +121,7 @@ async fn card(parts: &Parts, found: Found, cost: String, first_hour: i64) -> Res
     let Found { project, branches, timeline, endpoint, trouble, is_off, awake_s, .. } = found;
     // The list is there although the storage is not.
     let size_bytes =
-        parts.storage.state(project.tenant, timeline).await.ok().and_then(|state| state.logical_size_bytes);
+        parts.storage.optional_state(project.tenant, timeline).await.and_then(|state| state.logical_size_bytes);
     let mut awake_minutes = vec![0; WEEK_H as usize];
     for (hour, seconds) in awake_s {
         if let Some(minutes) = usize::try_from(hour - first_hour).ok().and_then(|place| awake_minutes.get_mut(place)) {
@@ -179,9 +182,10 @@ async fn branches(State(parts): Server, Path(id): Path<String>) -> Result<Json<B
     let (tenant, troubles, all) = found.await?;
     let (parts, troubles) = (&parts, &troubles);
     let cards = stream::iter(in_order(all)).map(|(endpoints, branch)| async move {
-        let state = parts.storage.state(tenant, branch.timeline).await.ok();
+        let state = parts.storage.optional_state(tenant, branch.timeline).await;
         let own = state.as_ref().and_then(|state| Some(state.last_record_lsn?.0.saturating_sub(state.start_lsn?.0)));
         let endpoints = endpoints.into_iter().map(|endpoint| EndpointCard {
+            waiting_clients: parts.activity.waiting_clients.of(&endpoint.id),
             trouble: troubles.get(&endpoint.id).cloned().flatten(),
             id: endpoint.id,
             is_read_only: endpoint.is_read_only,
@@ -244,7 +248,10 @@ async fn wal(
     let moments = moments.filter_map(|us| Timestamp::from_microsecond(us).ok());
     let parts = &parts;
     let asked = stream::iter(moments).map(|at| async move { (at, parts.storage.moment(tenant, timeline, at).await) });
-    let found: Vec<_> = asked.buffered(PARALLEL_QUESTIONS).collect().await;
+    let found = async { Ok::<Vec<_>, Problem>(asked.buffered(PARALLEL_QUESTIONS).collect().await) };
+    let found = optional::wait("write activity", parts.storage.source(tenant).as_slice(), WAL_TIMEOUT, found).await;
+    let unavailable = "could not read the write activity: the storage is not responding; hint: see `ogel status`";
+    let found = found.ok_or_else(|| Problem::not_now(unavailable))??;
     let (mut shown, mut before, mut kept_from) = (Vec::new(), None, None);
     for (at, moment) in found {
         match moment? {

@@ -7,8 +7,9 @@ use axum::{extract::RawPathParams, http::Method};
 use control_plane_catalog::{Branch, Record, Store, find, problem::Problem};
 use control_plane_core::access;
 
-/// The methods and routes. `P` stands for `projects/{project}`, and `B` for `P/branches/{branch}`.
-const ROUTES: &[(&str, &str)] = &[
+use super::route_list::{self, RouteList};
+
+const ROUTES: RouteList = &[
     ("GET", "/api/v2/auth"),
     ("GET", "/api/v2/users/me"),
     ("GET", "/api/v2/users/me/organizations"),
@@ -34,6 +35,7 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/api/v2/B/roles/{role}"),
     ("GET POST", "/api/v2/B/roles/{role}/reveal_password"),
     ("GET", "/ogel/v1/overview"),
+    ("GET", "/ogel/v1/health"),
     ("GET", "/ogel/v1/deleted"),
     ("POST", "/ogel/v1/P/deleted/{deleted}/undelete"),
     ("GET", "/ogel/v1/P/branches"),
@@ -43,15 +45,21 @@ const ROUTES: &[(&str, &str)] = &[
     ("GET", "/ogel/v1/P/masking"),
     ("POST", "/ogel/v1/P/masking/check"),
     ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log"),
+    ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log/download"),
     ("DELETE", "/ogel/v1/B"),
     ("POST", "/ogel/v1/B/reset"),
     ("POST", "/ogel/v1/B/reach"),
     ("POST", "/ogel/v1/B/look"),
     ("POST", "/ogel/v1/B/diff"),
     ("GET", "/ogel/v1/B/transactions"),
+    ("GET", "/ogel/v1/B/advice"),
     ("GET", "/ogel/v1/B/wal"),
     ("GET", "/ogel/v1/B/series"),
+    ("GET", "/ogel/v1/B/activity"),
     ("GET", "/ogel/v1/B/slots"),
+    ("GET", "/ogel/v1/B/sessions"),
+    ("POST", "/ogel/v1/B/sessions/{backend}/cancel"),
+    ("POST", "/ogel/v1/B/sessions/{backend}/terminate"),
     ("POST", "/ogel/v1/P/sql"),
     ("DELETE", "/ogel/v1/sql/{session}"),
     ("POST", "/ogel/v1/sql/{session}/run"),
@@ -59,8 +67,7 @@ const ROUTES: &[(&str, &str)] = &[
 ];
 
 pub fn allows(method: &Method, route: &str) -> bool {
-    let short = route.replace("projects/{project}", "P").replace("P/branches/{branch}", "B");
-    ROUTES.iter().any(|(methods, listed)| *listed == short && methods.split(' ').any(|listed| listed == method))
+    route_list::contains(ROUTES, method, route)
 }
 
 /// Refuses such a key a path that names another branch, or an object of one.

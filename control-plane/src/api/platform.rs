@@ -1,5 +1,7 @@
 //! `/ogel/v1`: hosts, what projects may have, and what proxies ask.
 
+use std::time::Duration;
+
 use axum::{
     Json,
     extract::{Path, State},
@@ -7,18 +9,25 @@ use axum::{
 use control_plane_catalog::{Endpoint, find, problem::Problem, start_failures, timelines};
 use control_plane_core::{access, computes::suspend::activity::sleeps_after};
 use control_plane_operations::Parts;
+use futures::{StreamExt, TryStreamExt, stream};
 use ogel_api::{
+    client::optional,
     host::{KnownHost, KnownHosts, NewHost},
     platform::{Drill, Drills, Limits, NewDrill, Troubles, Why},
     proxy::{Activity, Awake, KnownStates, Login, Noted, States, Target, Use},
     reasons::ComputeReason,
     storage::store::TimelineNames,
+    suspension::Obstacle,
     v2::Right,
 };
 use ogel_service::http::described::{delete, get, post};
 
 use super::{Routes, Server, run_to_completion};
 use crate::request::JsonBody;
+
+const PARALLEL_REQUESTS: usize = 16;
+/// A host waits five seconds for a compute to report a lost quorum.
+const WORK_TIMEOUT: Duration = Duration::from_secs(7);
 
 pub fn routes() -> Routes {
     Routes::default()
@@ -133,9 +142,11 @@ async fn login(State(parts): Server, JsonBody(login): JsonBody<Login>) -> Result
 }
 
 async fn note_activity(State(parts): Server, JsonBody(activity): JsonBody<Activity>) -> Result<Json<Noted>, Problem> {
+    parts.activity.waiting_clients.note(activity.life, activity.waiting_clients);
     let unnamed = |endpoint| Use { endpoint, application: String::new(), statements: 1 };
     parts.activity.note_use(activity.endpoints.into_iter().map(unnamed).chain(activity.uses));
     parts.state_changes.note_released(activity.released);
+    parts.series.note_waits(activity.waits);
     parts.meters.count_sent(activity.life, activity.sent_bytes).await?;
     Ok(Json(Noted { sleepy: parts.state_changes.sleepy() }))
 }
@@ -148,8 +159,22 @@ async fn wake(State(parts): Server, Path(id): Path<String>) -> Result<Json<Awake
     run_to_completion(async move { parts.waker.wake(&id).await }).await.map(Json)
 }
 
+/// What keeps a compute running, what prevents its suspension, and what a stop would lose.
+type Work = (Option<String>, Option<Obstacle>, Option<String>);
+
+async fn current_work(parts: &Parts, project: &str, endpoint: &Endpoint) -> Result<Work, Problem> {
+    if !endpoint.is_awake {
+        return Ok(Work::default());
+    }
+    let (id, sources) = (&endpoint.id, super::optional::sources(parts, project, &endpoint.id).await?);
+    let work = async {
+        Ok(tokio::join!(parts.maintenance.busy(endpoint), parts.hosts.obstacle(id), parts.hosts.warn_of_stop(id)))
+    };
+    optional::wait("current activity", &sources, WORK_TIMEOUT, work).await.unwrap_or_else(|| Ok(Work::default()))
+}
+
 async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Why>>, Problem> {
-    let can_sleep = parts.config.proxy.is_some();
+    let (can_sleep, project) = (parts.config.proxy.is_some(), id.clone());
     let found = parts.store.with(move |tx| {
         find::project(tx, &id)?;
         // Who looks for the compute of a branch takes the first one.
@@ -161,17 +186,15 @@ async fn why(State(parts): Server, Path(id): Path<String>) -> Result<Json<Vec<Wh
         });
         all.collect::<Result<Vec<_>, Problem>>()
     });
-    let mut all = Vec::new();
-    for (branch, is_off, trouble, endpoint) in found.await? {
+    let (found, mut all) = (found.await?, Vec::new());
+    let work = stream::iter(0..found.len()).map(|index| current_work(&parts, &project, &found[index].3));
+    let work: Vec<_> = work.buffered(PARALLEL_REQUESTS).try_collect().await?;
+    for ((branch, is_off, trouble, endpoint), (busy, obstacle, stop_warning)) in found.into_iter().zip(work) {
         let sleeps_after_s = sleeps_after(&endpoint).filter(|_| can_sleep).map(|after| after.as_secs());
         let outlook = parts.activity.outlook(&endpoint).await?;
-        let (busy, obstacle) = match endpoint.is_awake {
-            true => tokio::join!(parts.maintenance.busy(&endpoint), parts.hosts.obstacle(&endpoint.id)),
-            false => (None, None),
-        };
         let Endpoint { id: endpoint, is_read_only, is_awake, reason, since, .. } = endpoint;
         all.push(Why {
-            stop_warning: if is_awake { parts.hosts.warn_of_stop(&endpoint).await } else { None },
+            stop_warning,
             last_loss: parts.hosts.recent_loss(&endpoint),
             endpoint,
             branch,

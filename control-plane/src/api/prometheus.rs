@@ -71,7 +71,9 @@ pub async fn list(State(parts): State<Arc<Parts>>, Reached(own): Reached) -> Res
         Ok(awake.collect::<Result<HashMap<String, [String; 3]>, _>>()?)
     });
     let named = named.await?;
-    for place in parts.series.places.all(&hosts).await {
+    let mut places = parts.series.places.all(&hosts).await;
+    places.extend(Place::of_direct_ports(&parts.hosts, named.keys()));
+    for place in places {
         // A compute that is being made has no name yet.
         let Some([project, branch, name]) = named.get(&place.compute) else { continue };
         let (path, Place { host, compute, .. }) = (place.path(), place);

@@ -6,7 +6,9 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{Database, Operation, Record, Role, default_roles, find, problem::Problem, revocations};
+use control_plane_catalog::{
+    Branch, Database, Operation, Record, Role, default_roles, find, problem::Problem, revocations,
+};
 use control_plane_core::roles::own_passwords;
 use control_plane_operations::Parts;
 use ogel_api::{
@@ -23,10 +25,13 @@ use ogel_service::http::{
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Ids, Routes, Server, run_to_completion, view};
+use super::{Ids, Routes, Server, optional, run_to_completion, view};
 use crate::{audit, request::JsonBody};
 
 type Names = Path<(String, String, String)>;
+
+/// Shorter than the console's timeout.
+const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
 
 pub fn routes() -> Routes {
     let branch = |rest: &str| format!("/projects/{{project}}/branches/{{branch}}/{rest}");
@@ -73,8 +78,17 @@ pub fn routes() -> Routes {
         )
 }
 
+/// Finds a branch, and reads what SQL has changed of its roles and databases, unless a service has failed.
+async fn refreshed(parts: &Parts, project: String, id: String) -> Result<Branch, Problem> {
+    let branch = parts.store.with(move |tx| find::branch(tx, &project, &id)).await?;
+    let (known, project, id) = (parts.known_roles.clone(), branch.project.clone(), branch.id.clone());
+    let refresh = async move { known.refresh(&project, &id).await.map(drop) };
+    let what = "recent changes of roles";
+    optional::from_primary(parts, &branch, (what, REFRESH_TIMEOUT), refresh).await.map(|()| branch)
+}
+
 async fn list_roles(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Roles>, Problem> {
-    let branch = parts.known_roles.refresh(&project, &id).await?;
+    let branch = refreshed(&parts, project, id).await?;
     let found = parts
         .store
         .with(move |tx| Role::all(tx, "SELECT * FROM role WHERE branch = ? ORDER BY created_at, name", [&branch.id]));
@@ -82,7 +96,7 @@ async fn list_roles(State(parts): Server, Path((project, id)): Ids) -> Result<Js
 }
 
 async fn find_role(parts: &Parts, (project, id, name): (String, String, String)) -> Result<Role, Problem> {
-    let branch = parts.known_roles.refresh(&project, &id).await?;
+    let branch = refreshed(parts, project, id).await?;
     parts.store.with(move |tx| find::role(tx, &branch.id, &name)).await
 }
 
@@ -158,7 +172,7 @@ struct BranchDatabases {
 }
 
 async fn list_databases(State(parts): Server, Path((project, id)): Ids) -> Result<Json<BranchDatabases>, Problem> {
-    let branch = parts.known_roles.refresh(&project, &id).await?;
+    let branch = refreshed(&parts, project, id).await?;
     let found = parts.store.with(move |tx| {
         let all = Database::all(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id", [&branch.id])?;
         let role = |one: &Database| default_roles::for_session(tx, one).map_or(one.owner.clone(), |role| role.name);
@@ -172,7 +186,7 @@ async fn list_databases(State(parts): Server, Path((project, id)): Ids) -> Resul
 }
 
 async fn find_database(parts: &Parts, (project, id, name): (String, String, String)) -> Result<Database, Problem> {
-    let branch = parts.known_roles.refresh(&project, &id).await?;
+    let branch = refreshed(parts, project, id).await?;
     parts.store.with(move |tx| find::database(tx, &branch.id, &name)).await
 }
 

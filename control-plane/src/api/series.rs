@@ -12,9 +12,10 @@ use ogel_api::{
 };
 use ogel_service::http::described::get;
 
-use super::{Ids, QueryParams, Routes, Server, prometheus};
+use super::{Ids, QueryParams, Routes, Server, optional, prometheus};
 
 const DEFAULT_MINUTES: u32 = 60;
+const SAMPLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub fn routes() -> Routes {
     Routes::default()
@@ -44,7 +45,9 @@ async fn show(
         find::branch(tx, &project, &id)
     });
     let branch = found.await?;
-    if let Err(problem) = parts.series.sample_branch(&branch).await {
+    let (series, sampled) = (parts.series.clone(), branch.clone());
+    let sample = async move { series.sample_branch(&sampled).await };
+    if let Err(problem) = optional::from_primary(&parts, &branch, ("current metrics", SAMPLE_TIMEOUT), sample).await {
         tracing::debug!(
             branch = branch.id,
             reason = problem.message,

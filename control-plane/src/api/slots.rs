@@ -24,7 +24,7 @@ pub fn routes() -> Routes {
 }
 
 async fn list(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Slots>, Problem> {
-    parts.slots.of_branch(&project, &id).await.map(Json)
+    parts.slots.of_branch(&parts.storage, &project, &id).await.map(Json)
 }
 
 async fn drop_one(

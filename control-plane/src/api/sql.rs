@@ -68,6 +68,9 @@ struct NewSqlSession {
     password: Option<String>,
     /// Point in time at which to query the database, read-only.
     at: Option<Timestamp>,
+    /// If all connections are in use, connect as `pg_monitor` on a reserved connection, also when reconnecting. By
+    /// default, that applies only to the first connection, and only if `role` is omitted.
+    use_reserved: Option<bool>,
 }
 
 /// An open SQL session.
@@ -90,7 +93,7 @@ async fn open_session(
     Path(project): Path<String>,
     JsonBody(wanted): JsonBody<NewSqlSession>,
 ) -> Result<New<SqlSession>, Problem> {
-    let NewSqlSession { mut branch, database, role, password, mut at } = wanted;
+    let NewSqlSession { mut branch, database, role, password, mut at, use_reserved } = wanted;
     if access::has_only_own_branches() {
         let of = project.clone();
         let found =
@@ -102,14 +105,15 @@ async fn open_session(
         at = at.or_else(|| Some(Timestamp::now()));
     }
     let wanted = TargetRequest { branch, database, role, password, at };
-    let session = run_to_completion(async move { parts.sql.open(&project, wanted).await }).await?;
+    let session = run_to_completion(async move { parts.sql.open(&project, wanted, use_reserved).await }).await?;
     note_target(&session);
-    let target = &session.target;
+    let (target, role) = (&session.target, session.role().await);
+    audit::note_object("role", role);
     Ok(New(SqlSession {
         session: session.id.clone(),
         branch: target.branch.clone(),
         database: target.database.clone(),
-        role: target.role.clone(),
+        role: role.to_owned(),
         at: target.past.as_ref().map(|past| past.at),
         server_version: session.server_version(),
     }))

@@ -1,5 +1,7 @@
 //! `/ogel/v1/usage`: what was used, by day, and what it costs.
 
+mod storage;
+
 use std::collections::BTreeMap;
 
 use axum::{Json, extract::State};
@@ -37,7 +39,7 @@ async fn show(State(parts): Server, QueryParams(asked): QueryParams<AskedUsage>)
     if from >= to {
         return Err(Problem::bad_request("invalid time range: `from` must be before `to`"));
     }
-    let found = parts.store.with(move |tx| {
+    let found = parts.store.with_late_copy(move |tx| {
         let lines = usage::lines(tx, from, to)?;
         let hidden = deleted::stored(tx, Timestamp::MAX)?;
         let ids = lines.iter().flat_map(|line| [&line.project, &line.branch]);
@@ -83,5 +85,7 @@ async fn show(State(parts): Server, QueryParams(asked): QueryParams<AskedUsage>)
         (cost * Decimal::from(all) / Decimal::from(gone)).round_dp(2).to_string()
     });
     let currency = parts.prices.currency.clone();
-    Ok(Json(Usage { from: at(from)?, to: at(to)?, currency, cost: cost.to_string(), forecast, deleted_bytes, lines }))
+    let (from, to) = (at(from)?, at(to)?);
+    let storage = if to > now { Some(storage::report(&parts, asked.project).await?) } else { None };
+    Ok(Json(Usage { from, to, currency, cost: cost.to_string(), forecast, deleted_bytes, lines, storage }))
 }

@@ -3,7 +3,7 @@
 //! | Request | Entry |
 //! |---|---|
 //! | A change: any method but `GET`, except on [`ACCESS_ROUTES`] | Stored before it runs, and completed afterwards |
-//! | An access to passwords or data, or a refusal | Stored before the response; equal ones share an entry |
+//! | An access to passwords or data, an on-call read, or a refusal | Stored before the response; equal ones share one |
 //! | Without a valid key | Counted by address |
 //!
 //! A change does not run, and a password is not returned, if its entry cannot be stored.
@@ -32,15 +32,17 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 /// The ends of the routes that return credentials or data, or that clients repeat often.
-const ACCESS_ROUTES: [&str; 21] = [
+const ACCESS_ROUTES: &[&str] = &[
     "/reveal_password",
     "/connection_uri",
     "/reach",
     "/server-log",
+    "/server-log/download",
     // A schema contains the passwords of user mappings and subscriptions.
     "/{branch}/schema",
     "/compare_schema",
     "/{branch}/look",
+    "/{branch}/sessions",
     "/{project}/sql",
     "/sql/{session}",
     "/{session}/run",
@@ -174,8 +176,10 @@ pub fn note_caller(key: Option<&ApiKey>) {
     with_draft(|draft| {
         (draft.entry.key_id, draft.entry.key) = key.map(|key| (key.id, key.name.clone())).unzip();
         draft.stage = Stage::Authenticated;
-        if key.is_some_and(|key| key.scope != KeyScope::All) {
-            draft.kind = Kind::Routine;
+        match key.map(|key| key.scope) {
+            Some(scope) if scope.is_service() => draft.kind = Kind::Routine,
+            Some(KeyScope::OnCall) if draft.kind == Kind::Routine => draft.kind = Kind::Access,
+            _ => {}
         }
     });
 }

@@ -60,6 +60,10 @@ struct ConsoleKey {
     projects: Option<Vec<String>>,
     /// The key is limited to the branches that it created.
     own_branches: bool,
+    /// The key has only the routes for diagnosis, whatever `right` says.
+    on_call: bool,
+    /// The on-call key may read the server log.
+    server_log: bool,
     expires_at: Option<Timestamp>,
 }
 
@@ -169,11 +173,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Browser {
 impl Takes for Browser {}
 
 fn session(needs_login: bool, is_logged_in: bool, key: Option<ApiKey>) -> ConsoleSession {
-    let key = key.map(|ApiKey { name, right, projects, own_branches, expires_at, .. }| ConsoleKey {
+    let key = key.map(|ApiKey { name, scope, right, projects, own_branches, server_log, expires_at, .. }| ConsoleKey {
         name,
         right,
         projects,
         own_branches,
+        on_call: scope == KeyScope::OnCall,
+        server_log,
         expires_at,
     });
     let Release { version, commit } = Release::current();
@@ -203,7 +209,7 @@ pub async fn log_in(
     }
     // A key cannot be guessed, so wrong ones cause no lockout, which would only affect legitimate users.
     match authentication::by_secret(&parts.store, &wanted.key).await? {
-        Some(key) if key.scope == KeyScope::All => Ok(Kept(
+        Some(key) if !key.scope.is_service() => Ok(Kept(
             cookie(&make_token(&parts, key.id, Timestamp::now()), LASTS),
             session(needs_login(&parts, &headers), true, Some(key)),
         )),

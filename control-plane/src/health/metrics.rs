@@ -1,6 +1,8 @@
-//! Exports the number of health findings, so that the alerts agree with `ogel status`.
+//! Exports the health findings, so that the alerts agree with `ogel status`.
 
 use std::{
+    collections::BTreeSet,
+    fmt,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -12,7 +14,13 @@ use axum::{
 };
 use control_plane_operations::Parts;
 use ogel_diagnostics::cluster::DiagnosticStatus;
-use ogel_service::metrics::{metrics::gauge::Gauge, registry::Registry};
+use ogel_health::findings::Finding;
+use ogel_service::metrics::{
+    collector::Collector,
+    encoding::DescriptorEncoder,
+    metrics::{MetricType, gauge::Gauge},
+    registry::Registry,
+};
 use parking_lot::Mutex;
 
 /// Scrapes need no key, so they must not be able to multiply the requests to other services.
@@ -25,6 +33,7 @@ pub struct HealthMetrics {
     assessed_at: Mutex<Option<Instant>>,
     failures: Gauge,
     warnings: Gauge,
+    findings: Findings,
 }
 
 impl HealthMetrics {
@@ -33,7 +42,9 @@ impl HealthMetrics {
         let help = "Problems that put durability or availability at risk; `ogel status` lists them";
         registry.register("ogel_health_failures", help, failures.clone());
         registry.register("ogel_health_warnings", "Warnings that `ogel status` lists", warnings.clone());
-        Arc::new(Self { parts: parts.clone(), assessed_at: Mutex::default(), failures, warnings })
+        let findings = Findings::default();
+        registry.register_collector(Box::new(findings.clone()));
+        Arc::new(Self { parts: parts.clone(), assessed_at: Mutex::default(), failures, warnings, findings })
     }
 
     fn take_due(&self) -> bool {
@@ -46,16 +57,31 @@ impl HealthMetrics {
     }
 
     async fn refresh(self: Arc<Self>) {
-        match super::assess(&self.parts).await {
-            Ok(health) => {
-                self.failures.set(health.lines(DiagnosticStatus::Failed).len() as i64);
-                self.warnings.set(health.lines(DiagnosticStatus::Warning).len() as i64);
-            }
-            Err(problem) => {
-                tracing::warn!(reason = problem.message, "could not assess the health of the cluster");
-                self.failures.set(1);
-            }
-        }
+        let findings = super::all_findings(&self.parts).await;
+        let count = |status| findings.iter().filter(|finding| finding.result.status == status).count() as i64;
+        self.failures.set(count(DiagnosticStatus::Failed));
+        self.warnings.set(count(DiagnosticStatus::Warning));
+        let labels = findings.into_iter().map(|Finding { project, result }| {
+            let status = if result.status == DiagnosticStatus::Failed { "failed" } else { "warning" };
+            let subject = result.subject.replace(char::is_control, " ");
+            let project = project.unwrap_or_default();
+            [("status", status.into()), ("check", result.check), ("subject", subject), ("project", project)]
+        });
+        *self.findings.0.lock() = labels.collect();
+    }
+}
+
+type Labels = [(&'static str, String); 4];
+
+/// The labels of each finding. They omit its text, whose changes would restart the alert.
+#[derive(Debug, Clone, Default)]
+struct Findings(Arc<Mutex<BTreeSet<Labels>>>);
+
+impl Collector for Findings {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let help = "1 for each failure or warning that `ogel status` lists";
+        let mut family = encoder.encode_descriptor("ogel_health_finding", help, None, MetricType::Gauge)?;
+        self.0.lock().iter().try_for_each(|labels| family.encode_family(labels)?.encode_gauge(&1_i64))
     }
 }
 

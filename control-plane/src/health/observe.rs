@@ -3,7 +3,11 @@
 use std::{collections::HashMap, io::ErrorKind, time::Duration};
 
 use control_plane_catalog::{problem::Problem, restore_tests, start_failures};
-use control_plane_core::access;
+use control_plane_core::{
+    access,
+    computes::failed_cron_jobs::{self, FailedCronJobs},
+    usage::budgets::BudgetWarning,
+};
 use control_plane_operations::Parts;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -16,7 +20,10 @@ use ogel_api::{
     },
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
-use ogel_health::findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts};
+use ogel_health::{
+    findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts, Subject},
+    sessions,
+};
 use ogel_ids::TimelineId;
 
 use super::services::{self, OWN_NAME, Service};
@@ -137,6 +144,7 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         backups: backups.into_iter().flatten().next(),
         unread,
         failed_restore_test: last_test.and_then(|test| Some((test.name, test.problem?))),
+        notifications: parts.notifications.facts(),
     })
 }
 
@@ -144,35 +152,21 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
 pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     let mut failed_starts = parts.store.with_late_copy(start_failures::all).await?;
     failed_starts.retain(|one| access::sees(&one.project));
-    let hung = parts.series.unresponsive_branches().await?;
+    let (hung, mut conditions) =
+        tokio::join!(parts.series.unresponsive_branches(), parts.series.session_conditions(sessions::has_warning));
+    let hung = hung?;
     let visible = Vec::from_iter(branches(parts).await?.into_values().filter(|branch| access::sees(&branch.project)));
-    let unresponsive = visible.iter().filter(|one| hung.contains(&one.id)).map(|one| one.name.clone()).collect();
-    let ages = visible.into_iter().filter_map(|branch| Some((branch.name, parts.series.wraparound_age(&branch.id)?)));
-    let mut facts = ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), notices: Vec::new() };
-    // These wait for the catalog's copy in the object store, whose failure the job `catalog_upload` reports.
-    let notices = async {
-        let mut all = Vec::new();
-        all.extend(parts.publishing.slot_troubles().await?.into_iter().map(|one| ("slot", one.name, one.warning)));
-        all.extend(parts.upgrades.troubles().await?.into_iter().map(|one| ("upgrade", one.project, one.warning)));
-        all.extend(
-            parts
-                .start_failures
-                .ignored_settings()
-                .await?
-                .into_iter()
-                .map(|one| ("setting", one.endpoint, one.warning)),
-        );
-        all.extend(parts.masked.failures().await?.into_iter().map(|(name, warning)| ("masking", name, warning)));
-        all.extend(parts.extensions.notices().await?);
-        let roles = parts.known_roles.failures().await?.into_iter().filter(|one| access::sees(&one.project));
-        all.extend(roles.map(|one| ("roles", one.name, format!("{}; hint: {}", one.trouble.reason, one.trouble.next))));
-        Ok::<_, Problem>(all)
-    };
+    let subject = |branch: &Named| Subject::of(&branch.project, &branch.name);
+    let unresponsive = visible.iter().filter(|one| hung.contains(&one.id)).map(subject).collect();
+    let ages = visible.iter().filter_map(|branch| Some((subject(branch), parts.series.wraparound_age(&branch.id)?)));
+    let sessions = visible.iter().filter_map(|one| Some((subject(one), conditions.remove(&one.id)?))).collect();
+    let mut facts =
+        ProjectFacts { failed_starts, unresponsive, wraparound_ages: ages.collect(), sessions, notices: Vec::new() };
     let unchecked = |cause: String| {
         let text = format!("could not check replication slots, upgrades, settings and roles: {cause}");
-        vec![("catalog", OWN_NAME.to_owned(), text)]
+        vec![("catalog", Subject { project: None, name: OWN_NAME.into() }, text)]
     };
-    facts.notices = match tokio::time::timeout(TIMEOUT, notices).await {
+    facts.notices = match tokio::time::timeout(TIMEOUT, notices(parts)).await {
         Ok(Ok(notices)) => notices,
         Ok(Err(problem)) => unchecked(problem.message),
         Err(_) => unchecked("the catalog did not respond in time".into()),
@@ -180,7 +174,54 @@ pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     if !parts.config.follows_copies {
         let secondaries =
             parts.pageservers.secondaries().await?.into_iter().filter(|one| access::sees(&one.project_id));
-        facts.notices.extend(secondaries.filter_map(|one| Some(("secondary", one.project, one.trouble?))));
+        let notices =
+            secondaries.filter_map(|one| Some(("secondary", Subject::of(&one.project_id, &one.project), one.trouble?)));
+        facts.notices.extend(notices);
     }
+    let budgets = parts.budgets.warnings().into_iter().filter(|one| access::sees(&one.project));
+    facts.notices.extend(budgets.flat_map(of_budget));
     Ok(facts)
+}
+
+/// The check, the subject and the text of a warning.
+type Notice = (&'static str, Subject, String);
+
+/// These wait for the catalog's copy in the object store, whose failure the job `catalog_upload` reports.
+async fn notices(parts: &Parts) -> Result<Vec<Notice>, Problem> {
+    let mut all = Vec::new();
+    let slots = parts.publishing.slot_troubles().await?.into_iter();
+    all.extend(slots.map(|one| ("slot", Subject::of(&one.project, &one.name), one.warning)));
+    let upgrades = parts.upgrades.troubles().await?.into_iter();
+    all.extend(upgrades.map(|one| ("upgrade", Subject::of(&one.project, &one.project), one.warning)));
+    let settings = parts.start_failures.ignored_settings().await?.into_iter();
+    all.extend(settings.map(|one| ("setting", Subject::of(&one.project, &one.endpoint), one.warning)));
+    let masked = parts.masked.failures().await?.into_iter();
+    all.extend(masked.map(|(project, name, text)| ("masking", Subject::of(&project, &name), text)));
+    let extensions = parts.extensions.notices().await?.into_iter();
+    all.extend(extensions.map(|(check, project, name, text)| (check, Subject { project, name }, text)));
+    all.extend(parts.store.with_late_copy(failed_cron_jobs::all).await?.into_iter().map(of_cron_jobs));
+    let roles = parts.known_roles.failures().await?.into_iter().filter(|one| access::sees(&one.project));
+    all.extend(roles.map(|one| {
+        ("roles", Subject::of(&one.project, &one.name), format!("{}; hint: {}", one.trouble.reason, one.trouble.next))
+    }));
+    Ok(all)
+}
+
+/// Names only the IDs, because a job's error can contain row data.
+fn of_cron_jobs(FailedCronJobs { project, name, jobs }: FailedCronJobs) -> Notice {
+    let (count, first) = (jobs.len(), Vec::from_iter(jobs.iter().take(10).map(i64::to_string)).join(", "));
+    let text = format!(
+        "the last run of {count} pg_cron jobs failed, including jobid {first}; hint: see return_message in \
+         cron.job_run_details"
+    );
+    ("cron", Subject::of(&project, &name), text)
+}
+
+/// An exhausted budget is a second finding, so that it causes a second notification.
+fn of_budget(BudgetWarning { project, name, is_exhausted, text }: BudgetWarning) -> Vec<Notice> {
+    let hint = format!("; hint: raise it with `ogel project limits {project} --hours N --cost MONEY`");
+    let notice = |check, text: String| (check, Subject::of(&project, &name), text + &hint);
+    let near = notice("budget", format!("at least 80% of its monthly budget is used: {text}"));
+    let exhausted = is_exhausted.then(|| notice("budget_exhausted", "its monthly budget is exhausted".into()));
+    [near].into_iter().chain(exhausted).collect()
 }

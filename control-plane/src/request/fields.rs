@@ -33,7 +33,7 @@ const UNSUPPORTED: [(&str, &str); 15] = [
 
 /// Names that restrict access or select data on some route. On any other route, or in any other place, they would have
 /// no effect.
-const MISPLACED: [&str; 22] = [
+const MISPLACED: [&str; 23] = [
     "access",
     "addresses",
     "allowed_ips",
@@ -43,6 +43,7 @@ const MISPLACED: [&str; 22] = [
     "finalize_restore",
     "lsn",
     "no_login",
+    "on_call",
     "own_branches",
     "own_passwords",
     "parent_id",

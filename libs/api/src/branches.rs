@@ -162,6 +162,9 @@ pub struct Reached {
     pub endpoint: String,
     /// Stopped explicitly: connections are refused.
     pub is_off: bool,
+    /// The clients that now wait in a proxy for a connection.
+    #[serde(default)]
+    pub waiting_clients: u32,
     /// For the requested role and database, with the password.
     pub connection_string: String,
 }

@@ -196,8 +196,20 @@ pub struct CreateExtension {
 }
 
 /// When pg_cron next needs a compute.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct NextJob {
     /// Seconds until the next job; 0 while one runs, and null if there is none.
     pub in_s: Option<u64>,
+    /// Null if the runs could not be read, and in earlier releases.
+    #[serde(default)]
+    pub runs: Option<CronRuns>,
+}
+
+/// The active pg_cron jobs that are not known to succeed, by their IDs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct CronRuns {
+    /// Their last run failed.
+    pub failed: Vec<i64>,
+    /// They have no completed run among the most recent runs of all jobs.
+    pub without_run: Vec<i64>,
 }

@@ -113,6 +113,12 @@ pub enum HistoryLine {
     Error(HistoryError),
 }
 
+impl From<HistoryError> for HistoryLine {
+    fn from(error: HistoryError) -> Self {
+        Self::Error(error)
+    }
+}
+
 /// A failure after the response has begun.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct HistoryError {

@@ -1,5 +1,6 @@
 //! What our services say to each other and to programs over HTTP, as types: a field that is renamed no longer compiles at the other end.
 //!
+//! - [`advice`]: advice on tables and indexes.
 //! - [`audit`]: the audit log.
 //! - [`branches`]: branches as `ogel` works with them.
 //! - [`busy`]: what keeps a compute from falling asleep.
@@ -13,6 +14,7 @@
 //! - [`process`]: what a process does.
 //! - [`catalog`]: roles and databases of a running PostgreSQL.
 //! - [`metrics`]: what a compute counts.
+//! - [`notifications`]: the destinations of notifications.
 //! - [`overview`]: what people see first of many projects.
 //! - [`pageservers`]: which pageserver serves a project.
 //! - [`platform`]: the control plane's `/ogel/v1`.
@@ -22,6 +24,7 @@
 //! - [`replicas`]: endpoints that only read.
 //! - [`roles`]: the privileges of roles.
 //! - [`server_log`]: PostgreSQL's log.
+//! - [`sessions`]: the sessions of a running compute.
 //! - [`slots`]: replication slots of projects that publish.
 //! - [`standby`]: which of two control planes is active.
 //! - [`extensions`]: bundles of extensions, and their settings in projects.
@@ -33,6 +36,7 @@
 
 #![warn(missing_docs)]
 
+pub mod advice;
 pub mod audit;
 pub mod branches;
 pub mod busy;
@@ -49,6 +53,7 @@ pub mod host;
 pub mod ignored_settings;
 pub mod keys;
 pub mod metrics;
+pub mod notifications;
 pub mod overview;
 pub mod pageservers;
 pub mod platform;
@@ -61,6 +66,7 @@ pub mod replicas;
 pub mod roles;
 pub mod series;
 pub mod server_log;
+pub mod sessions;
 pub mod slots;
 pub mod standby;
 pub mod suspension;

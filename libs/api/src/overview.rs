@@ -159,6 +159,9 @@ pub struct EndpointCard {
     pub is_read_only: bool,
     /// Whether the compute is running.
     pub is_awake: bool,
+    /// The clients that now wait in a proxy for a connection.
+    #[serde(default)]
+    pub waiting_clients: u32,
     /// The reason.
     pub reason: String,
     /// The code of `reason`.

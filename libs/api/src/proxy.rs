@@ -80,9 +80,41 @@ pub struct Activity {
     /// Bytes that it has sent to clients since it was started, of computes for which that has changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sent_bytes: BTreeMap<String, u64>,
+    /// The number of clients that now wait for a connection, by compute. It replaces the previous numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_clients: Option<BTreeMap<String, u32>>,
     /// Computes awaiting suspension that a replication stream has just released.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub released: BTreeSet<String>,
+    /// The time that clients have waited in the proxy since the last report.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Waited>,
+}
+
+/// Clients that wait in a proxy.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct Waiter {
+    /// Their compute.
+    pub endpoint: String,
+    /// They wait for its start, and not for a connection.
+    pub is_wake: bool,
+    /// Their database.
+    pub database: String,
+    /// Their role.
+    pub role: String,
+    /// Their `application_name`, where the proxy does not share connections between applications.
+    pub application: String,
+}
+
+/// The waiting time of a group of clients.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct Waited {
+    /// The clients.
+    pub waiter: Waiter,
+    /// The sum of their waits.
+    pub ms: u64,
+    /// The part after the first two seconds of each wait.
+    pub sustained_ms: u64,
 }
 
 /// Client activity on a compute.

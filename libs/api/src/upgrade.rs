@@ -246,6 +246,12 @@ pub struct Statement {
     pub calls: u64,
     /// How long it took on average.
     pub mean_ms: f64,
+    /// The rows that it returned or changed on average.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mean_rows: Option<f64>,
+    /// The shared buffers that it accessed on average.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mean_pages: Option<f64>,
 }
 
 /// A statement to try, as its role and in a transaction that is rolled back.

@@ -37,6 +37,56 @@ pub struct Usage {
     pub deleted_bytes: u64,
     /// By day, project, branch and meter.
     pub lines: Vec<Line>,
+    /// What the projects store now. It is omitted if the requested range has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<StorageUsage>,
+}
+
+/// The current storage of projects.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct StorageUsage {
+    /// Ordered by name, including those that can be undeleted.
+    pub projects: Vec<ProjectStorage>,
+    /// The source of `logical_bytes`.
+    pub logical: Measurement,
+    /// The source of `history_bytes` and `wal_bytes`.
+    pub history: Measurement,
+    /// The source of `backup_bytes`.
+    pub backups: Measurement,
+}
+
+/// The age of one kind of size.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = StorageMeasurement)]
+pub struct Measurement {
+    /// The time of the oldest figure; null if there is none yet.
+    pub measured_at: Option<Timestamp>,
+    /// The bytes of catalogs, inventories and permanently deleted projects. Only a report on all projects for an
+    /// unrestricted key has them.
+    pub other_bytes: Option<u64>,
+    /// Why figures are missing or not newer.
+    pub error: Option<String>,
+}
+
+/// What a project stores, with all its branches. A figure is null while it is unknown.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct ProjectStorage {
+    /// The ID of the project.
+    pub project: String,
+    /// Its name.
+    pub project_name: String,
+    /// The project is deleted, but can be undeleted.
+    pub is_deleted: bool,
+    /// The size that the meter `data_kib_h` counts.
+    pub logical_bytes: Option<u64>,
+    /// Its layers, archived WAL and metadata in the object store. They contain the current data and its history.
+    pub history_bytes: Option<u64>,
+    /// The part of `history_bytes` that is archived WAL.
+    pub wal_bytes: Option<u64>,
+    /// Its objects in the backup repository, for all retained backups.
+    pub backup_bytes: Option<u64>,
+    /// What history and backups of this size cost per month: an exact decimal. It is not a part of the report's `cost`.
+    pub monthly_cost: Option<String>,
 }
 
 /// What a branch has used of one meter on a day (UTC).

@@ -583,6 +583,9 @@ pub struct CreateApiKey {
     /// Limits the key to the branches that it creates. Requires the level `branches`. An OgelBase extension.
     #[serde(default)]
     pub own_branches: bool,
+    /// Lets a key with the scope `on_call` read the server log, which contains row data. An OgelBase extension.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub server_log: bool,
 }
 
 /// The permission level of an API key in its projects. Each level includes the preceding ones.
@@ -622,6 +625,17 @@ pub enum KeyScope {
     Hosts,
     /// Proxy operations: routing logins and resuming computes.
     Proxies,
+    /// Diagnosis: seeing sessions, activity and advice, and ending clients' sessions, but no SQL, rows or passwords.
+    // Not a level or a flag, because an earlier control plane refuses an unknown scope but ignores an unknown field.
+    #[serde(rename = "on_call")]
+    OnCall,
+}
+
+impl KeyScope {
+    /// Whether the key belongs to a host or a proxy.
+    pub fn is_service(self) -> bool {
+        matches!(self, Self::Hosts | Self::Proxies)
+    }
 }
 
 /// The code of the refusal of a branch that the key did not create.

@@ -81,6 +81,15 @@ pub struct ClusterFacts {
     pub unread: Vec<(String, String)>,
     /// The branch and the error of the last restore test, if it failed.
     pub failed_restore_test: Option<(String, String)>,
+    pub notifications: NotificationFacts,
+}
+
+#[derive(Default)]
+pub struct NotificationFacts {
+    /// The number of destinations that a restore has disabled.
+    pub disabled: usize,
+    /// The ID, the name and the error of each destination whose last delivery failed.
+    pub failing: Vec<(i64, String, String)>,
 }
 
 impl ClusterFacts {
@@ -123,11 +132,40 @@ pub struct BackupFacts {
 pub struct ProjectFacts {
     pub failed_starts: Vec<Troubled>,
     /// `PROJECT/BRANCH` of each running primary that accepts no connection.
-    pub unresponsive: Vec<String>,
+    pub unresponsive: Vec<Subject>,
     /// `PROJECT/BRANCH`, and the age of its oldest unfrozen transaction or multixact ID.
-    pub wraparound_ages: Vec<(String, u64)>,
+    pub wraparound_ages: Vec<(Subject, u64)>,
+    /// A branch, and the state of its sessions.
+    pub sessions: Vec<(Subject, ogel_activity::batch::Conditions)>,
     /// The check, its subject, and a sentence that may end with a hint.
-    pub notices: Vec<(&'static str, String, String)>,
+    pub notices: Vec<(&'static str, Subject, String)>,
+}
+
+/// What a finding is about. Names are not unique, so only the ID tells whose destinations may be notified.
+#[derive(Default)]
+pub struct Subject {
+    /// The ID of the project; `None` for the cluster.
+    pub project: Option<String>,
+    pub name: String,
+}
+
+impl Subject {
+    pub fn of(project: &str, name: &str) -> Self {
+        Self { project: Some(project.into()), name: name.into() }
+    }
+}
+
+/// A failure or a warning, with the ID of its project.
+#[derive(Debug, Clone)]
+pub struct Finding {
+    pub project: Option<String>,
+    pub result: DiagnosticCheck,
+}
+
+impl From<DiagnosticCheck> for Finding {
+    fn from(result: DiagnosticCheck) -> Self {
+        Self { project: None, result }
+    }
 }
 
 fn finding(status: DiagnosticStatus, check: &str, subject: &str, detail: String, hint: &str) -> DiagnosticCheck {
@@ -173,7 +211,36 @@ pub fn of_cluster(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
         }));
     }
     all.extend(of_backups(facts));
+    all.extend(of_notifications(facts));
     all
+}
+
+/// Takes the place of all other findings when the assessment itself fails.
+pub fn unassessed(error: &str) -> DiagnosticCheck {
+    let detail = format!("could not assess the health of the cluster: {error}");
+    finding(Failed, "health", "control-plane", detail, "see the control plane's log")
+}
+
+pub(crate) fn destination_subject(id: i64) -> String {
+    format!("destination {id}")
+}
+
+fn of_notifications(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
+    let NotificationFacts { disabled, failing } = &facts.notifications;
+    let failing = failing.iter().map(|(id, name, error)| {
+        let text = format!("could not deliver notifications to \"{name}\": {error}");
+        let hint = format!("repair the receiver, then run `ogel notify test {id}`");
+        sentence(Warning, "notification", &destination_subject(*id), &text, &hint)
+    });
+    let disabled = (*disabled > 0).then(|| {
+        let (cause, hint) = match facts.is_follower {
+            true => ("this cluster is a follower", "after a takeover, run `ogel notify enable`"),
+            false => ("this cluster was restored", "if it replaces the original, run `ogel notify enable`"),
+        };
+        let detail = format!("no notification or heartbeat is sent to {disabled} destinations, because {cause}");
+        finding(Warning, "notification", "cluster", detail, hint)
+    });
+    failing.chain(disabled).collect()
 }
 
 fn of_rollbacks(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
@@ -322,25 +389,31 @@ pub fn redacted(findings: &[DiagnosticCheck]) -> Option<DiagnosticCheck> {
 }
 
 /// The findings about single branches.
-pub fn of_projects(facts: &ProjectFacts) -> Vec<DiagnosticCheck> {
-    let starts = facts.failed_starts.iter().map(|Troubled { name, trouble, .. }| {
+pub fn of_projects(facts: &ProjectFacts) -> Vec<Finding> {
+    let starts = facts.failed_starts.iter().map(|Troubled { project, name, trouble, .. }| {
         let detail = format!("its compute has failed to start since {:.0}: {}", trouble.since, trouble.reason);
-        finding(Failed, "compute", name, detail, &trouble.next)
+        (Some(project), finding(Failed, "compute", name, detail, &trouble.next))
     });
-    let hung = facts.unresponsive.iter().map(|name| {
+    let hung = facts.unresponsive.iter().map(|Subject { project, name }| {
         let hint = "check the storage services and the compute's log; then stop and start the compute";
-        finding(Failed, "compute", name, "its compute is running, but PostgreSQL does not respond".into(), hint)
+        let detail = "its compute is running, but PostgreSQL does not respond";
+        (project.as_ref(), finding(Failed, "compute", name, detail.into(), hint))
     });
-    let ages = facts.wraparound_ages.iter().filter(|(_, age)| *age >= WRAPAROUND_WARNING).map(|(name, age)| {
+    let ages = facts.wraparound_ages.iter().filter(|(_, age)| *age >= WRAPAROUND_WARNING).map(|(subject, age)| {
         let detail =
             format!("its oldest unfrozen transaction or multixact ID has the age {age}, and writes stop at 2^31");
         let hint = "end old transactions, prepared transactions and replication slots, then run VACUUM";
-        finding(if *age >= WRAPAROUND_FAILURE { Failed } else { Warning }, "wraparound", name, detail, hint)
+        let status = if *age >= WRAPAROUND_FAILURE { Failed } else { Warning };
+        (subject.project.as_ref(), finding(status, "wraparound", &subject.name, detail, hint))
     });
-    let notices = facts.notices.iter();
-    let notices =
-        notices.map(|(check, name, text)| sentence(Warning, check, name, text, "see docs/troubleshooting.md"));
-    starts.chain(hung).chain(ages).chain(notices).collect()
+    let sessions = facts.sessions.iter().flat_map(|(Subject { project, name }, conditions)| {
+        crate::sessions::warnings(name, conditions).into_iter().map(|finding| (project.as_ref(), finding))
+    });
+    let notices = facts.notices.iter().map(|(check, Subject { project, name }, text)| {
+        (project.as_ref(), sentence(Warning, check, name, text, "see docs/troubleshooting.md"))
+    });
+    let all = starts.chain(hung).chain(ages).chain(sessions).chain(notices);
+    all.map(|(project, result)| Finding { project: project.cloned(), result }).collect()
 }
 
 #[cfg(test)]
@@ -351,8 +424,8 @@ mod tests {
 
     const BRANCH: TimelineId = TimelineId::from_bytes([1; 16]);
 
-    fn checks(findings: Vec<DiagnosticCheck>) -> Vec<(DiagnosticStatus, String)> {
-        findings.into_iter().map(|finding| (finding.status, finding.check)).collect()
+    fn checks(findings: Vec<Finding>) -> Vec<(DiagnosticStatus, String)> {
+        findings.into_iter().map(|finding| (finding.result.status, finding.result.check)).collect()
     }
 
     /// The failed checks when each safekeeper is down (`None`) or holds timelines in these states.
@@ -397,7 +470,7 @@ mod tests {
 
     #[test]
     fn the_age_of_transaction_ids_is_a_warning_before_it_is_a_failure() {
-        let wraparound_ages = [200_000_000, 1_100_000_000, 2_000_000_000].map(|age| (String::new(), age)).into();
+        let wraparound_ages = [200_000_000, 1_100_000_000, 2_000_000_000].map(|age| (Subject::default(), age)).into();
         let found = of_projects(&ProjectFacts { wraparound_ages, ..Default::default() });
         assert_eq!(checks(found), [(Warning, "wraparound".into()), (Failed, "wraparound".into())]);
     }

@@ -3,12 +3,13 @@
 use clap::Command;
 
 /// A visible command that is not listed here appears at the end.
-const GROUPS: [(&str, &[&str]); 7] = [
-    ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "service", "destroy"]),
+const GROUPS: [(&str, &[&str]); 8] = [
+    ("Cluster", &["up", "down", "restart", "status", "doctor", "logs", "notify", "service", "destroy"]),
     ("Connecting", &["psql", "url", "exec", "console", "login", "logout"]),
     ("Projects and access", &["project", "use", "database", "role", "key", "audit", "usage"]),
     ("Branches and history", &["branch", "snapshot", "history", "diff", "undo", "mask"]),
-    ("PostgreSQL", &["compute", "why", "tier", "server-log", "replica", "slot", "extension", "upgrade"]),
+    ("PostgreSQL", &["compute", "tier", "replica", "slot", "extension", "upgrade"]),
+    ("Diagnosis", &["why", "diagnose", "session", "server-log", "advise"]),
     ("Backup and migration", &["backup", "restore", "takeover", "recover", "import", "export"]),
     ("Advanced", &["store", "encryption", "pageserver", "safekeeper", "keys", "token", "api", "env"]),
 ];

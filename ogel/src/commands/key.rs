@@ -50,6 +50,13 @@ enum KeyVerb {
         /// Limit the key to the branches that it creates from the default branch; implies --permission branches
         #[arg(long, conflicts_with = "scope")]
         own_branches: bool,
+        /// Create a key for the engineer on call, which sees sessions, activity and advice, and can cancel and
+        /// terminate sessions. It cannot run SQL or read passwords
+        #[arg(long, conflicts_with_all = ["scope", "right", "own_branches"])]
+        on_call: bool,
+        /// Also let the on-call key read the server log, which contains row data
+        #[arg(long, requires = "on_call", conflicts_with_all = ["scope", "right", "own_branches"])]
+        server_log: bool,
         /// Make the key expire after a duration (8h, 30d) or at a time (2027-12-31T00:00Z) [default: never]
         #[arg(long, value_name = "DURATION|TIME", value_parser = Expiration::parse, conflicts_with = "scope")]
         expires: Option<Expiration>,
@@ -131,8 +138,12 @@ async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Recei
 
 /// What a key is limited to, for its line in the list.
 fn limits(key: &ApiKey) -> String {
-    let right =
-        if key.own_branches == Some(true) { "own branches".into() } else { key.right.unwrap_or_default().to_string() };
+    let right = match [key.own_branches, key.on_call, key.server_log].map(Option::unwrap_or_default) {
+        [true, ..] => "own branches".into(),
+        [_, true, true] => "on call with server log".into(),
+        [_, true, false] => "on call".into(),
+        _ => key.right.unwrap_or_default().to_string(),
+    };
     match &key.projects {
         Some(ids) => format!("  ({right} in {})", ids.join(", ")),
         None if right != "all" => format!("  ({right})"),
@@ -170,14 +181,15 @@ async fn find_id(api: &Api, named: &str) -> anyhow::Result<String> {
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let api = Api::open(layout).await?;
     match &args.verb {
-        KeyVerb::Create { name, scope, right, projects, own_branches, expires } => {
+        KeyVerb::Create { name, scope, right, projects, own_branches, on_call, server_log, expires } => {
             let wanted = CreateApiKey {
                 key_name: name.clone(),
-                scope: scope.map_or(KeyScope::All, Holder::scope),
+                scope: if *on_call { KeyScope::OnCall } else { scope.map_or(KeyScope::All, Holder::scope) },
                 right: right.right(),
                 projects: Some(projects.clone()).filter(|named| !named.is_empty()),
                 expires_at: expires.and_then(|expiration| expiration.0),
                 own_branches: *own_branches,
+                server_log: *server_log,
             };
             let made = create_key(&api, wanted).await?;
             print(json, &made.raw, |_| made.key.clone().unwrap_or_default());

@@ -1,5 +1,6 @@
 //! One file per command, or per family of commands.
 
+pub mod advise;
 pub mod api;
 pub mod audit;
 pub mod backup;
@@ -15,6 +16,7 @@ mod confirm;
 pub mod console;
 pub mod create_timeline;
 pub mod destroy;
+pub mod diagnose;
 mod direct_port;
 pub mod doctor;
 pub mod down;
@@ -35,6 +37,7 @@ pub mod login;
 pub mod logs;
 pub mod mask;
 pub mod node;
+pub mod notify;
 pub mod pageserver;
 mod paused_jobs;
 mod place;
@@ -50,6 +53,7 @@ mod role_branches;
 pub mod safekeeper;
 pub mod server_log;
 pub mod service;
+pub mod session;
 pub mod slot;
 pub mod snapshot;
 pub mod status;

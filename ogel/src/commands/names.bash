@@ -10,7 +10,7 @@ _ogel_with_names() {
 	[[ $word == -* ]] && return
 	case "${before# }" in
 	*-p | use | "project url" | "project why" | "project publish" | "project drill" | "project test-restore" | "project limits" | "project delete" | tier\ *) what=projects ;;
-	psql | connect | exec | url | why | upgrade | rm | *--from | *--branch | *\ -b | compute\ * | "branch delete" | "branch rm" | "branch rename" | "branch reset" | branch\ *protect | "branch expire" | server-log) what=branches ;;
+	psql | connect | exec | url | why | diagnose | upgrade | rm | *--from | *--branch | *\ -b | compute\ * | "branch delete" | "branch rm" | "branch rename" | "branch reset" | branch\ *protect | "branch expire" | server-log) what=branches ;;
 	"replica create" | "replica list" | "replica ls") what=branches ;;
 	"psql --replica" | "replica url" | "replica restart" | "replica delete" | "replica rm") what=replicas ;;
 	"chaos kill" | "chaos stop" | "chaos resume" | "chaos wipe") what=nodes ;;

@@ -11,7 +11,7 @@ end
 complete -c ogel -n 'not __fish_ogel_needs_command' -s p -l project -x -a '(__ogel_names projects)'
 complete -c ogel -n '__fish_ogel_using_subcommand use tier' -f -a '(__ogel_names projects)'
 complete -c ogel -n '__fish_ogel_using_subcommand project; and __fish_seen_subcommand_from url why publish drill test-restore limits delete' -f -a '(__ogel_names projects)'
-complete -c ogel -n '__fish_ogel_using_subcommand psql connect exec url why upgrade rm' -f -a '(__ogel_names branches)'
+complete -c ogel -n '__fish_ogel_using_subcommand psql connect exec url why diagnose upgrade rm' -f -a '(__ogel_names branches)'
 complete -c ogel -n '__fish_ogel_using_subcommand compute; and __fish_seen_subcommand_from start stop status kill' -f -a '(__ogel_names branches)'
 complete -c ogel -n '__fish_ogel_using_subcommand branch; and __fish_seen_subcommand_from delete rm rename reset protect unprotect expire' -f -a '(__ogel_names branches)'
 complete -c ogel -n '__fish_ogel_using_subcommand branch; and __fish_seen_subcommand_from create reset' -l from -x -a '(__ogel_names branches)'

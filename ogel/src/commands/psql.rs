@@ -205,6 +205,13 @@ pub async fn reach(project: &Project, branch: Option<&str>) -> anyhow::Result<St
         say(&format!("starting the compute of {}", reached.branch));
         reached = project.reach_as_admin(branch, true).await?;
     }
+    if reached.waiting_clients > 0 {
+        say(&format!(
+            "warning: all connections to {} are in use, and clients are waiting; hint: terminate leaked sessions on the \
+             console's Queries screen, or with `ogel psql --superuser`",
+            reached.branch
+        ));
+    }
     Ok(reached.connection_string)
 }
 

@@ -23,6 +23,7 @@ pub async fn announce(api: &Api, project: Option<&Project>) -> anyhow::Result<Ve
         return Ok(Vec::new());
     }
     let loses_access = |key: &ApiKey| match &key.projects {
+        _ if key.on_call == Some(true) => false,
         Some(ids) => project.is_some_and(|project| ids.contains(&project.id)),
         None => key.right.is_some_and(|right| right != Right::All),
     };

@@ -1,5 +1,7 @@
 //! `ogel usage`: what projects have used, and what that costs.
 
+mod storage;
+
 use std::{collections::BTreeMap, process::ExitCode};
 
 use anyhow::Context;
@@ -87,7 +89,12 @@ fn table(usage: &Usage) -> String {
     }
     let all = usage.cost.parse::<f64>().unwrap_or_default();
     let forecast = usage.forecast.as_ref().map(|cost| format!("; forecast for the whole month: {cost}"));
-    text + &format!("from {} to {}: {all:.4} {}{}", usage.from, usage.to, usage.currency, forecast.unwrap_or_default())
+    text +=
+        &format!("from {} to {}: {all:.4} {}{}", usage.from, usage.to, usage.currency, forecast.unwrap_or_default());
+    match &usage.storage {
+        Some(stored) => format!("{text}\n\n{}", storage::table(stored, &usage.currency, Timestamp::now())),
+        None => text,
+    }
 }
 
 /// The columns that FOCUS 1.4 demands, and those that say what was used.

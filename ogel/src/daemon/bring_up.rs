@@ -229,7 +229,10 @@ impl Daemon {
     pub async fn wait_until_ready(&self, name: &str) -> anyhow::Result<()> {
         let node = self.node(name)?;
         let address = local(node.spec.http_port);
-        let Err(error) = node.wait_until_ready(|| self.http.ready_soon(&address)).await else { return Ok(()) };
+        let Err(error) = node.wait_until_ready(|| self.http.ready_soon(&address)).await else {
+            self.ready_pids.lock().extend(node.state().pid.map(|pid| (name.to_owned(), pid)));
+            return Ok(());
+        };
         Err(anyhow!(error.told(name, self.http.complaint(&address).await)))
     }
 

@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use ogel_api::{
     busy::Busy,
     client,
+    client::optional,
     doors::{Door, DoorAction, Doors, Reason},
     host::Computes,
     platform::Why,
@@ -58,10 +59,21 @@ impl Daemon {
             }
             sleep(PAUSE).await;
         }
+        self.last_known_doors()
+    }
+
+    fn last_known_doors(&self) -> Doors {
         match self.host_phase() {
             Phase::Running | Phase::Frozen => self.host.known.lock().clone(),
             _ => Doors::default(),
         }
+    }
+
+    /// As [`Self::doors`], for a listing: if the host hangs, it shows the last known states.
+    pub(super) async fn optional_doors(&self) -> Doors {
+        let (sources, doors) = ([self.source("host", self.host.port)], async { anyhow::Ok(self.doors().await) });
+        let doors = optional::wait("current compute states", &sources, 2 * ANSWER_TIMEOUT, doors).await;
+        doors.and_then(Result::ok).unwrap_or_else(|| self.last_known_doors())
     }
 
     /// Has the host act on a compute. Starting one also starts the host.
@@ -90,7 +102,8 @@ impl Daemon {
     ) -> anyhow::Result<Address> {
         let branch = self.current().await.branch(branch)?.clone();
         let address = Address { branch: branch.name.clone(), connection_string: branch.url() };
-        let Door { process, http_port, wakes, .. } = self.door(&branch).await;
+        let door = self.optional_doors().await.doors.remove(&branch.node());
+        let Door { process, http_port, wakes, .. } = door.unwrap_or_default();
         match process.phase {
             Phase::Running | Phase::Restarting => {}
             // Only the supervisor is: Postgres goes on.
@@ -124,23 +137,27 @@ impl Daemon {
 
     /// Why a compute is running or not, and whether a client would resume it.
     pub(super) async fn why(&self, branch: &str) -> anyhow::Result<WhyAnswer> {
-        let branch = self.current().await.branch(branch)?.clone();
-        let door = self.door(&branch).await;
+        let cluster = self.current().await;
+        let branch = cluster.branch(branch)?.clone();
+        let door = self.optional_doors().await.doors.remove(&branch.node()).unwrap_or_default();
         let (Reason { text: reason, since }, is_awake) = (door.explain(self.began), door.process.phase.is_awake());
-        let path = format!("/v1/computes/{}/busy", branch.node());
+        let (path, assessment) = (format!("/v1/computes/{}/busy", branch.node()), assessment_path(&branch.node()));
         let (http, host) = (self.http.within(ANSWER_TIMEOUT), local(self.host.port));
-        let (busy, Assessment { obstacle, .. }): (Busy, _) = match is_awake && branch.sleeps_after_s.is_some() {
-            true => {
-                let assessment = assessment_path(&branch.node());
-                let (busy, assessed) = tokio::join!(http.get(&host, &path), http.get(&host, &assessment));
-                (busy.unwrap_or_default(), assessed.unwrap_or_default())
-            }
-            false => Default::default(),
+        let sources = [self.source("host", self.host.port), self.source("pageserver", cluster.pageserver.http_port)];
+        let work = async {
+            let (busy, assessed) = tokio::join!(http.get(&host, &path), http.get(&host, &assessment));
+            anyhow::Ok((busy.unwrap_or_default(), assessed.unwrap_or_default()))
         };
-        let listed = http.get::<Computes>(&host, "/v1/computes?direct_ports=true").await;
+        let work = match is_awake && branch.sleeps_after_s.is_some() {
+            true => optional::wait("current activity", &sources, 2 * ANSWER_TIMEOUT, work).await,
+            false => None,
+        };
+        let (busy, Assessment { obstacle, .. }): (Busy, _) = work.and_then(Result::ok).unwrap_or_default();
+        let listed = http.get::<Computes>(&host, "/v1/computes?direct_ports=true");
+        let listed = optional::wait("recent losses", &sources[..1], ANSWER_TIMEOUT, listed).await;
         let why = Why {
             stop_warning: busy.stop_warning(),
-            last_loss: listed.ok().and_then(|mut listed| listed.losses.remove(&branch.node())),
+            last_loss: listed.and_then(|listed| listed.ok()?.losses.remove(&branch.node())),
             endpoint: branch.node(),
             branch: branch.name,
             is_read_only: false,

@@ -78,6 +78,8 @@ pub struct Daemon {
     began: Timestamp,
     /// The release of each installed PostgreSQL.
     releases: OnceCell<BTreeMap<PgMajor, String>>,
+    /// The last process of each node that has become ready.
+    ready_pids: parking_lot::Mutex<BTreeMap<String, i32>>,
     /// `ogel.json` as the object store has it.
     stored_file: copies::StoredFile,
     follower: follow::Follower,
@@ -133,6 +135,7 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
         console_is_open: AtomicBool::new(false),
         began: Timestamp::now(),
         releases: OnceCell::new(),
+        ready_pids: parking_lot::Mutex::default(),
         stored_file: copies::StoredFile::default(),
         follower: follow::Follower::default(),
         bringing_over: parking_lot::Mutex::default(),
@@ -162,6 +165,13 @@ pub async fn run(layout: Layout) -> anyhow::Result<ExitCode> {
     let _ = fs::remove_file(&socket);
     drop(lock);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns the client of the data that `request` has omitted.
+async fn with_omissions<T>(request: impl Future<Output = T>, progress: &mpsc::UnboundedSender<String>) -> T {
+    let (answer, omitted) = ogel_api::client::optional::collect(request).await;
+    let _client_may_have_left = omitted.map(|omitted| progress.send(ogel_api::client::optional::warning(&omitted)));
+    answer
 }
 
 impl Daemon {
@@ -222,12 +232,12 @@ impl Daemon {
             Request::ReplaceSafekeeper { number } => {
                 Answer::ReplaceSafekeeper(self.replace_safekeeper(number, progress).await?)
             }
-            Request::Why { branch } => Answer::Why(Box::new(self.why(&branch).await?)),
+            Request::Why { branch } => Answer::Why(Box::new(with_omissions(self.why(&branch), progress).await?)),
             Request::Platform => Answer::Platform(self.serve_projects(Needs::Proxy, progress).await?),
             Request::ControlPlane => Answer::Platform(self.serve_projects(Needs::Api, progress).await?),
-            Request::Branch(BranchRequest::List) => {
-                Answer::Branches { branches: self.branches_with_times(&self.current().await).await }
-            }
+            Request::Branch(BranchRequest::List) => Answer::Branches {
+                branches: with_omissions(self.branches_with_times(&self.current().await), progress).await,
+            },
             Request::ApplyKeys => Answer::ApplyKeys(self.apply_keys(progress).await?),
             Request::Node { node, action } => {
                 if action == NodeAction::Stop {

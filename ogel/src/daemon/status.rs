@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::Context;
 use futures::future::join_all;
 use ogel_api::{
-    client::http::Http,
+    client::{
+        http::Http,
+        optional::{self, Source},
+    },
     doors::Door,
     postgres::{Newer, PgMajor, version_in},
     storage::{
@@ -101,17 +103,24 @@ impl Daemon {
         Ok((status, assessment))
     }
 
-    async fn timeline_state(&self, cluster: &Cluster, id: TimelineId) -> anyhow::Result<Timeline> {
+    pub(super) fn source(&self, kind: &'static str, port: u16) -> Source {
+        Source::new(kind, local(port), &self.http)
+    }
+
+    async fn timeline_state(&self, cluster: &Cluster, id: TimelineId) -> Option<Timeline> {
         let path = format!("/v1/tenant/{}/timeline/{id}", cluster.tenant);
-        self.http.within(ANSWER_TIMEOUT).get(&local(cluster.pageserver.http_port), &path).await.context("pageserver")
+        let port = cluster.pageserver.http_port;
+        let (sources, address) = ([self.source("pageserver", port)], local(port));
+        optional::wait("sizes", &sources, ANSWER_TIMEOUT, self.http.get(&address, &path)).await?.ok()
     }
 
     /// A commit time on the way to this time: of the newest commit up to it, or of the first one when all are later.
     async fn commit_time(&self, cluster: &Cluster, id: TimelineId, time: &str) -> Option<String> {
         let path = format!("/v1/tenant/{}/timeline/{id}/lsn_by_time?at={time}", cluster.tenant);
-        let found =
-            self.http.within(TIME_TIMEOUT).get::<pageserver::Moment>(&local(cluster.pageserver.http_port), &path).await;
-        found.ok()?.newest_commit
+        let port = cluster.pageserver.http_port;
+        let (sources, address) = ([self.source("pageserver", port)], local(port));
+        let found = self.http.get::<pageserver::Moment>(&address, &path);
+        optional::wait("commit times", &sources, TIME_TIMEOUT, found).await?.ok()?.newest_commit
     }
 
     /// All branches, and how far back one can go in each.
@@ -123,7 +132,7 @@ impl Daemon {
                 .iter()
                 .map(|branch| self.commit_time(cluster, branch.timeline, "1970-01-01T00:00:00Z")),
         );
-        let branches = self.branch_list(cluster, &self.doors().await.doors).await;
+        let branches = self.branch_list(cluster, &self.optional_doors().await.doors).await;
         let listed = branches.into_iter().zip(first.await);
         listed.map(|(status, first_moment)| ListedBranch { status, first_moment }).collect()
     }

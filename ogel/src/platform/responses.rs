@@ -60,7 +60,7 @@ responses! {
     /// A listed, created or revoked API key. Only the response that creates it has `key`.
     ApiKey {
         id: i64, name: String, key: Option<String>, right: Option<Right>, projects: Option<Vec<String>>,
-        expires_at: Option<Timestamp>, own_branches: Option<bool>,
+        expires_at: Option<Timestamp>, own_branches: Option<bool>, on_call: Option<bool>, server_log: Option<bool>,
     }
     ProjectFeatures { superuser: Option<bool> }
     ProjectFeaturesResponse { project: ProjectFeatures }

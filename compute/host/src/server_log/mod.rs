@@ -1,156 +1,227 @@
 //! Serves the log of a compute's PostgreSQL.
 //!
-//! The log is in the compute's directory, which is deleted when the compute is suspended. The host therefore retains
-//! the end of the log in `logs/ID.postgres` for a limited time.
+//! The log is in the compute's directory, which is deleted when the compute stops. The host therefore moves it to the
+//! [`Archive`].
 
+mod archive;
+mod budget;
 mod parse;
+mod search;
+mod time;
 
 use std::{
-    fs,
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf},
+    fs, io,
+    path::Path,
     sync::Arc,
-    time::Duration,
+    time::{Duration, Instant, SystemTime},
 };
 
 use axum::{
     Json,
+    body::Body,
     extract::{self, Query, State, rejection::QueryRejection},
+    response::{IntoResponse, Response},
 };
-use ogel_api::server_log::{DEFAULT_LIMIT, MAX_LIMIT, ServerLog, ServerLogQuery};
-use ogel_service::http::{
-    ApiError, asked,
-    described::{Routes, get},
+use futures::{StreamExt, stream};
+use jiff::tz::TimeZone;
+use ogel_api::server_log::{DEFAULT_LIMIT, RETAINED_PATH, RetainedLogs, ServerLog, ServerLogQuery};
+use ogel_service::{
+    health::Job,
+    http::{
+        ApiError, Raw, asked,
+        described::{Answers, Operation, Routes, delete, get},
+    },
 };
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+use utoipa::ToSchema;
 
-use crate::computes::Host;
-use ogel_service::health::Job;
+pub use self::archive::Archive;
+use self::{
+    parse::Selection,
+    search::{Error, Search},
+};
+use crate::{computes::Host, entry::Entry};
 
-/// A request searches this much of the end of the log.
-const SEARCHED_BYTES: u64 = 4 << 20;
-const RETAINED_BYTES: u64 = 256 << 10;
-const RETAINED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
+const SUPERVISOR_LOGS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(3600);
-const EXTENSION: &str = "postgres";
+/// Pruning takes at most this fraction of the time, however often computes stop.
+const PRUNE_SHARE: u32 = 100;
+/// A search can read hundreds of megabytes, so few run at once.
+static SEARCHES: Semaphore = Semaphore::const_new(2);
+
+const RETAIN: Job = Job::routine("log_retention", "could not retain the server log of a compute");
+pub const PRUNE: Job = Job::routine("log_pruning", "could not delete an expired server log");
 
 pub fn routes() -> Routes<Arc<Host>> {
-    Routes::default().at("/v1/computes/{id}/server-log", get("Returns recent entries of PostgreSQL's log.", read))
+    Routes::default()
+        .at("/v1/computes/{id}/server-log", get("Returns recent entries of PostgreSQL's log.", read))
+        .at("/v1/computes/{id}/server-log/download", get("Returns PostgreSQL's log as text.", download))
+        .at(RETAINED_PATH, get("Lists the computes of which an earlier run has left a log.", list))
+        .at(&format!("{RETAINED_PATH}/{{id}}"), delete("Deletes the logs of a compute's earlier runs.", remove))
+}
+
+#[derive(Deserialize, ToSchema)]
+struct Zone {
+    /// The compute's `log_timezone`. The default is UTC.
+    zone: Option<String>,
+}
+
+fn check_id(id: &str) -> Result<(), ApiError> {
+    if id.contains('/') || id.starts_with('.') {
+        return Err(ApiError::bad_request(format!("invalid compute ID {id:?}"), "use the ID of an endpoint"));
+    }
+    Ok(())
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, ApiError> {
+    let permit = SEARCHES.acquire().await;
+    let done = ogel_service::task::spawn_blocking(move || (work(), permit).0).await;
+    done.unwrap_or_else(|error| Err(Error::Io(io::Error::other(error)))).map_err(|error| match error {
+        Error::Io(error) => ApiError::internal(error, "try again, and check the host's disk"),
+        Error::UnknownTime => ApiError::conflict(
+            "cannot select by time: the log has entries without a time, or from another log_timezone",
+            "omit the time range, or keep %m or %t in log_line_prefix",
+        ),
+    })
+}
+
+type Parsed<T> = Result<Query<T>, QueryRejection>;
+
+async fn open(host: Arc<Host>, id: String, query: ServerLogQuery, zone: Parsed<Zone>) -> Result<Search, ApiError> {
+    check_id(&id)?;
+    query.check().map_err(|cause| ApiError::bad_request(cause, "correct that parameter"))?;
+    let zone = asked(zone, "use ?zone=NAME")?.zone.unwrap_or_default();
+    let zone = TimeZone::get(&zone).or_else(|_| TimeZone::posix(&zone)).unwrap_or(TimeZone::UTC);
+    let selection = Selection { filter: query.filter.unwrap_or_default(), from: query.from, to: query.to, zone };
+    let files = blocking(move || host.server_logs.open(&id, &host.folder(&id)).map_err(Error::Io)).await?;
+    Ok(Search { files, selection })
 }
 
 async fn read(
     State(host): State<Arc<Host>>,
     extract::Path(id): extract::Path<String>,
-    query: Result<Query<ServerLogQuery>, QueryRejection>,
+    query: Parsed<ServerLogQuery>,
+    zone: Parsed<Zone>,
 ) -> Result<Json<ServerLog>, ApiError> {
-    let ServerLogQuery { filter, limit } = asked(query, "use ?filter=all|slow|errors&limit=NUMBER")?;
-    let limit = limit.unwrap_or(DEFAULT_LIMIT);
-    if !(1..=MAX_LIMIT).contains(&limit) {
-        return Err(ApiError::bad_request(format!("invalid limit {limit}"), format!("use 1 to {MAX_LIMIT}")));
+    let query = asked(query, "use ?filter=all|slow|errors&limit=NUMBER&from=TIME&to=TIME")?;
+    let search = open(host, id, query, zone).await?;
+    let entries = blocking(move || search.last(query.limit.unwrap_or(DEFAULT_LIMIT) as usize)).await?;
+    Ok(Json(ServerLog { entries }))
+}
+
+/// A failure ends the response without its last chunk, so that the client sees an error.
+struct Download(Body);
+
+impl IntoResponse for Download {
+    fn into_response(self) -> Response {
+        Raw(Vec::new()).into_response().map(|_| self.0)
     }
-    if id.contains('/') || id.starts_with('.') {
-        return Err(ApiError::bad_request(format!("invalid compute ID {id:?}"), "use the ID of an endpoint"));
+}
+
+impl Answers for Download {
+    fn describe(operation: &mut Operation) {
+        Raw::describe(operation);
     }
-    let files = files(&host, &id);
-    let read = ogel_service::task::spawn_blocking(move || {
-        let text = tail(&files, SEARCHED_BYTES)?;
-        io::Result::Ok(parse::entries(&String::from_utf8_lossy(&text), filter.unwrap_or_default(), limit as usize))
+}
+
+async fn download(
+    State(host): State<Arc<Host>>,
+    extract::Path(id): extract::Path<String>,
+    query: Parsed<ServerLogQuery>,
+    zone: Parsed<Zone>,
+) -> Result<Download, ApiError> {
+    let query = asked(query, "use ?filter=all|slow|errors&from=TIME&to=TIME")?;
+    let search = open(host, id, query, zone).await?;
+    let (chunks, search) = blocking(move || Ok((search.chunks()?, Arc::new(search)))).await?;
+    let texts = stream::iter(chunks.into_iter().rev()).then(move |chunk| {
+        let search = search.clone();
+        async move { blocking(move || search.text(chunk)).await.map_err(|error| io::Error::other(error.error)) }
     });
-    let entries = read.await.map_err(io::Error::other).and_then(|entries| entries);
-    Ok(Json(ServerLog { entries: entries.map_err(|error| ApiError::internal(error, "check the host's disk"))? }))
+    Ok(Download(Body::from_stream(texts)))
 }
 
-/// The parts of a compute's log, oldest first.
-fn files(host: &Host, id: &str) -> [PathBuf; 3] {
-    let retained = host.config.data_dir.join("logs").join(format!("{id}.{EXTENSION}"));
-    let directory = host.folder(id);
-    [retained, directory.join("postgres.log.1"), directory.join("postgres.log")]
+async fn list(State(host): State<Arc<Host>>) -> Result<Json<RetainedLogs>, ApiError> {
+    let ids = host.server_logs.ids().map_err(|error| ApiError::internal(error, "check the host's disk"))?;
+    Ok(Json(RetainedLogs { ids }))
 }
 
-/// The complete lines within the last `max_bytes` of the concatenated files.
-fn tail(files: &[PathBuf], max_bytes: u64) -> io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    for file in files.iter().rev() {
-        match ogel_process::log::end_of(file, max_bytes - text.len() as u64) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            part => text = [part?, text].concat(),
-        }
-    }
-    if text.len() as u64 == max_bytes {
-        let partial = text.iter().position(|byte| *byte == b'\n').map_or(text.len(), |end| end + 1);
-        text.drain(..partial);
-    }
-    Ok(text)
+async fn remove(
+    State(host): State<Arc<Host>>,
+    extract::Path(id): extract::Path<String>,
+) -> Result<Json<RetainedLogs>, ApiError> {
+    check_id(&id)?;
+    blocking(move || host.server_logs.delete(&id).map(|()| Json(RetainedLogs { ids: vec![id] })).map_err(Error::Io))
+        .await
 }
 
 /// Must be called after the compute has stopped, and before its directory is deleted.
-pub fn retain(host: &Host, id: &str) {
-    let files = files(host, id);
-    if let Err(error) = tail(&files, RETAINED_BYTES).and_then(|text| write_private(&files[0], &text)) {
-        tracing::warn!(compute = id, %error, "could not retain the server log");
-    }
+pub fn retain(host: &Host, entry: &Entry) {
+    RETAIN.report("", &host.server_logs.take(&entry.id, Some(entry.spec.tenant), &entry.node.spec.data));
 }
 
-fn write_private(path: &Path, text: &[u8]) -> io::Result<()> {
-    fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(text)
+/// Takes the logs that an earlier host has left: in the directories of its computes if it was killed, and in
+/// `logs/ID.postgres` if it was of an earlier release.
+pub fn inherit(host: &Host, computes: &Path) {
+    let entries = |directory: &Path| {
+        let all = fs::read_dir(directory).into_iter().flatten().flatten();
+        all.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()))
+            .map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
+    };
+    let files = entries(&host.config.data_dir.join("logs"))
+        .filter_map(|(name, path)| Some(host.server_logs.take_file(name.strip_suffix(".postgres")?, None, &path)));
+    let directories = entries(computes).filter(|(_, path)| path.is_dir());
+    let taken = files.chain(directories.map(|(id, path)| host.server_logs.take(&id, None, &path)));
+    RETAIN.report("", &taken.fold(Ok(()), io::Result::and));
 }
 
-pub const PRUNE: Job = Job::routine("log_pruning", "could not delete an expired server log");
-
-/// Periodically deletes the logs of computes that have not run recently. They may contain data of deleted projects.
+/// Applies the limits of the archive, and deletes the supervisor logs of computes that have not run recently.
 pub async fn prune(host: Arc<Host>) {
     loop {
-        let host = host.clone();
-        let delete = move || delete_expired(&host.config.data_dir.join("logs"), |id| host.find(id).is_some());
-        let _retried_later = ogel_service::task::spawn_blocking(delete).await;
-        tokio::time::sleep(PRUNE_INTERVAL).await;
+        let (began, shared) = (Instant::now(), host.clone());
+        let pruned = ogel_service::task::spawn_blocking(move || {
+            let mut failures = shared.server_logs.prune(SystemTime::now());
+            failures.extend(delete_expired(&shared.config.data_dir.join("logs"), |id| shared.find(id).is_some()));
+            PRUNE.report_all(failures);
+        });
+        let _retried_later = pruned.await;
+        tokio::time::sleep((began.elapsed() * PRUNE_SHARE).clamp(Duration::from_secs(1), Duration::from_secs(60)))
+            .await;
+        let _or_the_interval_has_passed =
+            tokio::time::timeout(PRUNE_INTERVAL, host.server_logs.has_grown.notified()).await;
     }
 }
 
-/// A running supervisor keeps its `ID.log` open, however long ago it last wrote to it.
-fn delete_expired(directory: &Path, is_running: impl Fn(&str) -> bool) {
+/// A running supervisor keeps its `ID.log` open, however long ago it last wrote to it. Returns the failures, by path.
+fn delete_expired(directory: &Path, is_running: impl Fn(&str) -> bool) -> Vec<(String, String)> {
     let mut failures = Vec::new();
     let age = |path: &Path| fs::metadata(path).ok()?.modified().ok()?.elapsed().ok();
     for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         let id = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".log"));
         if !id.is_some_and(&is_running)
-            && age(&path) > Some(RETAINED_FOR)
+            && age(&path) > Some(SUPERVISOR_LOGS_KEPT_FOR)
             && let Err(error) = fs::remove_file(&path)
         {
-            tracing::warn!(path = %path.display(), %error, "could not delete an expired server log");
             failures.push((path.display().to_string(), error.to_string()));
         }
     }
-    PRUNE.report_all(failures);
+    failures
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::SystemTime;
-
     use super::*;
 
     #[test]
-    fn the_tail_spans_files_and_has_only_complete_lines() {
+    fn only_expired_supervisor_logs_are_deleted() {
         let directory = tempfile::tempdir().unwrap();
-        let files = ["old", "missing", "new"].map(|name| directory.path().join(name));
-        fs::write(&files[0], "one\ntwo\n").unwrap();
-        fs::write(&files[2], "three\n").unwrap();
-        for (max_bytes, expected) in [(100, "one\ntwo\nthree\n"), (12, "two\nthree\n"), (3, "")] {
-            assert_eq!(tail(&files, max_bytes).unwrap(), expected.as_bytes());
-        }
-    }
-
-    #[test]
-    fn only_expired_server_logs_are_deleted() {
-        let directory = tempfile::tempdir().unwrap();
-        let files = [("a.postgres", 2), ("b.postgres", 0), ("a.log", 2), ("c.log", 2), ("c.log.1", 2)];
+        let files = [("b.log", 0), ("a.log", 2), ("c.log", 2), ("c.log.1", 2)];
         let files = files.map(|(name, periods)| {
-            let path = directory.path().join(name);
-            fs::File::create(&path).unwrap().set_modified(SystemTime::now() - RETAINED_FOR * periods).unwrap();
+            let (path, age) = (directory.path().join(name), SUPERVISOR_LOGS_KEPT_FOR * periods);
+            fs::File::create(&path).unwrap().set_modified(SystemTime::now() - age).unwrap();
             path
         });
-        delete_expired(directory.path(), |id| id == "a");
-        assert_eq!(files.map(|path| path.exists()), [false, true, true, false, false]);
+        assert_eq!(delete_expired(directory.path(), |id| id == "a"), []);
+        assert_eq!(files.map(|path| path.exists()), [true, true, false, false]);
     }
 }

@@ -29,7 +29,10 @@ use ogel_process::used;
 use ogel_service::http::ApiError;
 use tokio::{sync::Mutex, time::timeout};
 
-use crate::access::Access;
+use crate::{
+    access::Access,
+    activity::{Recording, StatementReader},
+};
 use statements::Place;
 use tables::{Kind, OF_WORK, STATEMENTS, TABLES, Table};
 use text::{END, Text};
@@ -67,12 +70,14 @@ struct Last {
     read: Option<Read>,
     /// Where the statistics of statements are, if anywhere, and when that was found out.
     statements: Option<(Instant, Option<Place>)>,
+    history: Option<StatementReader>,
 }
 
 impl PgMetrics {
     /// Of the PostgreSQL that this board shows.
-    pub fn new(board: Board) -> Self {
-        Self { board, last: Arc::default() }
+    pub fn new(board: Board, activity: Option<Recording>) -> Self {
+        let last = Last { history: activity.map(StatementReader::new), ..Last::default() };
+        Self { board, last: Arc::new(Mutex::new(last)) }
     }
 
     /// All of it, as text; `anew`: read after this was asked.
@@ -90,7 +95,7 @@ impl PgMetrics {
         self.add_own(&mut text).await;
         let (mut is_up, socket) = (false, self.board.shown().socket);
         if let Some(socket) = socket {
-            let read = timeout(TIME_LIMIT, read(&socket, &mut text, &mut is_up, &mut last.statements)).await;
+            let read = timeout(TIME_LIMIT, read(&socket, &mut text, &mut is_up, &mut last)).await;
             if let Ok(Err(error)) = read {
                 tracing::debug!(%error, "could not read all PostgreSQL statistics");
             }
@@ -143,7 +148,7 @@ async fn read(
     socket: &Path,
     text: &mut Text,
     is_up: &mut bool,
-    statements: &mut Option<(Instant, Option<Place>)>,
+    Last { statements, history, .. }: &mut Last,
 ) -> Result<(), WireError> {
     let client = session::connect(socket).await?;
     // Also when users have closed the databases that we connect to.
@@ -159,6 +164,9 @@ async fn read(
         Some(mut client) => {
             client.simple_query(BEGIN).await?;
             add(&mut client, &STATEMENTS, &STATEMENTS.query.replace("{}", &place.function), text).await?;
+            if let Some(history) = history {
+                history.read(&mut client, &place.function).await?;
+            }
             client.simple_query("COMMIT").await.map(drop)
         }
         // Dropped, or others may make something there by now.

@@ -7,6 +7,7 @@ import { Loaded } from "../../parts/failure";
 import { Field, Select } from "../../parts/field";
 import { FormDialog } from "../../parts/form-dialog";
 import { Icon } from "../../parts/icon";
+import { kindOf } from "../../parts/key-kind";
 import { RowActions } from "../../parts/row-actions";
 import { Secret } from "../../parts/secret";
 import { type Column, Table } from "../../parts/table";
@@ -28,6 +29,8 @@ const RIGHTS = [
   { value: "branches", name: "branches: create, reset and delete unprotected ones" },
   { value: "own", name: "own branches: only those that the key creates" },
   { value: "read", name: "read: no passwords, SQL on a copy" },
+  { value: "on_call", name: "on call: see and end sessions, no SQL" },
+  { value: "on_call_log", name: "on call, and read the server log" },
 ] as const;
 
 type Scope = (typeof SCOPES)[number]["value"];
@@ -39,7 +42,7 @@ export function Keys() {
   const [revoked, revoke] = useState<ListedKey>();
   const columns: Column<ListedKey>[] = [
     { name: "Name", width: "minmax(0, 1fr)", cell: (key) => <bdi>{key.name}</bdi> },
-    { name: "Permission", width: "110px", cell: (key) => (key.own_branches ? "own branches" : (key.right ?? "all")) },
+    { name: "Permission", width: "110px", cell: kindOf },
     { name: "Expires", width: "140px", isWide: true, cell: Expires },
     { name: "Projects", width: "minmax(0, 1fr)", isWide: true, cell: (key) => key.projects?.join(", ") ?? "all" },
     { name: "Created", width: "100px", isNumber: true, isWide: true, cell: (key) => <Ago at={key.created_at} /> },
@@ -125,7 +128,8 @@ function Create({ show, close }: { show: (made: NewKey) => void; close: () => vo
   const run = async () => {
     const projects = await idsOf(scope === "all" ? named : "");
     if (projects.problem) return projects.problem;
-    const level = right === "own" ? { right: "branches", own_branches: true } : { right };
+    const onCall = right.startsWith("on_call") && { scope: "on_call", server_log: right === "on_call_log" };
+    const level = onCall ? onCall : right === "own" ? { right: "branches", own_branches: true } : { right };
     const expires_at = end === undefined ? undefined : new Date(end).toISOString();
     const limits = scope === "all" ? { ...level, expires_at, projects: projects.value } : {};
     const { value, problem } = await post<NewKey>(PATH, { key_name: name.trim(), scope, ...limits });

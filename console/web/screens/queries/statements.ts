@@ -1,4 +1,4 @@
-// Statements as pg_stat_statements counts them, and those that run now.
+// Statements as pg_stat_statements counts them.
 import type { Result } from "../../parts/database";
 import { SELECT, quoteValue } from "../../parts/quote";
 
@@ -47,37 +47,4 @@ export function readCounted([found]: Result[]): Counted[] {
     const isCut = typeof text === "object" && text !== null;
     return { id: id as string, text: isCut ? text.cut : (text as string), isCut, calls, ms, rows, misses, hits };
   });
-}
-
-export const RUNNING = `${SELECT} pid, usename, application_name, state, extract(epoch FROM clock_timestamp() - CASE WHEN state = 'active' THEN query_start ELSE xact_start END) * 1000,
-    CASE WHEN state = 'active' THEN wait_event_type || ': ' || wait_event END, array_to_string(pg_blocking_pids(pid), ', '), query, query_start
-  FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend' AND state <> 'idle' ORDER BY 5 DESC NULLS LAST`;
-
-export interface Running {
-  pid: string;
-  role: string;
-  application: string;
-  /** It does nothing, but its transaction is open. */
-  isIdle: boolean;
-  ms: number;
-  waitsFor?: string;
-  blockedBy?: string;
-  text: string;
-  startedAt: string;
-}
-
-export function readRunning([found]: Result[]): Running[] {
-  return found!.rows.map((row) => {
-    const [pid, role, application, state, ms, waitsFor, blockedBy, text, startedAt] = row.map((cell) => (typeof cell === "object" ? (cell?.cut ?? "") : cell));
-    return {
-      pid: pid!, role: role!, application: application!, isIdle: state !== "active", ms: Number(ms), waitsFor: waitsFor || undefined,
-      blockedBy: blockedBy || undefined, text: text!, startedAt: startedAt!,
-    };
-  });
-}
-
-/** Stops a statement, or ends a connection that holds a transaction open; nothing that has begun meanwhile under the same number. */
-export function stopping({ pid, isIdle, startedAt }: Running): string {
-  const how = isIdle ? "pg_terminate_backend" : "pg_cancel_backend";
-  return `${SELECT} ${how}(pid) FROM pg_stat_activity WHERE pid = ${quoteValue(pid)} AND query_start = ${quoteValue(startedAt)}`;
 }

@@ -2,17 +2,14 @@
 import type { Problem } from "../../api";
 import { inPieces, joinPieces } from "../../parts/pieces";
 import { quoteName } from "../../parts/quote";
+import { saveFile } from "../../parts/save-file";
 import type { Cell } from "../../sql";
 import type { FileWriter, Row } from "./file";
 import type { Result } from "./work";
 
 /** Has the browser keep a file. */
 export function save(file: FileWriter): void {
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(file.end());
-  link.download = `result.${file.format === "json" ? "json" : "csv"}`;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+  saveFile(file.end(), `result.${file.format === "json" ? "json" : "csv"}`);
 }
 
 export const isCut = (cell: Cell): cell is { cut: string; chars: number } => typeof cell === "object" && cell !== null;

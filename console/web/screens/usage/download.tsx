@@ -1,3 +1,4 @@
+import { saveFile } from "../../parts/save-file";
 import type { Usage } from "../../types";
 import { focus } from "./focus";
 
@@ -9,15 +10,8 @@ interface Props {
 
 /** The bill as a file, made here of what is on the screen. */
 export function Download({ bill, month, project }: Props) {
-  const save = () => {
-    const file = URL.createObjectURL(new Blob([focus(bill)], { type: "text/csv" }));
-    const link = document.createElement("a");
-    link.href = file;
-    link.download = ["usage", project, `${month}.csv`].filter(Boolean).join("-");
-    link.click();
-    // The browser has taken it by then.
-    setTimeout(() => URL.revokeObjectURL(file), 60_000);
-  };
+  const name = ["usage", project, `${month}.csv`].filter(Boolean).join("-");
+  const save = () => saveFile(new Blob([focus(bill)], { type: "text/csv" }), name);
   return (
     <button class="button" title="In the form of FOCUS 1.4, for tools that compare costs" onClick={save}>
       Download CSV

@@ -13,7 +13,7 @@ use control_plane_catalog::{
     caller::{caller_name, key},
     problem::Problem,
 };
-use ogel_api::v2::{NOT_OWN_BRANCH, Right};
+use ogel_api::v2::{KeyScope, NOT_OWN_BRANCH, Right};
 use rusqlite::Transaction;
 
 use crate::branches::lineage::Kept;
@@ -76,6 +76,11 @@ pub fn check_branch(tx: &Transaction<'_>, branch: &Branch) -> Result<(), Problem
         }
         None => Ok(()),
     }
+}
+
+/// Whether the caller has an on-call key.
+pub fn is_on_call() -> bool {
+    key().is_some_and(|key| key.scope == KeyScope::OnCall)
 }
 
 /// Whether the caller's key is limited to the branches that it created.

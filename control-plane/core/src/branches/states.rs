@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use control_plane_catalog::{Branch, Database, Endpoint, Record, find, problem::Problem};
 use futures::{StreamExt, stream};
-use ogel_api::{branches::BranchState, storage::pageserver::Moment};
+use ogel_api::{branches::BranchState, client::optional, storage::pageserver::Moment};
 use ogel_ids::{TenantId, TimelineId};
 use rusqlite::Transaction;
-use tokio::time::timeout;
 
 use super::{
     Branches,
@@ -87,7 +86,7 @@ impl Branches {
         let (all, seen) = (&all, stream::iter(found));
         let seen = seen.map(|mut found| async move {
             let timeline = found.state.timeline;
-            let told = self.storage.state(tenant, timeline).await.unwrap_or_default();
+            let told = self.storage.optional_state(tenant, timeline).await.unwrap_or_default();
             if let Some(ancestor) = told.ancestor {
                 (found.state.ancestor, found.state.branched_at) = (Some(ancestor), Some(ancestor.lsn));
                 let parent = all.iter().find(|branch| branch.timeline == ancestor.timeline);
@@ -106,6 +105,9 @@ impl Branches {
     async fn commit_time(&self, tenant: TenantId, timeline: TimelineId, time: &str) -> Option<String> {
         let path = format!("/v1/tenant/{tenant}/timeline/{timeline}/lsn_by_time?at={time}");
         let asked = self.storage.get::<Moment>(tenant, &path);
-        timeout(TIME_TIMEOUT, asked).await.ok()?.ok()?.newest_commit
+        optional::wait("commit times", self.storage.source(tenant).as_slice(), TIME_TIMEOUT, asked)
+            .await?
+            .ok()?
+            .newest_commit
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! [`start`] enforces limits, sets passwords and updates the catalog; `launch` only sends the request to the host.
 
+pub mod failed_cron_jobs;
 pub(crate) mod followers;
 pub(crate) mod hand_over;
 pub(crate) mod launch;
@@ -24,6 +25,7 @@ pub mod temporary;
 mod tests;
 pub(crate) mod tier_review;
 pub(crate) mod tiers;
+pub mod waiting_clients;
 pub mod wake;
 pub(crate) mod wake_ahead;
 pub(crate) mod wake_for_jobs;

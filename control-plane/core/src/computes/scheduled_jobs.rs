@@ -4,26 +4,27 @@ use std::time::Duration;
 
 use control_plane_catalog::{Store, find, problem::Problem};
 use jiff::Timestamp;
-use ogel_api::extensions::NextJob;
 
+use super::failed_cron_jobs;
 use crate::hosts::Hosts;
 
 /// A compute with a job this soon keeps running.
 pub const SOON: Duration = Duration::from_secs(45);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time until a running compute's next job. Hosts of earlier releases report none.
 pub async fn next_job(hosts: &Hosts, endpoint: &str) -> Result<Option<Duration>, Problem> {
-    let (host, path) = hosts.place(endpoint, "/next-job")?;
-    let found = hosts.http().within(QUERY_TIMEOUT).get_if_found::<NextJob>(&host, &path).await?;
-    Ok(found.and_then(|job| job.in_s).map(Duration::from_secs))
+    Ok(hosts.next_job(endpoint).await?.in_s.map(Duration::from_secs))
 }
 
-/// Records the next job of a compute that is about to be suspended.
+/// Records the next job and the failed jobs of a compute that is about to be suspended.
 pub async fn record(store: &Store, hosts: &Hosts, (project, endpoint): (&str, &str)) -> Result<(), Problem> {
-    let (found, project, endpoint) = (next_job(hosts, endpoint).await, project.to_owned(), endpoint.to_owned());
+    let (found, project, endpoint) = (hosts.next_job(endpoint).await, project.to_owned(), endpoint.to_owned());
     let recorded = store.with_late_copy(move |tx| {
         let (now, is_enabled) = (Timestamp::now(), find::project(tx, &project)?.extensions.0.contains_key("pg_cron"));
+        if let Some(runs) = found.as_ref().ok().and_then(|found| found.runs.as_ref()) {
+            failed_cron_jobs::record(tx, &endpoint, runs)?;
+        }
+        let found = found.map(|found| found.in_s.map(Duration::from_secs));
         // After an error, the next run reads the schedule.
         let due_at = found.unwrap_or(is_enabled.then_some(SOON)).and_then(|wait| now.checked_add(wait).ok());
         tx.prepare_cached("DELETE FROM next_job WHERE endpoint = ?")?.execute([&endpoint])?;

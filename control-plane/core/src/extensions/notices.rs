@@ -7,8 +7,8 @@ use super::Extensions;
 use crate::access;
 
 impl Extensions {
-    /// Returns the check, the subject and the text of each warning that the caller's key may see.
-    pub async fn notices(&self) -> Result<Vec<(&'static str, String, String)>, Problem> {
+    /// Returns the check, the project's ID, the subject and the text of each warning that the caller's key may see.
+    pub async fn notices(&self) -> Result<Vec<(&'static str, Option<String>, String, String)>, Problem> {
         let (reports, mut all) = (&self.hosts.extension_reports, Vec::new());
         let hosts: Vec<_> = self.hosts.known().into_iter().map(|host| host.address).collect();
         for OutdatedExtension { name, pg_version, version, min_version } in reports.outdated(&hosts) {
@@ -17,7 +17,7 @@ impl Extensions {
                  at risk, and owners cannot create it; hint: update it to {min_version} or later with `ogel extension \
                  add {name}`"
             );
-            all.push(("extension", format!("{name} for PostgreSQL {pg_version}"), text));
+            all.push(("extension", None, format!("{name} for PostgreSQL {pg_version}"), text));
         }
         for (id, workers) in reports.failing_workers() {
             let Some((endpoint, project)) = find::endpoint_and_project(&self.store, &id).await? else {
@@ -27,6 +27,7 @@ impl Extensions {
             if !access::sees(&project) {
                 continue;
             }
+            let project_id = project.clone();
             let names = self.store.with_late_copy(move |tx| {
                 Ok((find::project(tx, &project)?.name, find::branch(tx, &project, &endpoint.branch)?.name))
             });
@@ -36,7 +37,7 @@ impl Extensions {
                  server-log` for that branch",
                 workers.join(", ")
             );
-            all.push(("worker", format!("{project}/{branch}"), text.replace(char::is_control, " ")));
+            all.push(("worker", Some(project_id), format!("{project}/{branch}"), text.replace(char::is_control, " ")));
         }
         Ok(all)
     }

@@ -1,5 +1,6 @@
 //! The hosts, and the computes that they run. `fleet::placement` decides which compute runs on which host.
 
+mod advice;
 pub(crate) mod architectures;
 pub mod bundles;
 mod comparison;
@@ -9,6 +10,7 @@ pub(crate) mod extension_reports;
 mod imports;
 pub(crate) mod kept_caches;
 mod listing;
+pub(crate) mod log_purge;
 mod paused_jobs;
 pub mod poll;
 pub(crate) mod power;
@@ -17,6 +19,7 @@ mod readers;
 pub(crate) mod registry;
 mod restarts;
 mod server_log;
+mod sessions;
 mod slots;
 mod upgrades;
 
@@ -38,7 +41,7 @@ use jiff::Timestamp;
 use ogel_api::{
     busy::Busy,
     catalog::{Authority, Catalog, Change, Changes},
-    client::http::Http,
+    client::{http::Http, optional::Source},
     host::{
         ARCHITECTURE, Compute, ComputeSpec, ComputeState, Computes, CpuShare, DumpSize, FileCacheSize, HostState,
         KnownHost, Lag, OLDER_PAGESERVER, Settings, StopOptions, Stopped, Suspend, TICKET_SECRET, Used,
@@ -172,6 +175,15 @@ impl Hosts {
     pub fn place(&self, id: &str, what: &str) -> Result<(String, String), Problem> {
         let door = self.door_name(id).map(|name| path(&name, what));
         self.first.clone().zip(door).map_or_else(|| Ok((self.host_of(id)?, path(id, what))), Ok)
+    }
+
+    /// The host of a compute, as a source of optional data.
+    pub fn source(&self, id: &str) -> Option<Source> {
+        Some(self.source_at(&self.place(id, "").ok()?.0))
+    }
+
+    fn source_at(&self, host: &str) -> Source {
+        Source::new("host", host.to_owned(), &self.http)
     }
 
     /// How far a replica is behind, as its host has said last.

@@ -19,6 +19,7 @@ use crate::{
     Core,
     branches::expiry::Expiry,
     computes::{
+        failed_cron_jobs::WatchCronJobs,
         hand_over::HandOverComputes,
         start_missing::StartMissing,
         stop_stray::StopStray,
@@ -30,8 +31,8 @@ use crate::{
     deletion::purge::Purge,
     direct_ports::publish::PublishPorts,
     hosts::{
-        architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, poll::HostPoller,
-        power::Machines, railway::Railway,
+        architectures::RecordArchitectures, expiry::HostExpiry, kept_caches::KeptCacheReview, log_purge::LogPurge,
+        poll::HostPoller, power::Machines, railway::Railway,
     },
     pageservers::{
         failover::PageserverFailover, failure_detection::FailureDetection, secondaries::AssignSecondaries,
@@ -45,7 +46,7 @@ use crate::{
     },
     usage::{
         budget_review::BudgetReviews, compute_metering::ComputeMetering, deleted_sizes::DeletedSizes,
-        storage_metering::StorageMetering,
+        storage_metering::StorageMetering, store_sizes::ListObjectStore,
     },
 };
 
@@ -83,7 +84,9 @@ pub fn spawn(
         awaited.push(runner.spawn(every(SECOND), Expiry::new(core)));
         awaited.push(runner.spawn(every(SECOND), Purge::new(core)));
         runner.spawn(every(SECOND), WakeForJobs::new(core));
+        runner.spawn(every(core.config.minutes(1).unsigned_abs()), WatchCronJobs::new(&core.store, &core.hosts));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
+        runner.spawn(every(10 * SECOND), LogPurge::new(core));
         runner.spawn(polls(), RecordArchitectures::new(core));
     }
     // Without a proxy nobody would wake a compute, or tell of its use.
@@ -99,6 +102,8 @@ pub fn spawn(
         runner.spawn(polls(), TierReviews::new(core));
     }
     runner.spawn(every(60 * SECOND), BudgetReviews::new(core));
+    let listing = ListObjectStore::new(&core.config, &core.hosts, &core.store_sizes);
+    runner.spawn(every(core.config.minutes(1).unsigned_abs()), listing);
     runner.spawn(every(SECOND), DeletedSizes::new(core));
     runner.spawn(every(SECOND), core.audit_log.clone());
     runner.spawn(every(SECOND), SafekeeperRepair::new(core));

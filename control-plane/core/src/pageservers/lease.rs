@@ -88,6 +88,15 @@ impl Pageservers {
         }
     }
 
+    /// The address of a tenant's last known pageserver, without waiting for a move or a failover.
+    pub fn last_known_address(&self, tenant: TenantId) -> Option<String> {
+        if !self.is_several() {
+            return self.settings.addresses.first().cloned();
+        }
+        let ledger = &self.state.lock().ledger;
+        Some(ledger.roster.get(ledger.believed(tenant)?)?.listing.address.clone())
+    }
+
     /// None while it is worth waiting.
     fn try_lease(self: &Arc<Self>, tenant: TenantId, settled: Result<(), Problem>) -> Option<Result<Lease, Problem>> {
         let (mut state, now) = (self.state.lock(), self.now());

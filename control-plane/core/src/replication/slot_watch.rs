@@ -4,12 +4,15 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use control_plane_catalog::{Branch, Endpoint, Record, Store, find, problem::Problem, slots};
 use jiff::Timestamp;
-use ogel_api::slots::{ComputeSlots, Slot, Slots};
+use ogel_api::{
+    client::optional,
+    slots::{ComputeSlots, Slot, Slots},
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::stream_drain::{Next, StreamDrain};
-use crate::{computes::state_changes::StateChanges, hosts::Hosts};
+use crate::{computes::state_changes::StateChanges, hosts::Hosts, storage::Storage};
 
 /// The time between two looks at the slots of a compute that runs.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
@@ -40,15 +43,18 @@ impl SlotWatch {
     }
 
     /// The slots of a branch: as they are if it is awake, else as they were last seen. Wakes nothing.
-    pub async fn of_branch(&self, project: &str, id: &str) -> Result<Slots, Problem> {
+    pub async fn of_branch(&self, storage: &Storage, project: &str, id: &str) -> Result<Slots, Problem> {
         let (project, id) = (project.to_owned(), id.to_owned());
         let found = self.store.with(move |tx| {
             let branch = find::branch(tx, &project, &id)?;
-            Ok((Endpoint::one(tx, WRITER, [&branch.id])?, slots::of(tx, &branch)?, branch))
+            let tenant = find::project(tx, &project)?.tenant;
+            Ok((Endpoint::one(tx, WRITER, [&branch.id])?, slots::of(tx, &branch)?, branch, tenant))
         });
-        let (awake, mut known, branch) = found.await?;
+        let (awake, mut known, branch, tenant) = found.await?;
         if let Some(endpoint) = awake
-            && let Some(seen) = self.ask(&endpoint.id).await
+            && let sources = Vec::from_iter(self.hosts.source(&endpoint.id).into_iter().chain(storage.source(tenant)))
+            && let Some(Ok(seen)) =
+                optional::wait("current slot states", &sources, LOOK_TIMEOUT, self.hosts.slots(&endpoint.id)).await
         {
             return self.enter(branch, seen, false).await;
         }

@@ -24,6 +24,7 @@ use jiff::Timestamp;
 use ogel_api::{
     client::{
         http::Http,
+        optional,
         timelines::{self, Wanted},
     },
     postgres::PgMajor,
@@ -155,6 +156,18 @@ impl Storage {
     /// What the pageserver says of a timeline.
     pub async fn state(&self, tenant: TenantId, timeline: TimelineId) -> Result<pageserver::Timeline, Problem> {
         self.get(tenant, &path(tenant, timeline)).await
+    }
+
+    /// The pageserver of a tenant, as a source of optional data.
+    pub fn source(&self, tenant: TenantId) -> Option<optional::Source> {
+        let address = self.pageservers.last_known_address(tenant)?;
+        Some(optional::Source::new("pageserver", address, &self.http))
+    }
+
+    /// As [`Self::state`], for a response that can omit it.
+    pub async fn optional_state(&self, tenant: TenantId, timeline: TimelineId) -> Option<pageserver::Timeline> {
+        let source = self.source(tenant);
+        optional::wait("sizes", source.as_slice(), optional::PATIENCE, self.state(tenant, timeline)).await?.ok()
     }
 
     /// The major version of a timeline; none if the pageserver does not have it.

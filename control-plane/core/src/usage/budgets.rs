@@ -30,6 +30,17 @@ use super::{
 struct Stages {
     by_project: HashMap<String, Stage>,
     by_endpoint: HashMap<String, Stage>,
+    warnings: Vec<BudgetWarning>,
+}
+
+/// A project that has used at least 80% of its budget.
+#[derive(Clone)]
+pub struct BudgetWarning {
+    pub project: String,
+    pub name: String,
+    pub is_exhausted: bool,
+    /// The amount used, and its consequence.
+    pub text: String,
 }
 
 pub struct Budgets {
@@ -107,7 +118,7 @@ impl Budgets {
             });
             all.collect::<Result<Vec<_>, Problem>>()
         });
-        let (mut by_project, mut by_endpoint) = (HashMap::new(), HashMap::new());
+        let (mut by_project, mut by_endpoint, mut warnings) = (HashMap::new(), HashMap::new(), Vec::new());
         for (used, endpoints, project) in found.await? {
             let (budget, spent) = (budget_of(&project.limits), self.spent(&periods, &used));
             let stage = budget.stage(&spent);
@@ -120,11 +131,22 @@ impl Budgets {
                     "project is near or over its monthly budget"
                 );
             }
+            warnings.extend((stage >= Stage::Near).then(|| BudgetWarning {
+                project: project.id.clone(),
+                name: project.name,
+                is_exhausted: stage >= Stage::Beyond,
+                text: budget.text(&spent, &self.prices.currency),
+            }));
             by_endpoint.extend(endpoints.into_iter().map(|id| (id, stage)));
             by_project.insert(project.id, stage);
         }
-        *self.stages.lock() = Stages { by_project, by_endpoint };
+        *self.stages.lock() = Stages { by_project, by_endpoint, warnings };
         Ok(())
+    }
+
+    /// As of the last review.
+    pub fn warnings(&self) -> Vec<BudgetWarning> {
+        self.stages.lock().warnings.clone()
     }
 
     /// The stage of a compute's project at the last review.

@@ -8,3 +8,4 @@ pub mod hours;
 pub(crate) mod meters;
 pub(crate) mod prices;
 pub(crate) mod storage_metering;
+pub mod store_sizes;

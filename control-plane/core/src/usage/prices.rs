@@ -31,6 +31,8 @@ struct Entry {
     data_gb_month: String,
     /// By what is sent, not by time; nothing when it is left out.
     sent_gb: Option<String>,
+    /// Without it, the cost of history and backups is unknown.
+    object_gb_month: Option<String>,
 }
 
 /// All prices, the oldest first.
@@ -39,6 +41,8 @@ pub struct PriceList {
     pub currency: String,
     /// The prices, with the first hour in which each holds, since 1970.
     prices: Vec<(i64, Prices)>,
+    /// For each of `prices`, the price of a GB-month of object storage.
+    object_prices: Vec<Option<Decimal>>,
 }
 
 impl PriceList {
@@ -73,11 +77,19 @@ impl PriceList {
                 data_gb_hour: month("data_gb_month", &entry.data_gb_month)?,
                 sent_gb: entry.sent_gb.as_ref().map_or(Ok(Decimal::ZERO), |text| amount("sent_gb", text))?,
             };
-            Ok((hour_of(begins), prices))
+            let objects = entry.object_gb_month.as_ref().map(|text| amount("object_gb_month", text)).transpose()?;
+            Ok(((hour_of(begins), prices), objects))
         });
         let mut prices = read.collect::<anyhow::Result<Vec<_>>>()?;
-        prices.sort_by_key(|(hour, _)| *hour);
-        Ok(Self { currency, prices })
+        prices.sort_by_key(|((hour, _), _)| *hour);
+        let (prices, object_prices) = prices.into_iter().unzip();
+        Ok(Self { currency, prices, object_prices })
+    }
+
+    /// The cost of keeping `bytes` in an object store for a month, at the price of an hour.
+    pub fn of_objects(&self, hour: i64, bytes: u64) -> Option<Decimal> {
+        let current = self.prices.iter().rposition(|(from, _)| *from <= hour).unwrap_or_default();
+        (Decimal::from(bytes) / Decimal::from(1_000_000_000)).checked_mul(self.object_prices[current]?)
     }
 
     /// The prices of an hour; before the first date, the first.

@@ -8,6 +8,7 @@ use control_plane_catalog::{
     problem::Problem,
 };
 use ogel_api::history::{HistoryError, HistoryLine};
+use serde::Serialize;
 use tokio::{sync::mpsc, time::sleep};
 
 /// Empty lines keep proxies from closing the response, and detect a client that is gone.
@@ -19,9 +20,10 @@ pub struct Output(mpsc::Sender<Bytes>);
 
 impl Output {
     /// Runs `work`, whose result becomes the last line. It is cancelled when the client disconnects.
-    pub fn stream<F>(work: impl FnOnce(Output) -> F) -> mpsc::Receiver<Bytes>
+    pub fn stream<F, L>(work: impl FnOnce(Output) -> F) -> mpsc::Receiver<Bytes>
     where
-        F: Future<Output = Result<HistoryLine, Problem>> + Send + 'static,
+        F: Future<Output = Result<L, Problem>> + Send + 'static,
+        L: Serialize + From<HistoryError> + Send + Sync + 'static,
     {
         let (sender, lines) = mpsc::channel(BUFFERED_CHUNKS);
         let output = Output(sender);
@@ -37,7 +39,7 @@ impl Output {
                 () = keepalive => return,
                 () = output.0.closed() => return,
             };
-            let error = |Problem { code, message, .. }| HistoryLine::Error(HistoryError { code: code.into(), message });
+            let error = |Problem { code, message, .. }| L::from(HistoryError { code: code.into(), message });
             output.line(&result.unwrap_or_else(error)).await;
         });
         lines
@@ -48,7 +50,7 @@ impl Output {
         let _the_work_ends_if_the_client_is_gone = self.0.send(bytes.into()).await;
     }
 
-    pub async fn line(&self, line: &HistoryLine) {
+    pub async fn line(&self, line: &(impl Serialize + Sync)) {
         let mut bytes = serde_json::to_vec(line).expect("lines have only string keys");
         bytes.push(b'\n');
         self.send(bytes).await;

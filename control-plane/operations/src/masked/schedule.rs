@@ -61,18 +61,16 @@ impl BackgroundJob for MaskingSchedule {
 }
 
 impl MaskedProjects {
-    /// The name of each visible project whose last refresh failed, with a warning that omits the cause (M6).
-    pub async fn failures(&self) -> Result<Vec<(String, String)>, Problem> {
+    /// The ID and name of each visible project whose last refresh failed, with a warning that omits the cause (M6).
+    pub async fn failures(&self) -> Result<Vec<(String, String, String)>, Problem> {
         // Without a source and a schedule, the project is simply no longer refreshed.
         let condition = "has_failed AND (every_s IS NOT NULL OR source IN (SELECT id FROM project))";
         let failed = self.store.with_late_copy(move |tx| projects(tx, condition, [])).await?;
         let warning = |(id, name)| {
-            (
-                name,
-                format!(
-                    "the last refresh failed, so the masked data is not current; hint: see `ogel mask status {id}`"
-                ),
-            )
+            let text = format!(
+                "the last refresh failed, so the masked data is not current; hint: see `ogel mask status {id}`"
+            );
+            (id, name, text)
         };
         Ok(failed.into_iter().filter(|(id, _)| access::sees(id)).map(warning).collect())
     }

@@ -42,6 +42,9 @@ pub struct CollectSeries {
     tidied: Option<Instant>,
     minute: i64,
     is_sample_due: bool,
+    activity_minute: i64,
+    /// The rounds until the next collection repeat its result, so that a lasting failure is reported as one.
+    activity_result: Result<(), Problem>,
     /// The computes whose sleep is to be marked.
     awake: HashSet<String>,
     /// The computes that were woken ahead of users who have not come yet.
@@ -54,6 +57,22 @@ impl BackgroundJob for CollectSeries {
     type Trigger = ();
 
     async fn round(&mut self, (): ()) -> Result<(), Problem> {
+        // First, because it needs neither SQL sessions nor the catalog's copy (G1).
+        let activity = self.collect_activity().await;
+        self.collect_metrics().await.and(activity)
+    }
+}
+
+impl CollectSeries {
+    async fn collect_activity(&mut self) -> Result<(), Problem> {
+        if std::mem::replace(&mut self.activity_minute, this_minute()) == self.activity_minute {
+            return self.series.store_waits().await.and(self.activity_result.clone());
+        }
+        self.activity_result = self.series.collect_activity(None).await;
+        self.activity_result.clone()
+    }
+
+    async fn collect_metrics(&mut self) -> Result<(), Problem> {
         self.greet().await?;
         if self.looked.elapsed() >= LOOK_EVERY {
             let elapsed = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
@@ -61,6 +80,10 @@ impl BackgroundJob for CollectSeries {
             self.count_awake(&awake, elapsed);
             let before = std::mem::replace(&mut self.awake, awake.into_iter().map(|endpoint| endpoint.id).collect());
             self.mark_sleepers(before.difference(&self.awake)).await?;
+            // An idle host can be stopped before the next minute.
+            if !before.is_subset(&self.awake) {
+                self.series.collect_stopped().await?;
+            }
         }
         let minute = this_minute();
         if minute != self.minute {
@@ -99,6 +122,8 @@ impl CollectSeries {
             tidied: None,
             minute: this_minute(),
             is_sample_due: false,
+            activity_minute: this_minute(),
+            activity_result: Ok(()),
             awake: HashSet::default(),
             expecting: HashSet::default(),
         }

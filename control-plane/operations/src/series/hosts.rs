@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use control_plane_core::config::Config;
+use control_plane_core::{config::Config, hosts::Hosts};
 use futures::{Stream, StreamExt, future::join_all};
 use jiff::Timestamp;
 use ogel_api::{
@@ -27,6 +27,13 @@ pub struct Place {
 }
 
 impl Place {
+    /// The places of those endpoints that have a direct port. Their host names them after their branches, so
+    /// [`Places::all`] does not list them.
+    pub fn of_direct_ports<'a>(hosts: &Hosts, endpoints: impl Iterator<Item = &'a String>) -> Vec<Self> {
+        let place = |id: &String| hosts.place(id, "").ok().map(|(host, root)| Self { host, compute: id.clone(), root });
+        endpoints.filter(|id| hosts.is_door(id)).filter_map(place).collect()
+    }
+
     /// Where the host tells what it counts.
     pub fn path(&self) -> String {
         format!("{}/metrics", self.root)

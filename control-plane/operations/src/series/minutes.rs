@@ -10,7 +10,10 @@ use ogel_api::series::{Mark, Series, Values};
 use parking_lot::Mutex;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
-use super::sample::{Counters, Sample};
+use super::{
+    activity::{self, minute_of},
+    sample::{Counters, Sample},
+};
 
 /// The longest time that can be asked for.
 pub const MAX_MINUTES: u32 = 14 * 24 * 60;
@@ -43,10 +46,6 @@ fn stored(value: Option<u64>) -> Option<i64> {
     value.map(|value| i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-fn minute_of(at: Timestamp) -> i64 {
-    at.as_millisecond().div_euclid(MINUTE_MS)
-}
-
 impl Minutes {
     /// Opens the file, or makes it.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
@@ -68,12 +67,13 @@ impl Minutes {
         // A lost minute is no loss.
         connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = OFF")?;
         connection.execute_batch(include_str!("minutes.sql"))?;
+        activity::store::create(&connection)?;
         let now = minute_of(Timestamp::now());
         connection.execute("INSERT OR REPLACE INTO watched VALUES (?1, ?1)", [now])?;
         Ok(Self(Arc::new(Mutex::new(connection))))
     }
 
-    async fn with<T: Send + 'static>(
+    pub(super) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, Problem> {
@@ -133,9 +133,10 @@ impl Minutes {
         Ok(self.with(|connection| connection.query_row(sum, [], |row| row.get::<_, f64>(0))).await? as u64)
     }
 
-    /// Forgets branches that are gone.
+    /// Forgets branches that are gone, and the activity history that is too old or too large.
     pub async fn keep(&self, is_there: impl Fn(&str) -> bool + Send + 'static) -> Result<(), Problem> {
         self.with(move |connection| {
+            activity::store::tidy(connection, &is_there, minute_of(Timestamp::now()) - i64::from(MAX_MINUTES))?;
             let mut all = connection.prepare("SELECT id, name FROM branch")?;
             let all = all.query_map([], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, String>(1)?)))?;
             let gone = all.filter(|row| row.as_ref().is_ok_and(|(_, name)| !is_there(name)));

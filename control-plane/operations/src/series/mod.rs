@@ -2,6 +2,7 @@
 //! does whoever looks at a chart. Nobody is woken for it.
 //!
 //! - [`minutes`]: what is kept.
+//! - [`activity`]: what sessions waited for.
 //! - [`sample`]: what a compute says.
 //! - [`losses`]: what people may want back.
 //! - [`committed`]: whether such a deletion has committed.
@@ -9,6 +10,7 @@
 //! - [`unresponsive`]: which computes hang.
 //! - [`gauges`]: what `/metrics` tells of the catalog.
 
+mod activity;
 pub mod collect;
 mod committed;
 pub mod gauges;
@@ -71,13 +73,15 @@ pub struct Series {
     /// The last sample of each branch, asleep or not.
     before: Mutex<HashMap<String, Before>>,
     unresponsive: Mutex<Unresponsive>,
+    collection: activity::Collection,
 }
 
 impl Series {
     pub fn open(config: &Config, store: &Store, hosts: &Arc<Hosts>, storage: &Arc<Storage>) -> anyhow::Result<Self> {
         let (minutes, places) = (Minutes::open(&config.data_dir.join("series.sqlite"))?, Places::new(config)?);
         let (store, hosts, storage) = (store.clone(), hosts.clone(), storage.clone());
-        Ok(Self { store, hosts, storage, minutes, places, before: Mutex::default(), unresponsive: Mutex::default() })
+        let (before, unresponsive, collection) = Default::default();
+        Ok(Self { store, hosts, storage, minutes, places, before, unresponsive, collection })
     }
 
     /// The last minutes of a branch.
@@ -143,9 +147,7 @@ impl Series {
             awake.into_iter().filter(|one| is_meant(&one.id)).map(|one| (one.id.clone(), one)).collect();
         let places = &self.places;
         let mut running = if awake.is_empty() { Vec::new() } else { places.all(&self.hosts.known()).await };
-        for compute in awake.keys().filter(|id| self.hosts.is_door(id)).cloned() {
-            running.extend(self.hosts.place(&compute, "").map(|(host, root)| Place { host, compute, root }));
-        }
+        running.extend(Place::of_direct_ports(&self.hosts, awake.keys()));
         running.retain(|place| awake.contains_key(&place.compute));
         // Each look is a new session that reads catalogs and sizes, and waiting clients need the new pageserver more.
         let goes_on = |_: &Place| ready(only.is_some() || !self.storage.pageservers.is_in_takeover());
@@ -195,11 +197,14 @@ impl Series {
         if !endpoint.is_awake {
             return self.mark_sleep(endpoint).await;
         }
-        let before = self.before.lock().get(&branch.id).map(|before| before.at);
-        if before.is_none_or(|before| since(Timestamp::now(), before) >= FRESH) {
+        if self.is_sample_old(&branch.id) {
             self.sample(Some([endpoint.id].into())).await?;
         }
         Ok(())
+    }
+
+    fn is_sample_old(&self, branch: &str) -> bool {
+        self.before.lock().get(branch).is_none_or(|before| since(Timestamp::now(), before.at) >= FRESH)
     }
 }
 

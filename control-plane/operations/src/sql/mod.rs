@@ -2,12 +2,14 @@
 //!
 //! - [`target`]: where a session leads.
 //! - [`session`]: its connection, and what it runs.
+//! - [`reserved`]: its connection when clients have all others.
 //! - [`answer`]: what PostgreSQL says, as lines of JSON.
 //! - [`csv`]: CSV import, from the file in [`upload`].
 
 mod answer;
 mod csv;
 pub(crate) mod key_expiry;
+mod reserved;
 mod session;
 mod target;
 mod upload;
@@ -81,7 +83,16 @@ impl Sessions {
     }
 
     /// Opens a session, and its connection, so that who cannot log in learns it at once.
-    pub async fn open(self: &Arc<Self>, project: &str, wanted: TargetRequest) -> Result<Arc<Session>, Problem> {
+    ///
+    /// `use_reserved` allows the connection for diagnosis. By default, only the first connection of a session that
+    /// names no role may be that one, because the response then shows the role.
+    pub async fn open(
+        self: &Arc<Self>,
+        project: &str,
+        wanted: TargetRequest,
+        use_reserved: Option<bool>,
+    ) -> Result<Arc<Session>, Problem> {
+        let use_reserved_at_first = use_reserved.unwrap_or(wanted.role.is_none());
         if let Some(id) = self.superfluous(project)? {
             self.close(&id).await?;
         }
@@ -89,8 +100,8 @@ impl Sessions {
             self.release_look(project);
         }
         let target = self.targets.find(project, wanted).await?;
-        let session = Arc::new(Session::new(secrets::uuid(), target));
-        session.open(self).await?;
+        let session = Arc::new(Session::new(secrets::uuid(), target, use_reserved == Some(true)));
+        session.open(self, use_reserved_at_first).await?;
         self.open.lock().insert(session.id.clone(), session.clone());
         session.rest(self);
         Ok(session)

@@ -24,7 +24,8 @@ use tokio::{
 use super::{
     Sessions,
     answer::{Answer, Next, State, Types},
-    target::Target,
+    reserved,
+    target::{Target, login_failure},
     upload::Upload,
 };
 
@@ -63,6 +64,8 @@ pub struct Run {
 struct Line {
     /// The connection; none while nobody needs it.
     client: Option<Client>,
+    /// The connection is the one for diagnosis.
+    is_reserved: bool,
     state: State,
     types: Types,
     has_new_types: bool,
@@ -105,14 +108,17 @@ pub struct Session {
     timer: Mutex<Option<AbortHandle>>,
     is_closed: AtomicBool,
     version: Mutex<String>,
+    /// Whether a reconnection may use the connection for diagnosis.
+    use_reserved: bool,
     /// The file to import. An import holds the lock while it reads the file.
     pub(super) upload: Arc<tokio::sync::Mutex<Option<Upload>>>,
 }
 
 impl Session {
-    pub(super) fn new(id: String, target: Target) -> Self {
+    pub(super) fn new(id: String, target: Target, use_reserved: bool) -> Self {
         let line = Line {
             client: None,
+            is_reserved: false,
             state: State::Idle,
             types: Types::new(),
             has_new_types: true,
@@ -129,6 +135,7 @@ impl Session {
             timer: Mutex::default(),
             is_closed: AtomicBool::new(false),
             version: Mutex::default(),
+            use_reserved,
             upload: Arc::default(),
         }
     }
@@ -151,10 +158,13 @@ impl Session {
         self.line.try_lock().is_ok_and(|line| line.state == State::Idle)
     }
 
-    pub(super) async fn open(&self, sessions: &Arc<Sessions>) -> Result<(), Problem> {
-        let mut line = self.line.lock().await;
-        line.client = Some(self.connect(sessions).await?);
-        Ok(())
+    /// The role of the last connection. Waits for a running statement.
+    pub async fn role(&self) -> &str {
+        if self.line.lock().await.is_reserved { reserved::ROLE } else { &self.target.role }
+    }
+
+    pub(super) async fn open(&self, sessions: &Arc<Sessions>, use_reserved: bool) -> Result<(), Problem> {
+        self.connect(&mut *self.line.lock().await, sessions, use_reserved).await
     }
 
     /// Stops what runs, and lets nothing else run.
@@ -175,14 +185,21 @@ impl Session {
     }
 
     /// Wakes the database, and logs in there.
-    async fn connect(&self, sessions: &Arc<Sessions>) -> Result<Client, Problem> {
+    async fn connect(&self, line: &mut Line, sessions: &Arc<Sessions>, use_reserved: bool) -> Result<(), Problem> {
         let configure = |mut options: ConnectOptions| {
             options.max_frame_bytes = LONGEST_ROW;
             options.parameter("application_name", APPLICATION)
         };
-        let client = sessions.targets.connect(&self.target, configure).await?;
+        let (client, is_reserved) = match sessions.targets.log_in(&self.target, configure).await? {
+            Err(error) if use_reserved && reserved::is_full(&error) && self.target.past.is_none() => {
+                let client = sessions.targets.connect_reserved(&self.target, configure).await;
+                (client.ok_or_else(|| login_failure(error))?, true)
+            }
+            connected => (connected.map_err(login_failure)?, false),
+        };
         *self.version.lock() = client.parameter("server_version").unwrap_or_default().to_owned();
-        Ok(client)
+        (line.client, line.is_reserved) = (Some(client), is_reserved);
+        Ok(())
     }
 
     /// Runs something. The lines of the answer come as fast as they are taken; when nobody takes them any more, it is
@@ -216,10 +233,10 @@ impl Session {
         }
         if is_new {
             let cancelled = || Problem::rule("the statement was cancelled while the compute was starting");
-            line.client = Some(tokio::select! {
-                client = self.connect(&sessions) => client?,
+            tokio::select! {
+                connected = self.connect(&mut line, &sessions, self.use_reserved) => connected?,
                 () = stop.notified() => return Err(cancelled()),
-            });
+            }
         }
         if self.target.past.is_none() {
             let (endpoint, application) = (self.target.endpoint.clone(), APPLICATION.to_owned());
@@ -355,6 +372,11 @@ impl Line {
         if is_new && self.was_used {
             let hint = "an idle session disconnects so that the compute can be suspended";
             let message = "this is a new connection: settings, temporary tables and prepared statements were discarded";
+            answer.say("notice", vec![("message", message.into()), ("hint", hint.into())]);
+        }
+        if self.is_reserved {
+            let message = format!("all connections were in use, so this session runs as the role {}", reserved::ROLE);
+            let hint = "terminate the leaked sessions, then open a new session";
             answer.say("notice", vec![("message", message.into()), ("hint", hint.into())]);
         }
         self.was_used = true;

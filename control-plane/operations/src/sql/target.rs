@@ -15,7 +15,10 @@ use control_plane_core::{
     roles::known_roles::KnownRoles,
 };
 use jiff::Timestamp;
-use ogel_api::{proxy::Login, v2::Right};
+use ogel_api::{
+    proxy::{Awake, Login},
+    v2::Right,
+};
 use ogel_pgwire::{
     Address, Client, ConnectOptions, WireError,
     scram::{Keys, Verifier},
@@ -207,14 +210,25 @@ impl SqlTargets {
         target: &Target,
         configure: impl Fn(ConnectOptions) -> ConnectOptions + Sync,
     ) -> Result<Client, Problem> {
+        self.log_in(target, configure).await?.map_err(login_failure)
+    }
+
+    pub(super) async fn wake(&self, target: &Target) -> Result<Awake, Problem> {
+        let (waker, endpoint) = (self.waker.clone(), target.endpoint.clone());
+        // Whoever gives up waiting leaves nothing half awake.
+        let woken = ogel_service::task::spawn(async move { waker.wake(&endpoint).await }).await;
+        woken.unwrap_or_else(|error| Err(Problem::internal(error)))
+    }
+
+    /// As [`Self::connect`], but the inner error is that of the connection.
+    pub(super) async fn log_in(
+        &self,
+        target: &Target,
+        configure: impl Fn(ConnectOptions) -> ConnectOptions + Sync,
+    ) -> Result<Result<Client, WireError>, Problem> {
         let address = match &target.past {
             Some(past) => past.look.address.clone(),
-            None => {
-                let (waker, endpoint) = (self.waker.clone(), target.endpoint.clone());
-                // Whoever gives up waiting leaves nothing half awake.
-                let woken = ogel_service::task::spawn(async move { waker.wake(&endpoint).await }).await;
-                woken.unwrap_or_else(|error| Err(Problem::internal(error)))?.address
-            }
+            None => self.wake(target).await?.address,
         };
         let options = |server: ogel_pgwire::Endpoint| configure(login_options(server, &target.database, &target.role));
         let address = Address::Tcp(address);
@@ -223,14 +237,13 @@ impl SqlTargets {
             true => Some(Client::connect(&options(address.clone().into())).await),
             false => None,
         };
-        let connected = match without {
+        Ok(match without {
             None | Some(Err(WireError::Authentication(_))) => {
                 let server = ogel_pgwire::Endpoint::with_keys(address, self.keys(target).await?);
                 Client::connect(&options(server)).await
             }
             Some(connected) => connected,
-        };
-        connected.map_err(login_failure)
+        })
     }
 
     /// What proves that somebody knows the password, as it is stored now.

@@ -153,6 +153,7 @@ async fn reach_branch(
         (pooled, optional_password),
     )?;
     Ok(Json(Reached {
+        waiting_clients: parts.activity.waiting_clients.of(&endpoint.id),
         branch: branch.name,
         endpoint: endpoint.id,
         is_off,

@@ -56,6 +56,11 @@ impl Http {
         self.says_ready(address, "/readyz?wait_ms=100").await
     }
 
+    /// Whether the node responds at all.
+    pub async fn responds(&self, address: &str) -> bool {
+        self.request(Method::GET, address, "/healthz").send().await.is_ok()
+    }
+
     async fn says_ready(&self, address: &str, path: &str) -> bool {
         let request = self.request(Method::GET, address, path).timeout(Duration::from_secs(2));
         matches!(request.send().await, Ok(response) if response.status().is_success())
@@ -91,6 +96,11 @@ impl Http {
     pub async fn get_text(&self, address: &str, path: &str, query: &[(&str, &str)]) -> Result<String, ApiError> {
         let response = send(self.request(Method::GET, address, path).query(query), path).await?;
         response.text().await.map_err(|error| unanswered(error, path))
+    }
+
+    /// GET of a body that the caller reads as it arrives.
+    pub async fn get_stream(&self, address: &str, path: &str, query: &[(&str, &str)]) -> Result<Response, ApiError> {
+        send(self.request(Method::GET, address, path).query(query), path).await
     }
 
     /// GET of bytes.

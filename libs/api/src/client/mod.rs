@@ -3,5 +3,6 @@
 pub mod doors;
 pub mod http;
 pub mod mandate;
+pub mod optional;
 pub mod planes;
 pub mod timelines;

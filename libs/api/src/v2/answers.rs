@@ -124,6 +124,10 @@ answers! {
         expires_at: Option<Timestamp>,
         #[serde(default)]
         own_branches: bool,
+        #[serde(default)]
+        on_call: bool,
+        #[serde(default)]
+        server_log: bool,
     }
     /// A key that was made: it is shown this once.
     NewKey {
@@ -131,6 +135,10 @@ answers! {
         expires_at: Option<Timestamp>,
         #[serde(default)]
         own_branches: bool,
+        #[serde(default)]
+        on_call: bool,
+        #[serde(default)]
+        server_log: bool,
     }
     /// A key that opens nothing any more.
     RevokedKey {

@@ -3,7 +3,7 @@
 pub mod apply;
 pub mod diff;
 pub mod list;
-mod response;
+pub(super) mod response;
 
 use ogel_api::history::HistoryScope;
 

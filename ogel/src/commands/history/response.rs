@@ -1,11 +1,11 @@
-//! Reads the JSON lines of a diff, undo or merge, and shows its progress.
+//! Reads the JSON lines of a diff, undo, merge or measurement, and shows its progress.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use ogel_api::history::{HistoryError, HistoryLine};
 use row_history::output::printable;
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{commands::say, errors::Failed, platform::Held, target::Project};
 
@@ -35,6 +35,12 @@ impl Response {
 
     /// The next line that is neither progress nor an error.
     pub async fn next(&mut self) -> anyhow::Result<HistoryLine> {
+        self.next_as().await
+    }
+
+    /// The same for another type of line, which reports progress and errors like a [`HistoryLine`].
+    pub async fn next_as<L: DeserializeOwned>(&mut self) -> anyhow::Result<L> {
+        let unreadable = "could not parse the response of the control plane";
         loop {
             let Some(length) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') else {
                 self.buffer.drain(..self.start);
@@ -48,12 +54,15 @@ impl Response {
             if line.is_empty() {
                 continue;
             }
-            match serde_json::from_slice(line).context("could not parse the response of the control plane")? {
+            if !line.starts_with(br#"{"progress":"#) && !line.starts_with(br#"{"error":"#) {
+                return serde_json::from_slice(line).context(unreadable);
+            }
+            match serde_json::from_slice(line).context(unreadable)? {
                 HistoryLine::Progress(step) => self.step = Some(step),
                 HistoryLine::Error(error) => {
                     bail!(Failed(HistoryError { message: self.with_project(&error.message), ..error }))
                 }
-                line => return Ok(line),
+                _ => bail!(unreadable),
             }
         }
     }

@@ -2,14 +2,18 @@
 //!
 //! - [`findings`], with `indexes` and `lagging_slots`: before it, what refuses it and what will need care.
 //! - [`aftercare`]: after it, that care.
-//! - [`statements`] and [`trial`], with `samples`: in a rehearsal, the slowest statements on both versions.
+//! - [`statements`] and [`trial`]: in a rehearsal, the slowest statements on both versions.
+//! - [`role_session`], with `samples`, [`conditions`] and [`tokens`]: runs a statement on a copy, also for the advice.
 
 pub mod aftercare;
+pub mod conditions;
 pub mod findings;
 mod indexes;
 mod lagging_slots;
+pub mod role_session;
 mod samples;
 pub mod statements;
+pub mod tokens;
 pub mod trial;
 
 use std::path::Path;

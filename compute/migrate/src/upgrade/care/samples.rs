@@ -4,11 +4,18 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// The fields of a plan's node that compare its table's columns.
-const CONDITIONS: [&str; 3] = ["Index Cond", "Recheck Cond", "Filter"];
+use super::{
+    conditions::{self, Other},
+    tokens::{self, Kind},
+};
+
 const COMPARISONS: [&str; 7] = ["=", "<>", "<", "<=", ">", ">=", "~~"];
 /// `INTERVAL '1 day'` is counted as `INTERVAL $1`, which is no SQL.
 const TYPED_LITERALS: [&str; 5] = ["interval", "date", "time", "timestamp", "timestamptz"];
+const SYNTAX_ERROR: &str = "42601";
+const INDETERMINATE_DATATYPE: &str = "42P18";
+/// An undefined or ambiguous function or operator, or a mismatch of data types.
+const TYPE_MISMATCHES: [&str; 3] = ["42883", "42725", "42804"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
@@ -40,25 +47,48 @@ pub fn with_casts(query: &str) -> String {
 /// The columns with which parameters are compared, by the parameter's number. `plan` is a node of
 /// `EXPLAIN (GENERIC_PLAN, VERBOSE, FORMAT JSON)`.
 pub fn compared_columns(plan: &Value) -> BTreeMap<usize, Column> {
-    let below = plan["Plans"].as_array().into_iter().flatten();
-    let mut found: BTreeMap<usize, Column> = below.flat_map(compared_columns).collect();
-    let (Some(schema), Some(table)) = (plan["Schema"].as_str(), plan["Relation Name"].as_str()) else { return found };
-    let own = format!("{}.", plan["Alias"].as_str().unwrap_or(table));
-    for condition in CONDITIONS.iter().filter_map(|field| plan[field].as_str()) {
-        // `((orders.state)::text = $1)` has the words `orders.state`, `=` and `$1`.
-        let plain = condition.replace(['(', ')', '"'], "");
-        let words: Vec<&str> = plain.split(' ').filter_map(|word| word.split("::").next()).collect();
-        for three in words.windows(3).filter(|three| COMPARISONS.contains(&three[1])) {
-            for (column, parameter) in [(three[0], three[2]), (three[2], three[0])] {
-                if let Some(name) = column.strip_prefix(&own)
-                    && let Some(number) = parameter.strip_prefix('$').and_then(|number| number.parse().ok())
-                {
-                    found.insert(number, Column { schema: schema.into(), table: table.into(), name: name.into() });
-                }
+    let mut found = BTreeMap::new();
+    for scan in conditions::scans(plan) {
+        for comparison in scan.comparisons.into_iter().filter(|one| COMPARISONS.contains(&one.operator.as_str())) {
+            // Only a cast may follow the parameter.
+            let other = tokens::scan(&comparison.other_sql);
+            let is_plain = other.iter().find(|token| !token.is("(")).is_some_and(|token| token.kind == Kind::Parameter)
+                && other.iter().all(|token| token.kind != Kind::Operator);
+            if let (Other::Parameters(numbers), Some(name), true) =
+                (comparison.other, comparison.operand.column, is_plain)
+            {
+                found.insert(numbers[0], Column { schema: scan.schema.clone(), table: scan.table.clone(), name });
             }
         }
     }
     found
+}
+
+/// A statement that PostgreSQL may accept after this error. A literal has a type, but the parameter that replaces it
+/// may not. Returns `None` if nothing is left to guess.
+pub fn with_guessed_types(query: &str, sqlstate: &str, message: &str) -> Option<String> {
+    let (words, named) = (tokens::scan(query), tokens::scan(message).iter().find_map(|word| word.parameter()));
+    let is = |at: usize, texts: &[&str]| words.get(at).is_some_and(|word| word.is_any(texts));
+    let is_extract =
+        |at: usize| is(at, &["extract"]) && words.get(at + 2).is_some_and(|word| word.parameter().is_some());
+    let replacement = |at: usize| {
+        let follows = |distance: usize, texts: &[&str]| is(at.wrapping_sub(distance), texts);
+        if sqlstate == SYNTAX_ERROR {
+            let is_from = is(at, &["FROM"]) && at >= 3 && is_extract(at - 3);
+            return is_extract(at).then(|| "date_part".to_owned()).or(is_from.then(|| ",".to_owned()));
+        }
+        let number = words[at].parameter().filter(|_| !is(at + 1, &["::"]))?;
+        let is_offset = follows(1, &["+", "-"]);
+        let name = match sqlstate {
+            INDETERMINATE_DATATYPE => Some("text").filter(|_| named == Some(number))?,
+            _ if !TYPE_MISMATCHES.contains(&sqlstate) => return None,
+            _ if follows(1, &["THEN", "ELSE"]) || is_offset && follows(2, &["current_date"]) => "integer",
+            _ if is_offset && (follows(4, &["now"]) || follows(2, &["current_timestamp"])) => "interval",
+            _ => return None,
+        };
+        Some(format!("${number}::{name}"))
+    };
+    (0..words.len()).any(|at| replacement(at).is_some()).then(|| tokens::rewrite(&words, replacement))
 }
 
 /// Whether the plan reads or modifies a table.
@@ -76,6 +106,7 @@ pub fn for_type(name: &str) -> Option<&'static str> {
         "time without time zone" | "time with time zone" | "interval" => "01:00",
         "uuid" => "00000000-0000-4000-8000-000000000000",
         "json" | "jsonb" => "{}",
+        "regconfig" => "simple",
         _ => return None,
     })
 }

@@ -29,14 +29,24 @@ pub async fn slowest(socket: &Path, limit: u32) -> Result<Statements, ApiError> 
         return Ok(Statements { statements: Vec::new(), unavailable: Some(unavailable.into()) });
     };
     let query = format!(
-        "SELECT datname, rolname, query, calls, mean_exec_time FROM {}(true)
+        "SELECT datname, rolname, query, calls, mean_exec_time, rows / calls::float8,
+             (shared_blks_hit + shared_blks_read) / calls::float8 FROM {}(true)
          JOIN pg_database ON pg_database.oid = dbid JOIN pg_roles ON pg_roles.oid = userid
          WHERE toplevel AND datallowconn AND calls > 0 AND octet_length(query) <= {MAX_QUERY_BYTES} AND query ~* '{HAS_PLAN}'
          ORDER BY total_exec_time DESC LIMIT {limit}",
         place.function
     );
-    let statement = |[database, role, query, calls, mean_ms]: [String; 5]| {
-        Some(Statement { database, role, query, calls: calls.parse().ok()?, mean_ms: mean_ms.parse().ok()? })
+    let statement = |[database, role, query, calls, mean_ms, rows, pages]: [String; 7]| {
+        let (calls, mean_ms) = (calls.parse().ok()?, mean_ms.parse().ok()?);
+        Some(Statement {
+            database,
+            role,
+            query,
+            calls,
+            mean_ms,
+            mean_rows: rows.parse().ok(),
+            mean_pages: pages.parse().ok(),
+        })
     };
     let statements = rows(&mut client, &query).await.map_err(refused)?.into_iter().filter_map(statement).collect();
     Ok(Statements { statements, unavailable: None })

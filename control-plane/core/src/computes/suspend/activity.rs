@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use ring::digest;
 use rusqlite::Transaction;
 
-use crate::config::Config;
+use crate::{computes::waiting_clients::WaitingClients, config::Config};
 
 const RULES: Rules = Rules::DEFAULT;
 /// The time between two writes of the habits of a compute that stays awake.
@@ -92,6 +92,7 @@ pub struct Unsettled {
 }
 
 pub struct Activity {
+    pub waiting_clients: WaitingClients,
     config: Arc<Config>,
     store: Store,
     zone: TimeZone,
@@ -151,7 +152,13 @@ fn stored_watch(tx: &Transaction<'_>, id: &str) -> Result<Option<Watch>, Problem
 
 impl Activity {
     pub fn new(config: &Arc<Config>, store: &Store, zone: &TimeZone) -> Self {
-        Self { config: config.clone(), store: store.clone(), zone: zone.clone(), activity: Mutex::default() }
+        Self {
+            config: config.clone(),
+            store: store.clone(),
+            zone: zone.clone(),
+            activity: Mutex::default(),
+            waiting_clients: WaitingClients::default(),
+        }
     }
 
     pub fn note_use(&self, uses: impl IntoIterator<Item = Use>) {

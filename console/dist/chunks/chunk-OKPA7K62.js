@@ -1,1 +1,0 @@
-import{s,v as o,w as r,x as i}from"./chunk-C76BGNPG.js";var p=6e4;function c(e,t,n){return s(r`/ogel/v1/projects/${e}/sql`,t,{limitMs:p,...n})}function a(e,t,n,l){return i(r`/ogel/v1/sql/${e}/run`,{sql:t,max_rows:n},l)}var m=e=>s(r`/ogel/v1/sql/${e}/cancel`),u=e=>o(r`/ogel/v1/sql/${e}`);export{c as a,a as b,m as c,u as d};

@@ -1,0 +1,359 @@
+"""`ogel advise`: the rules, and indexes that are measured on a temporary copy."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+
+from harness import runbooks
+from harness.application_indexes import CASES, SCHEMAS, Case
+from harness.cluster import RELEASE, row, wait_until
+from harness.console import CONSOLE, MISSING
+from harness.keys import create_key
+from harness.project import MakeProject, Project
+
+ORDERS = """
+    CREATE TABLE orders (id serial PRIMARY KEY, customer int, email varchar(80), state text, total int);
+    INSERT INTO orders SELECT i, i % 500, 'Buyer' || i || '@example.org', 'paid', i FROM generate_series(1, 18000) i;
+    ANALYZE orders"""
+ON_COPY = "current_setting('ogel.disposable')::bool"
+
+
+def run(project: Project, *statements: str) -> None:
+    """Runs the statements, and publishes their statistics."""
+    with project.connect() as connection:
+        for statement in [*statements, "SELECT pg_stat_force_next_flush()", "SELECT"]:
+            connection.execute(statement)
+
+
+def findings(project: Project, *options: str) -> dict[tuple[str, str], dict[str, Any]]:
+    return {(one["rule"], one["object"]): one for one in project.ogel("advise", *options)["findings"]}
+
+
+def measure(project: Project, *options: str) -> dict[str, Any]:
+    measurement: dict[str, Any] = project.ogel("advise", "--measure", *options, timeout_s=3000)["measurement"]
+    return measurement
+
+
+def statement(measurement: dict[str, Any], part: str) -> dict[str, Any]:
+    found: list[dict[str, Any]] = [one for one in measurement["statements"] if part in one["query"]]
+    assert len(found) == 1, measurement
+    return found[0]
+
+
+def test_each_finding_has_the_sql_that_removes_it(project: Project) -> None:
+    run(
+        project,
+        """CREATE TABLE parent (id serial PRIMARY KEY); INSERT INTO parent SELECT generate_series(1, 10);
+           CREATE TABLE "Child\x1b[2J" (parent int REFERENCES parent, a int, b int) WITH (autovacuum_enabled = off);
+           INSERT INTO "Child\x1b[2J" SELECT 1, i, i FROM generate_series(1, 3000) i;
+           CREATE INDEX narrow ON "Child\x1b[2J" (a); CREATE INDEX wide ON "Child\x1b[2J" (a, b);
+           CREATE INDEX partial ON "Child\x1b[2J" (a) WHERE b > 5; CREATE INDEX reversed ON "Child\x1b[2J" (b, a);
+           CREATE TABLE served (parent int REFERENCES parent); INSERT INTO served SELECT 1 FROM "Child\x1b[2J";
+           CREATE INDEX ON served (parent) WHERE parent IS NOT NULL;
+           CREATE TABLE big (id bigserial PRIMARY KEY); CREATE TABLE small (big int REFERENCES big);
+           SELECT setval('parent_id_seq', 2000000000), setval('big_id_seq', 2000000000)""",
+        'DELETE FROM "Child\x1b[2J" WHERE a > 1500',
+        "CREATE DATABASE other",
+    )
+    with project.connect(dbname="other") as other:
+        other.execute("CREATE TABLE t AS SELECT 1 AS a FROM generate_series(1, 2)")
+        with pytest.raises(psycopg.errors.UniqueViolation):
+            other.execute("CREATE UNIQUE INDEX CONCURRENTLY broken ON t (a)")
+        other.execute("TRUNCATE t")
+    child = 'public."Child\x1b[2J"'
+    with project.connect() as migration, migration.transaction():
+        migration.execute(f"LOCK parent, {child}")
+        found = findings(project)
+    assert set(found) == {
+        ("sequence_exhaustion", "public.parent_id_seq"),
+        ("sequence_exhaustion", "public.big_id_seq"),
+        ("autovacuum_disabled", child),
+        ("bloat", child),
+        ("unindexed_foreign_key", child),
+        ("duplicate_index", "public.narrow"),
+        ("invalid_index", "public.broken"),
+    }
+    text = project.run("advise")
+    assert text.returncode == 0 and "Child" in text.stdout and "\x1b" not in text.stdout
+
+    # G2: a temporary copy has the statistics of a suspended compute. A key that can only read is enough.
+    project.api.ask("POST", f"{project.endpoint_path()}/suspend")
+    key, path = (
+        create_key(project.api, project.name, "--right", "read"),
+        f"/ogel/v1/projects/{project.id}/branches/main",
+    )
+    assert {(one["rule"], one["object"]) for one in key.ask("GET", f"{path}/advice")["findings"]} == set(found)
+    assert project.is_suspended()
+    assert key.send("POST", f"{path}/advice/measure", {})[0] == 403
+
+    for finding in found.values():
+        with project.connect(dbname=finding["database"]) as connection:
+            for sql in [*finding["sql"], "SELECT pg_stat_force_next_flush()", "SELECT"]:
+                connection.execute(sql)
+    assert findings(project) == {}
+
+
+@pytest.mark.slow
+def test_g9_an_index_is_unused_only_with_evidence(project: Project) -> None:
+    run(
+        project,
+        """CREATE TABLE t (a int UNIQUE, b int, c int, d int); INSERT INTO t VALUES (1, 1, 1, 1);
+           CREATE INDEX idle ON t (b); CREATE INDEX on_primary ON t (c); CREATE INDEX on_replica ON t (d)""",
+        """DO $$ BEGIN FOR i IN 1..1000 LOOP BEGIN UPDATE t SET b = b; EXCEPTION WHEN others THEN NULL; END; END LOOP;
+           END $$""",
+    )
+    replica = project.ogel("replica", "create")
+    with psycopg.connect(replica["connection_string"], autocommit=True) as connection:
+        for sql in ["SET enable_seqscan = off", "SELECT * FROM t WHERE d = 1", "SELECT pg_stat_force_next_flush()"]:
+            connection.execute(sql)
+
+    def after_a_read() -> set[tuple[str, str]]:
+        run(project, "BEGIN; SET LOCAL enable_seqscan = off; SELECT * FROM t WHERE c = 1; COMMIT")
+        return set(findings(project, "--unused-days", "0"))
+
+    # The period begins with the replica's start, and must grow until it includes the read.
+    assert wait_until(after_a_read, "an index is reported") == {("unused_index", "public.idle")}
+    assert findings(project) == {}
+    project.api.ask("POST", f"/projects/{project.id}/endpoints/{replica['replica']}/suspend")
+    assert findings(project, "--unused-days", "0") == {}
+
+
+def test_g8_indexes_are_measured_on_a_copy_that_reaches_nothing(project: Project, tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as outside:
+        outside.setblocking(False)
+        port = outside.getsockname()[1]
+        run(
+            project,
+            ORDERS,
+            f"""CREATE EXTENSION dblink; CREATE EXTENSION postgres_fdw; CREATE SEQUENCE changes;
+            CREATE SERVER s FOREIGN DATA WRAPPER postgres_fdw
+                OPTIONS (host '127.0.0.1', port '{port}', connect_timeout '1', use_remote_estimate 'on');
+            CREATE USER MAPPING FOR CURRENT_USER SERVER s OPTIONS (user 'u', password 'p');
+            CREATE FOREIGN TABLE remote (a int) SERVER s;
+            CREATE FUNCTION reach_out() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+                PERFORM nextval('changes');
+                IF {ON_COPY} THEN
+                    BEGIN PERFORM dblink_exec('s', 'SELECT'); EXCEPTION WHEN others THEN NULL; END;
+                    BEGIN PERFORM FROM remote; EXCEPTION WHEN others THEN NULL; END;
+                END IF;
+                RETURN NULL; END $$;
+            CREATE TRIGGER t AFTER DELETE ON orders EXECUTE FUNCTION reach_out();
+            CREATE FUNCTION folded(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+                IF $1 = 'Buyer1@example.org' AND (SELECT rolsuper FROM pg_roles WHERE rolname = session_user) THEN
+                    RAISE 'superuser';
+                END IF;
+                RETURN lower($1); END $$""",
+            "SELECT /* secret */ * FROM orders WHERE customer = 7 ORDER BY total DESC LIMIT 5",
+            "DELETE FROM orders WHERE folded(email) = 'buyer9@example.org'",
+            "SELECT * FROM orders WHERE state = 'paid'",
+            "SELECT email FROM orders WHERE email LIKE '%r77@%'",
+        )
+        project.superuser_sql("SELECT id AS by_superuser FROM public.orders WHERE total = 7")
+        state = """SELECT (SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM orders o),
+                   (SELECT last_value FROM changes), (SELECT count(*) FROM pg_class),
+                   (SELECT min(fdwhandler::oid) FROM pg_foreign_data_wrapper)"""
+        before = project.sql(state)
+        shell = {"PATH": f"{RELEASE}:{os.environ['PATH']}", "OGEL_PROJECT": project.name}
+        shell |= {"OGEL_API": project.api.url.removesuffix("/api/v2"), "OGEL_API_KEY": project.api.key}
+        runbooks.execute("measure-indexes", os.environ | shell, tmp_path)
+        with pytest.raises(BlockingIOError):
+            outside.accept()
+    assert project.sql(state) == before
+    report = (tmp_path / "advice.json").read_text()
+    assert "secret" not in report and "example.org" not in report
+    measurement = json.loads(report)["measurement"]
+    assert sorted(index["sql"] for index in measurement["indexes"]) == [
+        ["CREATE INDEX CONCURRENTLY ON public.orders ((folded((email)::text)))", "ANALYZE public.orders"],
+        ["CREATE INDEX CONCURRENTLY ON public.orders (customer, total)"],
+    ]
+    for index in measurement["indexes"]:
+        (helped,) = (measurement["statements"][position] for position in index["statements"])
+        assert helped["before"]["pages"] > 100 > 5 * helped["after"]["pages"] and helped["after"]["ms"] > 0
+        assert index["size_bytes"] > 100_000 and 40 < index["wal_bytes_per_row"] < 400
+    outcomes = [statement(measurement, part)["outcome"] for part in ["WHERE state =", "LIKE", "by_superuser"]]
+    assert outcomes == ["not_improved", "unproven", "skipped"]
+
+
+@pytest.mark.parametrize("crashes", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_g8_a_measurement_is_limited_and_leaves_nothing(request: pytest.FixtureRequest, crashes: bool) -> None:
+    project: Project = request.getfixturevalue("make_isolated_project" if crashes else "make_project")()
+    api, cluster = project.api, project.cluster
+    run(project, ORDERS, "SELECT * FROM orders WHERE total = 7")
+    done = project.run("--json", "advise", "--measure", "--disk-limit", "1")
+    measurement = json.loads(done.stdout)["measurement"]
+    assert (done.returncode, measurement["indexes"], len(measurement["incomplete"])) == (1, [], 1)
+
+    run(
+        project,
+        f"""CREATE FUNCTION stall() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+            WHILE {ON_COPY} LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP;
+            RETURN 1; END $$""",
+        "SELECT stall() FROM orders WHERE customer = 7",
+    )
+    done = project.run("--json", "advise", "--measure", "--time-limit", "2")
+    assert (done.returncode, len(json.loads(done.stdout)["measurement"]["incomplete"])) == (1, 1)
+
+    # A test run in the background ignores SIGINT, and so would the command.
+    command = ["env", "--default-signal=INT", str(RELEASE / "ogel"), "--dir", str(cluster.dir)]
+    command += ["advise", "--measure", "-p", project.name]
+    tenant = f"SELECT tenant FROM project WHERE id = '{project.id}'"
+    copies = f"SELECT timeline FROM unfinished WHERE tenant = ({tenant})"
+
+    def computes() -> set[str]:
+        listed = api.node(cluster.config()["platform"]["host_port"], "/v1/computes")["computes"]
+        return {one["id"] for one in listed if one["tenant"] in api.catalog(tenant)}
+
+    wait_until(lambda: not api.catalog(copies), "the earlier copies are removed")
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        assert process.stderr and any("statement" in line for line in process.stderr)
+        (timeline,) = api.catalog(copies)
+        assert len(computes()) == 2
+        second = create_key(api, project.name).send(
+            "POST", f"/ogel/v1/projects/{project.id}/branches/main/advice/measure", {}
+        )
+        assert second[0] == 422
+        if crashes:
+            cluster.chaos("kill", "control-plane")
+            cluster.chaos("resume", "control-plane")
+        else:
+            process.send_signal(signal.SIGINT)
+        assert process.wait(60) != 0
+    wait_until(lambda: not api.catalog(copies) and computes() <= {project.endpoint()}, "the copy is removed")
+    (tenant_id,) = api.catalog(tenant)
+    assert not api.lives(tenant_id, timeline)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}")
+def test_the_console_shows_findings_and_measures(project: Project) -> None:
+    run(project, ORDERS, "CREATE INDEX ON orders (id)", "SELECT * FROM orders WHERE total = 7")
+    console = project.cluster.ogel("console", "--print")["console"].rstrip("/")
+    command = ["node", "test/advice.mjs", "--screen", f"{console}/projects/{project.id}/advice"]
+    environment = os.environ | {"OGEL_API_KEY": project.api.key}
+    done = subprocess.run(command, cwd=CONSOLE, env=environment, capture_output=True, text=True, timeout=240)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def pages(connection: psycopg.Connection, sql: str, before: str = "") -> int:
+    """The pages of tables and indexes that the second of two executions accesses, also in triggers."""
+    so_far = "SELECT sum(pg_stat_get_xact_blocks_fetched(oid)) FROM pg_class WHERE oid >= 16384"
+    with connection.transaction(force_rollback=True):
+        connection.execute(f"SET LOCAL max_parallel_workers_per_gather = 0; {before}")
+        for _ in range(2):
+            with connection.transaction(force_rollback=True):
+                (start,) = row(connection, so_far)
+                connection.execute(sql)
+                (end,) = row(connection, so_far)
+    return int(end - start)
+
+
+# Each has one statement, and says whether an index must be recommended for it.
+SHAPES = {
+    "rare value": ("SELECT id FROM jobs WHERE state = 'pending' ORDER BY id LIMIT 3 FOR UPDATE SKIP LOCKED", True),
+    "common value": ("SELECT * FROM jobs WHERE kind = 'mail' LIMIT 10", False),
+    "wide range": ("SELECT * FROM jobs WHERE amount > 39000", False),
+    "alternatives": ("SELECT * FROM jobs WHERE sender = 5 OR receiver = 6", True),
+    "partitions": ("SELECT * FROM readings WHERE device = 7 ORDER BY at DESC LIMIT 5", True),
+    "containment": ("""SELECT id FROM jobs WHERE payload @> '{"order": 77}'""", True),
+    "untyped literals": (
+        """SELECT date_trunc('day', at), extract(year FROM at), sum(CASE WHEN value > 3 THEN 1 ELSE 0 END), count(1)
+           FROM readings WHERE value = 77 GROUP BY 1, 2""",
+        True,
+    ),
+    "subquery": (
+        "SELECT id, (SELECT count(*) FROM jobs j WHERE j.parent = o.id) FROM jobs o WHERE id IN (10, 20, 30)",
+        True,
+    ),
+}
+
+
+@pytest.mark.slow
+def test_only_indexes_that_help_the_real_statements_are_recommended(project: Project) -> None:
+    run(
+        project,
+        """CREATE TABLE jobs (id int PRIMARY KEY, state text, kind text, amount int, sender int, receiver int,
+               parent int, payload jsonb, token text);
+           INSERT INTO jobs SELECT i, CASE WHEN i > 49995 THEN 'pending' ELSE 'done' END,
+               CASE WHEN i % 5000 = 0 THEN 'rare' ELSE 'mail' END, i * 7919 % 50000, i % 4999, i % 4993, i % 9973,
+               jsonb_build_object('order', i), md5(i::text) FROM generate_series(1, 50000) i;
+           CREATE TABLE readings (at timestamptz, device int, value int) PARTITION BY RANGE (at);
+           CREATE TABLE early PARTITION OF readings FOR VALUES FROM (MINVALUE) TO ('2024-01-20');
+           CREATE TABLE late PARTITION OF readings DEFAULT;
+           INSERT INTO readings SELECT '2024-01-01'::date + i * interval '1 minute', i % 200, i % 5003
+           FROM generate_series(1, 50000) i;
+           CREATE ROLE reader; GRANT reader TO CURRENT_USER; GRANT SELECT ON readings TO reader;
+           CREATE VIEW hidden AS SELECT token FROM jobs; GRANT SELECT ON hidden TO reader""",
+        "VACUUM ANALYZE jobs, readings",
+        *(sql for sql, _ in SHAPES.values()),
+        "BEGIN; SET LOCAL ROLE reader; SELECT * FROM hidden WHERE token = 'a'; COMMIT",
+    )
+    measurement = measure(project)
+    print(json.dumps(measurement, indent=1))
+    estimated = statement(measurement, "FROM hidden WHERE")
+    assert estimated["outcome"] == "unproven" and estimated["estimated_cost_ratio"] < 0.5 and not estimated["after"]
+    assert sum(one["outcome"] == "improved" for one in measurement["statements"]) == sum(
+        helps for _, helps in SHAPES.values()
+    )
+    with project.connect() as connection:
+        before = {name: pages(connection, sql) for name, (sql, _) in SHAPES.items()}
+        for index in measurement["indexes"]:
+            for sql in index["sql"]:
+                connection.execute(sql)
+        halved = {name: 2 * pages(connection, sql) <= before[name] for name, (sql, _) in SHAPES.items()}
+    assert halved == {name: helps for name, (_, helps) in SHAPES.items()}
+
+
+@pytest.mark.heavy
+@pytest.mark.timeout(3600)
+def test_the_indexes_of_real_applications_are_found_again(make_project: MakeProject) -> None:
+    """All 20 are dropped at once, so that the candidates of one table also compete with each other."""
+    project = make_project()
+    with project.connect() as connection:
+
+        def cost(case: Case, before: str = "") -> int:
+            return pages(connection, case.statement, before)
+
+        connection.execute(f"SELECT setseed(0.5); SET search_path = {', '.join(SCHEMAS)}")
+        connection.execute(f'ALTER DATABASE "{project.name}" SET search_path = {", ".join(SCHEMAS)}')
+        for schema, tables in SCHEMAS.items():
+            connection.execute(f"BEGIN; CREATE SCHEMA {schema}; SET LOCAL search_path = {schema}; {tables}; COMMIT")
+        for case in CASES:
+            connection.execute(f"CREATE INDEX {case.index} ON {case.definition}")
+        connection.execute("VACUUM ANALYZE")
+        original = [cost(case) for case in CASES]
+        dropped = [cost(case, f"DROP INDEX {case.index}") for case in CASES]
+        assert [case.index for case, a, b in zip(CASES, original, dropped, strict=True) if b < 2 * a] == []
+        connection.execute(f"DROP INDEX {', '.join(case.index for case in CASES)}")
+        connection.execute(
+            "CREATE EXTENSION pg_stat_statements SCHEMA public; SELECT public.pg_stat_statements_reset()"
+        )
+        for case in CASES:
+            with connection.transaction(force_rollback=True):
+                connection.execute(case.statement)
+
+        measurement = measure(project, "--time-limit", "2400")
+        print(json.dumps(measurement, indent=1))
+        for index in measurement["indexes"]:
+            for sql in index["sql"]:
+                connection.execute(sql)
+        connection.execute("VACUUM")
+        advised = [cost(case) for case in CASES]
+        for case, *counts in zip(CASES, original, dropped, advised, strict=True):
+            print(case.index, *counts)
+        assert sum(after <= 2 * before for before, after in zip(original, advised, strict=True)) >= 16
+
+        created = """SELECT indexrelid::regclass::text AS name FROM pg_index
+                     WHERE indexrelid >= 16384 AND NOT indisunique ORDER BY indexrelid"""
+        names = [name for (name,) in connection.execute(created)]
+        for name, index in zip(names, measurement["indexes"], strict=True):
+            on_schema = [pair for pair in zip(CASES, advised, strict=True) if index["table"].startswith(pair[0].schema)]
+            assert any(cost(case, f"DROP INDEX {name}") > with_index for case, with_index in on_schema), index

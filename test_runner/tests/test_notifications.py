@@ -1,0 +1,405 @@
+"""Findings of the health model reach a webhook, a chat and a mailbox, and nothing else learns their addresses."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import sqlite3
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import metrics, runbooks
+from harness.api import Api, Refused
+from harness.cluster import RELEASE, Cluster, wait_until
+from harness.project import AS_DEPLOYED, Project
+from harness.receivers import SMTP_PASSWORD, HttpReceiver, Receivers, SmtpReceiver, start_receivers
+from harness.servers import Servers
+from test_standby import paired, until_agreed
+
+PATH = "/ogel/v1/notifications/destinations"
+# The control plane then assesses the cluster once a second.
+SHORT_MINUTES = {"OGEL_MINUTE_S": "6"}
+BOTH = ["open", "resolved"]
+
+
+@pytest.fixture(scope="module")
+def receivers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Receivers]:
+    with start_receivers(tmp_path_factory.mktemp("receivers")) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def running(receivers: Receivers, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    environment = {"SSL_CERT_FILE": str(receivers.certificate), "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
+    environment["OGEL_SECOND_REMOTE"] = f"file://{tmp_path_factory.mktemp('backups')}"
+    cluster = Cluster(environment=AS_DEPLOYED | SHORT_MINUTES | environment)
+    try:
+        yield cluster.up("--no-compute")
+    finally:
+        cluster.remove()
+
+
+@pytest.fixture
+def watched(running: Cluster) -> Iterator[Cluster]:
+    """The module's cluster, without the destinations of other tests."""
+    yield running
+    api = Api(running)
+    for destination in api.ask("GET", PATH)["destinations"]:
+        api.ask("DELETE", f"{PATH}/{destination['id']}")
+
+
+def subjects(api: Api, check: str) -> list[str]:
+    return [one["subject"] for one in api.ask("GET", "/ogel/v1/health")["findings"] if one["check"] == check]
+
+
+def await_states(webhook: HttpReceiver, states: list[str], check: str, subject: str = "") -> None:
+    wait_until(lambda: len(webhook.states(check, subject)) >= len(states), f"{check} of {subject!r} is {states[-1]}")
+    assert webhook.states(check, subject) == states
+
+
+def test_a_failure_reaches_each_type_of_destination(watched: Cluster, receivers: Receivers, tmp_path: Path) -> None:
+    webhook, chat, heartbeat, smtp = receivers.http(tls=True), receivers.http(), receivers.http(), receivers.smtp()
+    for name, text in {"webhook.url": webhook.url, "chat.url": chat.url, "smtp.password": SMTP_PASSWORD}.items():
+        (tmp_path / name).write_text(f"{text}\n")
+    env = os.environ | watched.environment | {"PATH": f"{RELEASE}:{os.environ['PATH']}", "OGEL_DIR": str(watched.dir)}
+    env |= {"HEARTBEAT_URL": heartbeat.url, "SMTP_SERVER": f"127.0.0.1:{smtp.port}"}
+    (webhook.secret,) = re.findall(r"whsec_\S+", runbooks.execute("notify-add", env, tmp_path))
+    assert "test" in [message["type"] for message in webhook.messages()]
+    assert smtp.recipients[0] == ["oncall@example.com", "dba@example.com"]
+
+    watched.chaos("kill", "safekeeper-2")
+    await_states(webhook, ["open"], "service", "safekeeper")
+    beats = len(heartbeat.requests)
+    began = webhook.findings("service", "safekeeper")[0]
+    assert (began["status"], began["project"]) == ("failed", None)
+    wait_until(lambda: smtp.count(began["hint"]) and began["hint"] in "".join(chat.chat_texts()), "all are notified")
+    metrics.wait_for_round(watched, "notification_watch", count=7)
+    assert len(heartbeat.requests) == beats > 0
+
+    watched.chaos("resume", "safekeeper-2")
+    await_states(webhook, BOTH, "service", "safekeeper")
+    assert {one["id"] for one in webhook.findings("service", "safekeeper")} == {began["id"]}
+    title = f": {began['subject']} (service)"
+    wait_until(lambda: (smtp.count(title), "".join(chat.chat_texts()).count(title)) == (2, 2), "all learn of the end")
+    wait_until(lambda: len(heartbeat.requests) > beats, "the heartbeat resumes")
+
+
+def test_g6_a_failing_destination_is_reported_without_its_secrets(watched: Cluster, receivers: Receivers) -> None:
+    api, elsewhere, refusing, smtp = Api(watched), receivers.http(), receivers.http(), receivers.smtp()
+    refusing.status, refusing.location = 307, elsewhere.url
+    added = api.ask("POST", PATH, {"url": refusing.url})
+    number, refusing.secret = added["destination"]["id"], added["signing_secret"]
+    login = {"server": f"127.0.0.1:{smtp.port}", "from": "a@example.com", "user": "mailer", "password": "wrong-7d2e"}
+    api.ask("POST", PATH, {"url": "mailto:b@example.com", "smtp": login})
+    untrusted = receivers.http(tls=True)  # its certificate does not have this name
+    api.ask("POST", PATH, {"url": untrusted.url.replace("127.0.0.1", "localhost"), "type": "heartbeat"})
+    tested = watched.run("--json", "notify", "test")
+    assert (tested.returncode, [one["delivered"] for one in json.loads(tested.stdout)["tests"]]) == (1, [False] * 3)
+
+    watched.chaos("kill", "safekeeper-3")
+    wait_until(lambda: f"destination {number}" in subjects(api, "notification"), "the destination is reported")
+    shown = [tested.stdout, tested.stderr, watched.run("status").stdout, watched.run("notify", "list").stdout]
+    assert f"destination {number}" in shown[2]
+    watched.chaos("resume", "safekeeper-3")
+    failed = refusing.requests[-1].headers["webhook-id"]
+    refusing.status = 200
+    await_states(refusing, BOTH, "service", "safekeeper")
+    assert refusing.accepted()[0].headers["webhook-id"] == failed
+    assert f"destination {number}" not in subjects(api, "notification")
+    assert (elsewhere.requests, untrusted.requests, smtp.mails) == ([], [], [])
+
+    invalid: list[dict[str, Any]] = [{"url": f"ftp://127.0.0.1/{refusing.token}"}, {"url": "mailto:b@example.com"}]
+    invalid += [{"url": refusing.url, "name": refusing.url}, {"url": refusing.url, "smtp": login}]
+    invalid += [{"url": "mailto:b@example.com?bcc=c@example.com", "smtp": login}]
+    changes: list[dict[str, Any]] = [
+        {"tls": "off"},
+        {"from": "a@example.com\r\nBcc: c@example.com"},
+        {"server": "127.0.0.1"},
+        {"user": None},
+    ]
+    invalid += [{"url": "mailto:b@example.com", "smtp": login | change} for change in changes]
+    for body in invalid:
+        with pytest.raises(Refused) as refused:
+            api.ask("POST", PATH, body)
+        assert refused.value.status == 400, body
+        shown.append(refused.value.message)
+    shown += [json.dumps(api.ask("GET", path)) for path in (PATH, "/ogel/v1/audit", "/ogel/v1/health")]
+    files = [*watched.dir.glob("logs/*.log"), *watched.dir.glob("control-plane/catalog.sqlite*")]
+    everything = "".join(shown).encode() + b"".join(file.read_bytes() for file in files)
+    hidden = [refusing.token, untrusted.token, refusing.secret, login["password"]]
+    assert [secret for secret in hidden if secret.encode() in everything] == []
+
+    restricted = Api(watched)
+    restricted.key = api.ask("POST", "/api_keys", {"key_name": "writer", "right": "write"})["key"]
+    for method, path in [("GET", ""), ("POST", ""), ("DELETE", f"/{number}"), ("POST", f"/{number}/test")]:
+        with pytest.raises(Refused) as refused:
+            restricted.ask(method, PATH + path)
+        assert refused.value.status == 403
+
+
+def test_a_project_has_its_own_destinations_until_it_is_purged(watched: Cluster, receivers: Receivers) -> None:
+    api, name = Api(watched), 'a"} <!here> é'
+    ids = [api.ask("POST", "/projects", {"project": {"name": one}})["project"]["id"] for one in (name, "other")]
+    own, everything, smtp = receivers.webhook(watched, "-p", ids[0]), receivers.webhook(watched), receivers.smtp("off")
+    watched.ogel("notify", "add", "mailto:team@example.com", *smtp.options(), "-p", ids[0])
+    for project in ids:
+        watched.ogel("project", "limits", project, "--hours", "0")
+    await_states(everything, ["open", "open"], "budget_exhausted")
+    await_states(own, ["open"], "budget_exhausted")
+    assert [(one["subject"], one["project"]) for one in own.findings("budget")] == [(name, ids[0])]
+    wait_until(lambda: smtp.count(f"{name} (budget)"), "the e-mail arrives")
+
+    def alerts() -> list[str]:
+        scraped = metrics.of(watched.config()["platform"]["control_plane_port"])["ogel_health_finding"].values
+        return [series for series in scraped if 'check="budget"' in series and ids[0] in series]
+
+    (series,) = wait_until(alerts, "the finding has its own series")
+    assert f"subject={json.dumps(name, ensure_ascii=False)}" in series
+
+    api.ask("DELETE", f"/projects/{ids[0]}")
+    assert len(api.ask("GET", PATH)["destinations"]) == 3
+    for project in ids:
+        watched.ogel("project", "delete", project, "--permanent", "--yes")
+    assert api.catalog("SELECT project FROM destination") == {None}
+    await_states(everything, ["open", "open", "resolved", "resolved"], "budget_exhausted")
+    assert own.states("budget_exhausted") == ["open"]
+
+
+@contextmanager
+def second_cluster(original: Cluster) -> Iterator[Cluster]:
+    """With the original's keys, but without its backup repository."""
+    cluster = Cluster(environment={name: one for name, one in original.environment.items() if "SECOND" not in name})
+    try:
+        yield cluster
+    finally:
+        cluster.remove()
+
+
+def back_up(cluster: Cluster) -> list[str]:
+    """Returns the arguments that restore the backup."""
+    cluster.ogel("store", "copy")
+    return [cluster.environment["OGEL_SECOND_REMOTE"], "--passwords-key", str(cluster.dir / "passwords.key")]
+
+
+def assert_silent(cluster: Cluster, receiver: HttpReceiver) -> None:
+    metrics.wait_for_round(cluster, "notification_watch", "notification_delivery")
+    assert (subjects(Api(cluster), "notification"), receiver.requests) == (["cluster"], [])
+    assert cluster.run("notify", "test").returncode == 1 and receiver.requests == []
+
+
+def back_up_a_heartbeat(cluster: Cluster, receivers: Receivers) -> tuple[HttpReceiver, list[str]]:
+    """Only the backup still has the destination, so any further request comes from a copy."""
+    heartbeat = receivers.webhook(cluster, "--type", "heartbeat")
+    source = back_up(cluster)
+    cluster.ogel("notify", "remove", "heartbeat")
+    metrics.wait_for_round(cluster, "notification_delivery")
+    heartbeat.requests.clear()
+    return heartbeat, source
+
+
+def test_g6_a_restored_cluster_sends_nothing_until_it_is_enabled(watched: Cluster, receivers: Receivers) -> None:
+    heartbeat, source = back_up_a_heartbeat(watched, receivers)
+    with second_cluster(watched) as restored:
+        assert restored.ogel("restore", *source, "--port", "0")["disabled_destinations"] == 1
+        assert_silent(restored, heartbeat)
+        restored.ogel("notify", "enable")
+        wait_until(lambda: heartbeat.requests, "the heartbeat resumes")
+        assert subjects(Api(restored), "notification") == []
+
+
+@pytest.mark.slow
+def test_a_restore_test_a_follower_and_a_takeover_send_nothing(
+    make_cluster: Callable[..., Cluster], receivers: Receivers, tmp_path: Path
+) -> None:
+    original = make_cluster()
+    backups = {"OGEL_SECOND_REMOTE": f"file://{tmp_path}/backups", "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
+    original.environment = original.environment | SHORT_MINUTES | backups
+    heartbeat, source = back_up_a_heartbeat(original.up(), receivers)
+    assert original.ogel("backup", "test", timeout_s=300)["good"]
+    original.chaos("kill", "copier")
+    with second_cluster(original) as follower:
+        follower.up("--follow", *source)
+        assert_silent(follower, heartbeat)
+        assert follower.run("notify", "enable").returncode == 1
+        done = follower.run("takeover", "--yes", timeout_s=300)
+        assert "ogel notify enable" in done.stdout, done.stdout + done.stderr
+        assert_silent(follower, heartbeat)
+
+
+@pytest.mark.slow
+def test_implicit_tls_and_a_server_without_starttls(watched: Cluster, receivers: Receivers) -> None:
+    implicit, plain = receivers.smtp("implicit"), receivers.smtp("off")
+    watched.prefix = ["env", f"OGEL_SMTP_PASSWORD={SMTP_PASSWORD}"]
+    watched.ogel("notify", "add", "mailto:a@example.com", *implicit.options())
+    watched.prefix = []
+    watched.ogel(
+        "notify", "add", "mailto:a@example.com", "--smtp", f"127.0.0.1:{plain.port}", "--from", "b@example.com"
+    )
+    tests = json.loads(watched.run("--json", "notify", "test").stdout)["tests"]
+    assert ([one["delivered"] for one in tests], bool(implicit.mails), plain.mails) == ([True, False], True, [])
+
+
+@pytest.mark.slow
+def test_a_failing_cron_job_is_reported_while_its_compute_is_suspended(watched: Cluster, receivers: Receivers) -> None:
+    watched.ogel("extension", "add", "pg_cron", "--from-source", timeout_s=600)
+    project = Project(watched, "scheduled")
+    webhook = receivers.webhook(watched, "-p", project.name)
+    project.ogel("extension", "enable", "pg_cron")
+    ((job,),) = project.sql("SELECT cron.schedule('1 seconds', 'TABLE missing')")
+    await_states(webhook, ["open"], "cron", "scheduled/main")
+    project.sql(f"SELECT cron.alter_job({job}, schedule => '0 0 1 1 *')")
+    project.api.ask("PATCH", project.endpoint_path(), {"endpoint": {"suspend_timeout_seconds": 15}})
+    wait_until(project.is_suspended, "the checks do not keep the compute running")
+    metrics.wait_for_round(watched, "cron_watch")
+    assert (subjects(project.api, "cron"), project.is_suspended()) == (["scheduled/main"], True)
+    project.sql(f"CREATE TABLE missing (); SELECT cron.alter_job({job}, schedule => '1 seconds')")
+    await_states(webhook, BOTH, "cron", "scheduled/main")
+    project.remove()
+
+
+@contextmanager
+def killed(servers: Servers, *names: str) -> Iterator[None]:
+    servers.kill(*names)
+    yield
+    servers.start(*names)
+
+
+@contextmanager
+def frozen(servers: Servers, name: str) -> Iterator[None]:
+    servers.freeze(name)
+    yield
+    servers.thaw(name)
+
+
+@contextmanager
+def store_outage(servers: Servers) -> Iterator[None]:
+    store = servers.dir / "remote"
+    store.rename(servers.dir / "unmounted")
+    store.write_text("not a directory")
+    servers.run("key", "create", "unsaved")
+    yield
+    store.unlink()
+    (servers.dir / "unmounted").rename(store)
+
+
+@contextmanager
+def emptied_safekeeper(servers: Servers) -> Iterator[None]:
+    directory = servers.dir / "safekeeper-3"
+    with killed(servers, "safekeeper-3"):
+        directory.rename(servers.dir / "saved")
+    yield
+    with killed(servers, "safekeeper-3"):
+        shutil.rmtree(directory)
+        (servers.dir / "saved").rename(directory)
+
+
+class Watch:
+    """Servers with a webhook and a mailbox as destinations."""
+
+    def __init__(self, servers: Servers, receivers: Receivers, **variables: str) -> None:
+        servers.env["control-plane"] = {"OGEL_PROXY_HTTP": servers.http_address("proxy-1"), **variables}
+        self.servers = servers.start()
+        servers.sql("SELECT 1")
+        wait_until(lambda: servers.ogel("status")["healthy"], "the cluster is healthy")
+        self.smtp: SmtpReceiver = receivers.smtp("off")
+        self.webhook = receivers.webhook(servers, "--failures-only")
+        servers.ogel("notify", "add", "mailto:ops@example.com", *self.smtp.options(), "--failures-only")
+
+    @contextmanager
+    def expecting(self, fault: Any, check: str, subject: str) -> Iterator[None]:
+        """Both get one message within a minute of the finding, and one when it ends."""
+
+        def found() -> list[str]:
+            findings = self.servers.http("control-plane-1", "/ogel/v1/health")["findings"]
+            return [one["subject"] for one in findings if one["check"] == check and one["subject"].startswith(subject)]
+
+        with fault:
+            name, since = wait_until(found, f"the check {check} fails")[0], time.monotonic()
+            await_states(self.webhook, ["open"], check, name)
+            wait_until(lambda: self.smtp.count(f"failure: {name} ({check})") == 1, "the e-mail arrives")
+            print(f"{check} of {name}: delivered after {time.monotonic() - since:.0f} s")
+            assert time.monotonic() - since < 60
+            yield
+        await_states(self.webhook, BOTH, check, name)
+        wait_until(lambda: self.smtp.count(f"resolved: {name} ({check})") == 1, "the second e-mail arrives")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_notifications_take_less_than_a_minute_also_in_a_store_outage(
+    make_servers: Callable[..., Servers], receivers: Receivers
+) -> None:
+    watch = Watch(servers := make_servers(pageservers=1), receivers)
+    with (
+        watch.expecting(store_outage(servers), "job", "catalog_upload"),
+        watch.expecting(frozen(servers, "safekeeper-1"), "service", "safekeeper"),
+    ):
+        pass
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("manual_rejoin")
+def test_each_kind_of_failure(make_servers: Callable[..., Servers], receivers: Receivers) -> None:
+    watch = Watch(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
+    faults = [(killed(servers, f"{kind}-1"), "service", kind) for kind in ("proxy", "pageserver", "host")]
+    faults += [(killed(servers, "safekeeper-1", "safekeeper-2"), "quorum", "cluster")]
+    for fault, check, subject in [*faults, (emptied_safekeeper(servers), "membership", "safekeeper")]:
+        with watch.expecting(fault, check, subject):
+            pass
+
+
+@pytest.mark.slow
+def test_a_failover_continues_an_open_finding(make_servers: Callable[..., Servers], receivers: Receivers) -> None:
+    servers = paired(make_servers)
+    servers.env["control-plane"] = dict(SHORT_MINUTES)
+    active, _ = until_agreed(servers.start())
+    servers.sql("SELECT 1")
+    webhook = receivers.http()
+    webhook.secret = servers.ogel("notify", "add", webhook.url, plane=active)["signing_secret"]
+    with killed(servers, "safekeeper-1"):
+        await_states(webhook, ["open"], "service", "safekeeper")
+        servers.kill(active)
+        await_states(webhook, ["open"], "service", "control-plane")
+    wait_until(lambda: "resolved" in webhook.states("service", "safekeeper"), "the standby reports the end")
+    assert len({one["id"] for one in webhook.findings("service", "safekeeper")}) == 1
+
+
+def copy_rows(catalog: sqlite3.Connection, table: str, **changed: str) -> None:
+    """Copies the table's only row 1,000 times. The expressions in `changed` can use the number `value`."""
+    columns = [name for (name,) in catalog.execute("SELECT name FROM pragma_table_info(?)", [table])]
+    values = ", ".join(changed.get(column, f"{table}.{column}") for column in columns)
+    catalog.execute(f"INSERT INTO {table} SELECT {values} FROM {table}, json_each(?)", [json.dumps([*range(1000)])])
+
+
+@pytest.mark.slow
+def test_a_thousand_failing_projects_cause_at_most_ten_messages(
+    make_servers: Callable[..., Servers], receivers: Receivers
+) -> None:
+    """The projects exist only in the catalog, because 1,000 real ones would take too long to create."""
+    watch = Watch(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
+    file, unique = servers.dir / "control-plane-1/catalog.sqlite", "printf('f%031x', value)"
+    with killed(servers, "control-plane-1"), closing(sqlite3.connect(file)) as catalog, catalog:
+        copy_rows(catalog, "project", id="'p' || value", name="'p' || value", tenant=unique, is_builtin="0")
+        copy_rows(catalog, "branch", id="'b' || value", project="'p' || value", timeline=unique)
+        copy_rows(catalog, "endpoint", id="'e' || value", branch="'b' || value", is_awake="0")
+        catalog.execute(
+            "INSERT INTO trouble (endpoint, since, tried_at, reason, next) "
+            "SELECT id, 0, 0, 'it failed', 'repair it' FROM endpoint WHERE NOT is_awake"
+        )
+    await_states(watch.webhook, ["open"] * 1000, "compute")
+    with killed(servers, "control-plane-1"), closing(sqlite3.connect(file)) as catalog, catalog:
+        catalog.execute("DELETE FROM trouble")
+    wait_until(lambda: watch.webhook.states("compute").count("resolved") == 1000, "all findings end")
+    # A message that was delivered just before the kill is repeated, with the same ID.
+    distinct = {request.headers["webhook-id"]: json.loads(request.body) for request in watch.webhook.accepted()}
+    assert sum(one["check"] == "compute" for body in distinct.values() for one in body["data"]["findings"]) == 2000
+    wait_until(lambda: watch.smtp.count("resolved: p"), "the e-mail arrives")
+    assert max(len(watch.webhook.messages()), len(watch.smtp.mails)) <= 10
