@@ -311,13 +311,23 @@ def test_servers_that_prefer_a_stop_lose_no_more_than_was_printed(
         assert not is_past or max(writer.sent[number] for number in dict(writer.acknowledged)) <= deadline_s
         return is_past
 
+    def freeze_after_a_numbered_backup() -> bool:
+        """A backup whose number is not written yet looks like one of an earlier release, which has no bound."""
+        freeze(copier.pid)
+        numbered = json.loads(max(second.glob("numbered/*.json")).read_text())
+        is_newest = max(second.glob("copies/*.json.zst")).name.startswith(numbered["began_at"].replace(":", "-"))
+        if is_newest and numbered["stops_after_s"] == stop_s:
+            return True
+        copier.send_signal(signal.SIGCONT)
+        return False
+
     with copier_of(servers, second, stop_s) as (copier, status):
         wait_until(lambda: any(second.glob("numbered/*")), "a copy is made")
         freeze(copier.pid)
         wait_until(commits_wait, "commits wait", timeout_s=30)
         copier.send_signal(signal.SIGCONT)
         writer.more()
-        freeze(copier.pid)
+        wait_until(freeze_after_a_numbered_backup, "the newest backup has its number")
         wait_until(commits_wait, "commits wait again", timeout_s=30)
         servers.stop("safekeeper-1", "safekeeper-2")
         servers.start("safekeeper-1", "safekeeper-2")
