@@ -130,6 +130,18 @@ def test_a_token_is_announced_while_the_control_plane_still_uses_it(make_servers
     )
 
 
+def expired_tls_variables(directory: Path) -> dict[str, str]:
+    """Only `openssl x509` accepts an expiry in the past."""
+    key, request = directory / "key.pem", directory / "request.pem"
+    curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=db"]
+    subprocess.run(["openssl", "req", "-new", *curve, "-keyout", key, "-out", request], check=True, capture_output=True)
+    (directory / "extensions").write_text("subjectAltName=DNS:db\n")
+    signing = ["-req", "-in", str(request), "-signkey", str(key), "-extfile", str(directory / "extensions")]
+    expired = subprocess.run(["openssl", "x509", *signing, "-days", "0"], check=True, capture_output=True)
+    (directory / "certificate.pem").write_bytes(expired.stdout)
+    return {"OGEL_TLS_CERT": str(directory / "certificate.pem"), "OGEL_TLS_KEY": str(key)}
+
+
 def test_tokens_and_certificates_are_announced_before_they_expire(
     make_servers: Callable[..., Servers], tmp_path: Path
 ) -> None:
@@ -158,15 +170,7 @@ def test_tokens_and_certificates_are_announced_before_they_expire(
     connection.finish()
     wait_until(lambda: expiring("warning") == set(), "the reader is forgotten")
 
-    # Only `openssl x509` accepts an expiry in the past.
-    key, request = tmp_path / "key.pem", tmp_path / "request.pem"
-    curve = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-subj", "/CN=db"]
-    subprocess.run(["openssl", "req", "-new", *curve, "-keyout", key, "-out", request], check=True, capture_output=True)
-    (tmp_path / "extensions").write_text("subjectAltName=DNS:db\n")
-    signing = ["-req", "-in", str(request), "-signkey", str(key), "-extfile", str(tmp_path / "extensions")]
-    expired = subprocess.run(["openssl", "x509", *signing, "-days", "0"], check=True, capture_output=True)
-    (tmp_path / "certificate.pem").write_bytes(expired.stdout)
-    servers.env["proxy"] = {"OGEL_TLS_CERT": str(tmp_path / "certificate.pem"), "OGEL_TLS_KEY": str(key)}
+    servers.env["proxy"] = expired_tls_variables(tmp_path)
     servers.stop("proxy-1")
     servers.start("proxy-1")
     assert expiring("failed") == {"proxy"}

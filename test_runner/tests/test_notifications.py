@@ -6,10 +6,12 @@ import json
 import os
 import re
 import shutil
+import signal
 import sqlite3
+import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +19,13 @@ import pytest
 
 from harness import metrics, runbooks
 from harness.api import Api, Refused
-from harness.cluster import RELEASE, Cluster, wait_until
+from harness.cluster import RELEASE, Cluster, freeze, wait_until
 from harness.project import AS_DEPLOYED, Project
-from harness.receivers import SMTP_PASSWORD, HttpReceiver, Receivers, SmtpReceiver, start_receivers
+from harness.receivers import SMTP_PASSWORD, HttpReceiver, Receivers, start_receivers
+from harness.second_compute import SecondCompute
 from harness.servers import Servers
+from test_health import expired_tls_variables
+from test_rollback import SAFEKEEPERS, assert_refused, copy, copy_safekeepers
 from test_standby import paired, until_agreed
 
 PATH = "/ogel/v1/notifications/destinations"
@@ -280,13 +285,9 @@ def frozen(servers: Servers, name: str) -> Iterator[None]:
 
 @contextmanager
 def store_outage(servers: Servers) -> Iterator[None]:
-    store = servers.dir / "remote"
-    store.rename(servers.dir / "unmounted")
-    store.write_text("not a directory")
-    servers.run("key", "create", "unsaved")
-    yield
-    store.unlink()
-    (servers.dir / "unmounted").rename(store)
+    with unmounted(servers.dir / "remote"):
+        servers.run("key", "create", "unsaved")
+        yield
 
 
 @contextmanager
@@ -300,25 +301,108 @@ def emptied_safekeeper(servers: Servers) -> Iterator[None]:
         (servers.dir / "saved").rename(directory)
 
 
-class Watch:
-    """Servers with a webhook and a mailbox as destinations."""
+@contextmanager
+def full_disk(directory: Path) -> Iterator[None]:
+    with (ballast := directory / "ballast").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(directory).free - (200 << 20))
+    yield
+    ballast.unlink()
 
-    def __init__(self, servers: Servers, receivers: Receivers, **variables: str) -> None:
-        servers.env["control-plane"] = {"OGEL_PROXY_HTTP": servers.http_address("proxy-1"), **variables}
-        self.servers = servers.start()
-        servers.sql("SELECT 1")
-        wait_until(lambda: servers.ogel("status")["healthy"], "the cluster is healthy")
-        self.smtp: SmtpReceiver = receivers.smtp("off")
-        self.webhook = receivers.webhook(servers, "--failures-only")
-        servers.ogel("notify", "add", "mailto:ops@example.com", *self.smtp.options(), "--failures-only")
+
+@contextmanager
+def expired_certificate(servers: Servers) -> Iterator[None]:
+    with killed(servers, "proxy-1"):
+        servers.env["proxy"] = expired_tls_variables(servers.dir)
+    yield
+    with killed(servers, "proxy-1"):
+        del servers.env["proxy"]
+
+
+@contextmanager
+def hung_compute(servers: Servers) -> Iterator[None]:
+    servers.sql("SELECT 1")
+    (pid_file,) = servers.dir.glob("host-1/computes/**/postmaster.pid")
+    freeze(postmaster := int(pid_file.read_text().split()[0]))
+    try:
+        yield
+    finally:
+        os.kill(postmaster, signal.SIGCONT)
+
+
+@contextmanager
+def unmounted(directory: Path) -> Iterator[None]:
+    away = directory.rename(directory.with_name("unmounted"))
+    directory.write_text("not a directory")
+    yield
+    directory.unlink()
+    away.rename(directory)
+
+
+@contextmanager
+def old_transaction_ids(cluster: Cluster) -> Iterator[None]:
+    """The health model cannot tell this entry of the catalog from 1.9 billion transactions."""
+    old = "((pg_current_xact_id()::text::int8 + 4294967296 - {}) % 4294967296)::text::xid"
+    update = f"UPDATE pg_database SET datfrozenxid = {old} WHERE datname = 'template0'"
+    cluster.sql(update.format(1_900_000_000))
+    yield
+    cluster.sql(update.format(0))
+
+
+@contextmanager
+def fenced_compute(cluster: Cluster) -> Iterator[None]:
+    second = SecondCompute(cluster)
+    try:
+        second.connect_when_ready().close()
+        yield
+    finally:
+        second.stop()
+    cluster.ogel("compute", "start", "main")
+
+
+@contextmanager
+def rolled_back_safekeepers(shop: Project, snapshot: Path) -> Iterator[None]:
+    cluster = shop.cluster
+    shop.sql("CREATE TABLE t ()")
+    copy_safekeepers(cluster, SAFEKEEPERS, cluster.dir, snapshot)
+    shop.sql("DROP TABLE t")
+    cluster.ogel("down")
+    for name in SAFEKEEPERS:
+        copy(snapshot / name, cluster.dir / name)
+    cluster.up("--no-compute")
+    assert_refused(shop)
+    yield
+    cluster.ogel("recover")
+
+
+def start_watched(servers: Servers, receivers: Receivers, **variables: str) -> Watch:
+    servers.env["control-plane"] = {"OGEL_PROXY_HTTP": servers.http_address("proxy-1"), **variables}
+    servers.start().sql("SELECT 1")
+    wait_until(lambda: servers.ogel("status")["healthy"], "the cluster is healthy")
+    return Watch(servers, receivers)
+
+
+class Watch:
+    """A cluster with a webhook and a mailbox as destinations."""
+
+    def __init__(self, cluster: Servers | Cluster, receivers: Receivers) -> None:
+        self.cluster, self.smtp = cluster, receivers.smtp("off")
+        self.webhook = receivers.webhook(cluster, "--failures-only")
+        cluster.ogel("notify", "add", "mailto:ops@example.com", *self.smtp.options(), "--failures-only")
+
+    def failures(self) -> list[dict[str, Any]]:
+        if isinstance(self.cluster, Servers):
+            health = self.cluster.http("control-plane-1", "/ogel/v1/health")
+        else:
+            health = json.loads(self.cluster.run("--json", "status").stdout)
+        return [finding for finding in health["findings"] if finding["status"] == "failed"]
 
     @contextmanager
-    def expecting(self, fault: Any, check: str, subject: str) -> Iterator[None]:
+    def expecting(self, fault: AbstractContextManager[None], check: str, subject: str) -> Iterator[None]:
         """Both get one message within a minute of the finding, and one when it ends."""
 
         def found() -> list[str]:
-            findings = self.servers.http("control-plane-1", "/ogel/v1/health")["findings"]
-            return [one["subject"] for one in findings if one["check"] == check and one["subject"].startswith(subject)]
+            subjects = [one["subject"] for one in self.failures() if one["check"] == check]
+            return [one for one in subjects if one.startswith(subject)]
 
         with fault:
             name, since = wait_until(found, f"the check {check} fails")[0], time.monotonic()
@@ -336,7 +420,7 @@ class Watch:
 def test_notifications_take_less_than_a_minute_also_in_a_store_outage(
     make_servers: Callable[..., Servers], receivers: Receivers
 ) -> None:
-    watch = Watch(servers := make_servers(pageservers=1), receivers)
+    watch = start_watched(servers := make_servers(pageservers=1), receivers)
     with (
         watch.expecting(store_outage(servers), "job", "catalog_upload"),
         watch.expecting(frozen(servers, "safekeeper-1"), "service", "safekeeper"),
@@ -348,12 +432,79 @@ def test_notifications_take_less_than_a_minute_also_in_a_store_outage(
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("manual_rejoin")
 def test_each_kind_of_failure(make_servers: Callable[..., Servers], receivers: Receivers) -> None:
-    watch = Watch(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
+    watch = start_watched(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
     faults = [(killed(servers, f"{kind}-1"), "service", kind) for kind in ("proxy", "pageserver", "host")]
     faults += [(killed(servers, "safekeeper-1", "safekeeper-2"), "quorum", "cluster")]
     for fault, check, subject in [*faults, (emptied_safekeeper(servers), "membership", "safekeeper")]:
         with watch.expecting(fault, check, subject):
             pass
+
+
+@pytest.fixture
+def small_disk(make_servers: Callable[..., Servers]) -> Iterator[Servers]:
+    """Servers with two pageservers. The third safekeeper has a file system of its own."""
+    servers = make_servers()
+    (directory := servers.dir / "safekeeper-3").mkdir()
+    mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", directory], check=False)
+    if mounted.returncode != 0:
+        pytest.skip("a small disk cannot be made here")
+    yield servers
+    subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_failures_of_resources(small_disk: Servers, receivers: Receivers) -> None:
+    watch = start_watched(servers := small_disk, receivers, **SHORT_MINUTES)
+    for fault, check, subject in [
+        (full_disk(servers.dir / "safekeeper-3"), "disk", "safekeeper"),
+        (hung_compute(servers), "compute", "main/main"),
+        (expired_certificate(servers), "expiry", "proxy"),
+        (killed(servers, "pageserver-2"), "pageserver", "pageserver"),
+    ]:
+        with watch.expecting(fault, check, subject):
+            pass
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_failures_of_backups(make_cluster: Callable[..., Cluster], receivers: Receivers, tmp_path: Path) -> None:
+    cluster, repository = make_cluster(), tmp_path / "backups"
+    backups = {"OGEL_SECOND_REMOTE": f"file://{repository}", "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
+    backups |= {"OGEL_SECOND_EVERY_S": "5", "OGEL_STOP_WITHOUT_COPY_S": "30"}
+    cluster.environment = cluster.environment | SHORT_MINUTES | backups
+    cluster.up()
+    wait_until(lambda: cluster.run("status").returncode == 0, "the first backup is complete")
+    watch = Watch(cluster, receivers)
+    with ExitStack() as outage:
+        outage.enter_context(unmounted(repository))
+        with watch.expecting(nullcontext(), "backup", "file://"), watch.expecting(nullcontext(), "writes", "cluster"):
+            outage.close()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_failures_of_data(receivers: Receivers, tmp_path: Path) -> None:
+    cluster = Cluster({"autovacuum": "off"}, SHORT_MINUTES)
+    try:
+        watch = Watch(cluster.up(), receivers)
+        for fault, check, subject in [
+            (old_transaction_ids(cluster), "wraparound", "main/main"),
+            (rolled_back_safekeepers(Project(cluster, "shop"), tmp_path), "rollback", "shop/main"),
+        ]:
+            with watch.expecting(fault, check, subject):
+                pass
+    finally:
+        cluster.remove()
+
+
+def test_a_failed_compute_of_the_local_project_is_notified(receivers: Receivers) -> None:
+    cluster = Cluster(environment={"OGEL_MINUTE_S": "2"})
+    try:
+        with Watch(cluster.up(), receivers).expecting(fenced_compute(cluster), "process", "compute-main"):
+            pass
+    finally:
+        cluster.remove()
 
 
 @pytest.mark.slow
@@ -384,7 +535,7 @@ def test_a_thousand_failing_projects_cause_at_most_ten_messages(
     make_servers: Callable[..., Servers], receivers: Receivers
 ) -> None:
     """The projects exist only in the catalog, because 1,000 real ones would take too long to create."""
-    watch = Watch(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
+    watch = start_watched(servers := make_servers(pageservers=1), receivers, **SHORT_MINUTES)
     file, unique = servers.dir / "control-plane-1/catalog.sqlite", "printf('f%031x', value)"
     with killed(servers, "control-plane-1"), closing(sqlite3.connect(file)) as catalog, catalog:
         copy_rows(catalog, "project", id="'p' || value", name="'p' || value", tenant=unique, is_builtin="0")

@@ -28,12 +28,15 @@ use ogel_health::findings::{self, Finding};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For background work, which has no key. If the assessment fails, that is the only finding.
+///
+/// This includes the computes of the local project, which the daemon adds itself for `ogel status`.
 async fn all_findings(parts: &Parts) -> Vec<Finding> {
-    let facts = async { tokio::try_join!(observe::cluster(parts), observe::projects(parts)) };
+    let local = async { Ok(observe::local_computes(parts).await) };
+    let facts = async { tokio::try_join!(observe::cluster(parts), observe::projects(parts), local) };
     match tokio::time::timeout(TIMEOUT, facts).await.unwrap_or_else(|_| Err(Problem::not_now("timed out"))) {
-        Ok((cluster, projects)) => {
+        Ok((cluster, projects, local)) => {
             let of_cluster = findings::of_cluster(&cluster).into_iter().map(Finding::from);
-            of_cluster.chain(findings::of_projects(&projects)).collect()
+            of_cluster.chain(findings::of_projects(&projects)).chain(local).collect()
         }
         Err(problem) => vec![findings::unassessed(&problem.message).into()],
     }

@@ -6,6 +6,7 @@ use control_plane_catalog::{problem::Problem, restore_tests, start_failures};
 use control_plane_core::{
     access,
     computes::failed_cron_jobs::{self, FailedCronJobs},
+    direct_ports::LocalCompute,
     usage::budgets::BudgetWarning,
 };
 use control_plane_operations::Parts;
@@ -21,8 +22,8 @@ use ogel_api::{
 };
 use ogel_diagnostics::health::{self, DAEMON_FILE, ServiceHealth};
 use ogel_health::{
-    findings::{BackupFacts, ClusterFacts, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts, Subject},
-    sessions,
+    findings::{BackupFacts, ClusterFacts, Finding, Kind, ProjectFacts, SafekeeperFacts, ServiceFacts, Subject},
+    process, sessions,
 };
 use ogel_ids::TimelineId;
 
@@ -181,6 +182,15 @@ pub async fn projects(parts: &Parts) -> Result<ProjectFacts, Problem> {
     let budgets = parts.budgets.warnings().into_iter().filter(|one| access::sees(&one.project));
     facts.notices.extend(budgets.flat_map(of_budget));
     Ok(facts)
+}
+
+/// The failed computes of the local project. The check `service` reports a host that does not respond.
+pub async fn local_computes(parts: &Parts) -> Vec<Finding> {
+    let computes = parts.direct_ports.computes(TIMEOUT).await.unwrap_or_default();
+    let failure = |LocalCompute { project, branch, name, phase }| {
+        Some(Finding { project: Some(project), result: process::of_compute(name, branch, phase)? })
+    };
+    computes.into_iter().filter_map(failure).collect()
 }
 
 /// The check, the subject and the text of a warning.

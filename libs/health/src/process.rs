@@ -66,6 +66,12 @@ pub(crate) fn described(status: DiagnosticStatus, check: &str, subject: &str, te
     DiagnosticCheck { check: check.into(), subject: subject.into(), status, detail: detail.into(), hint }
 }
 
+/// The failure of a local compute that is notified. An operator who has stopped a compute needs no message.
+pub fn of_compute(name: String, branch: String, phase: Phase) -> Option<DiagnosticCheck> {
+    let facts = ProcessFacts { name, role: Role::Compute { branch }, phase, report: ProcessReport::default() };
+    facts.failure().filter(|_| phase != Phase::Stopped)
+}
+
 impl ProcessFacts {
     pub(crate) fn service(&self) -> Option<&ServiceFacts> {
         match &self.role {

@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeMap, HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use control_plane_catalog::{Branch, Endpoint, PortPolicy, Store, find, new::texts, problem::Problem};
@@ -19,6 +20,7 @@ use ogel_api::{
     doors::{Door, DoorAction, WantedDoor},
     endpoint_cache::{CachedBranch, EndpointCache},
     postgres::PgMajor,
+    process::Phase,
     proxy::TicketSecret,
     reasons::ComputeReason,
     ticket_key,
@@ -50,6 +52,15 @@ pub struct State {
     /// Point-in-time queries. Each lasts as long as its timeline is in use.
     temporary: Mutex<Vec<CachedBranch>>,
     began: OnceLock<Timestamp>,
+}
+
+/// The compute of a branch that has a direct port.
+pub struct LocalCompute {
+    pub project: String,
+    pub branch: String,
+    /// As the local commands take it, such as `compute-main`.
+    pub name: String,
+    pub phase: Phase,
 }
 
 /// While this exists, the primary of a branch is stopped and its clients wait, even if the host restarts (H37).
@@ -90,6 +101,18 @@ impl DirectPorts {
     /// The secret that the host gives the primary of this timeline.
     pub fn ticket_secret(&self, timeline: TimelineId) -> Option<TicketSecret> {
         ticket_key::secret(&self.state.source.get()?.1, timeline)
+    }
+
+    /// Reads only the host, so it also works while the object store is down.
+    pub async fn computes(&self, timeout: Duration) -> Result<Vec<LocalCompute>, Problem> {
+        let Some((project, _)) = self.state.source.get() else { return Ok(Vec::new()) };
+        let reported = self.hosts.read_doors(timeout).await?.doors;
+        let published = self.state.published.lock().doors();
+        let computes = published.into_iter().filter_map(|(name, wanted)| {
+            let phase = reported.get(&name)?.process.phase;
+            Some(LocalCompute { project: project.clone(), branch: wanted.branch, name, phase })
+        });
+        Ok(computes.collect())
     }
 
     pub(crate) fn serves(&self, project: &str) -> bool {

@@ -78,13 +78,17 @@ impl Hosts {
         Ok(reported.doors)
     }
 
+    pub(crate) async fn read_doors(&self, timeout: Duration) -> Result<Doors, ApiError> {
+        self.http.within(timeout).get(self.door_host(), "/v1/doors").await
+    }
+
     async fn try_sync_doors(
         &self,
         wanted: &BTreeMap<String, WantedDoor>,
         has_changed: bool,
     ) -> Result<Doors, ApiError> {
         // The list is never queued at a host that hangs, where it could overtake a later one.
-        let reported: Doors = self.http.within(LIST_TIMEOUT).get(self.door_host(), "/v1/doors").await?;
+        let reported = self.read_doors(LIST_TIMEOUT).await?;
         if !has_changed && reported.doors.keys().eq(wanted.keys()) {
             return Ok(reported);
         }

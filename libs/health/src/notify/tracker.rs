@@ -113,6 +113,7 @@ fn hides(cause: &Event, absent: &Event) -> bool {
         || match cause.check.as_str() {
             "health" => true,
             "catalog" => absent.status == Warning && absent.project.is_some(),
+            "service" if absent.check == "process" => cause.subject.starts_with("host"),
             "service" | "pageserver" if absent.project.is_none() && absent.check != cause.check => {
                 absent.subject.ends_with(&cause.subject)
                     || absent.check == "backup" && cause.subject.starts_with("copier")
