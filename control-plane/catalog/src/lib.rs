@@ -59,7 +59,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use parking_lot::Mutex;
-use rusqlite::{Connection, Transaction};
+use rusqlite::{Connection, Transaction, TransactionState};
 use tokio::{
     sync::{mpsc::UnboundedSender, oneshot},
     time::timeout,
@@ -203,16 +203,20 @@ impl Store {
             let defers = upload == Upload::Deferred && TAIL.with_borrow(|tail| tail.as_ref().is_some_and(is_current));
             let result = connection.transaction().map_err(Problem::from).and_then(|transaction| {
                 CALLER.sync_scope(caller, || work(&transaction))?;
-                Ok(transaction.commit()?)
+                // A write statement counts even if it matches no row.
+                let is_write = transaction.transaction_state(Some("main"))? == TransactionState::Write;
+                transaction.commit()?;
+                Ok(is_write)
             });
-            let copied = result.and_then(|()| {
+            let copied = result.and_then(|is_write| {
                 let copy = |tail: &mut WalTail| match defers {
                     true => tail.defer(connection).map(|()| None),
                     false => tail.copy_new(connection),
                 };
                 let copied = TAIL.with_borrow_mut(|tail| tail.as_mut().map(copy));
                 let copied = copied.transpose().map_err(|error| Problem::internal(format!("{error:#}")))?;
-                Ok(copied.flatten())
+                // A read can cause the upload of deferred changes, but must not wait for the object store.
+                Ok(copied.flatten().filter(|_| is_write))
             });
             let _nobody_waits_any_more = done.send(copied);
         };
@@ -483,6 +487,12 @@ mod tests {
         store.with_late_copy(|tx| Ok(tx.execute("DELETE FROM api_key", [])?)).await.expect("it is done");
         let late = store.with(|tx| Ok(tx.execute("DELETE FROM api_key", [])?)).await.expect_err("its copy is not");
         assert!(late.message.contains("not yet in the object store"), "{}", late.message);
+
+        // As with an overdue deferred change, the next transaction hands this one over.
+        let other = Connection::open(folder.path().join("catalog.sqlite")).expect("opened");
+        other.execute("INSERT INTO unfinished VALUES ('a', 'b', NULL)", []).expect("inserted");
+        let count = |tx: &Transaction<'_>| Ok(tx.query_row("SELECT count(*) FROM unfinished", [], |row| row.get(0))?);
+        assert_eq!(store.with::<u32>(count).await.expect("a read does not wait"), 1);
     }
 
     #[tokio::test]
