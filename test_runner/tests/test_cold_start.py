@@ -56,16 +56,19 @@ def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project:
     def prefetched(**settings: str) -> int:
         project = make_project(**settings)
         project.sql("CREATE EXTENSION ogel")
-        # A process that connects first uses the prefetched pages. The catalog loader skips a database without
-        # tables, and the supervisor skips a template.
-        ((database,),) = project.sql("SELECT quote_ident(current_database())")
-        project.sql(f"ALTER DATABASE {database} IS_TEMPLATE true")
-        project.restart_compute()
+        # A server saves a list only if it has used tables, and the catalog loader then enters their database.
+        project.sql("CREATE DATABASE other")
+        with psycopg.connect(project.url(), dbname="other") as client:
+            client.execute("CREATE TABLE t AS SELECT generate_series(1, 10000) AS a")
+        # Only the first process in a database prefetches. The control plane inspects the databases soon after a start,
+        # so the client must already be waiting.
+        project.api.ask("POST", f"{project.endpoint_path()}/suspend")
+        wait_until(project.is_suspended, "the compute is suspended")
         return int(project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0])
 
     # Ordinary readahead prefetches catalog pages too.
     baseline = prefetched(**{"ogel.hot_pages": "0"})
-    # On a busy machine the pages can be in memory before the client needs them, so only a high count is conclusive.
+    # The control plane can still be first, so only a high count is conclusive.
     wait_until(lambda: prefetched() > baseline + 10, "the first client prefetches more than ordinary readahead")
 
 
