@@ -309,14 +309,19 @@ sum_requests(const Counts *counts)
 	return sum;
 }
 
-/* The requests of this process that the page server has answered */
+/*
+ * Grows whenever the page server answers this process.  A prefetch has no
+ * latency of its own, so the completed waits for one are added.
+ */
 static uint64
 answered_requests(int number, int pid)
 {
 	Counts		counts;
 	int			counted_pid;
 
-	return counters_process(number, &counted_pid, &counts) && counted_pid == pid ? sum_requests(&counts).requests : 0;
+	if (!counters_process(number, &counted_pid, &counts) || counted_pid != pid)
+		return 0;
+	return sum_requests(&counts).requests + counts.waits[WAIT_PREFETCH].waits;
 }
 
 static void

@@ -19,6 +19,7 @@ import pytest
 from harness.cluster import NO_CACHES, Cluster, backend_pid, freeze, row, wait_until
 from harness.console import CONSOLE, MISSING
 from harness.incidents import History, findings, repeating, running
+from harness.masking import Masked
 from harness.project import MakeProject, Project
 
 SECRET = "hunter2"
@@ -194,13 +195,28 @@ def stage_load(shop: Project, history: History, cause: str, statement: str, show
     return shown
 
 
-def stage_outage(shop: Project, history: History, cause: str, nodes: list[str], statement: str) -> str:
+def stage_outage(shop: Project, history: History, cause: str, nodes: list[str], statement: str, *values: str) -> str:
+    """The first value makes the statement known to pg_stat_statements; with the second it waits for the nodes."""
     with shop.connect() as connection, ExitStack() as stack:
-        connection.execute(statement.encode())
+        connection.execute(statement.replace("$1", values[0]).encode())
         with frozen(shop.cluster, *nodes):
-            stack.enter_context(running(connection, statement))
+            stack.enter_context(running(connection, statement.replace("$1", values[1])))
             history.wait_for(cause, statement)
     return statement
+
+
+def stage_cold_cache(shop: Project, history: History) -> list[str]:
+    """The table has more pages than a resumed compute reloads, and the suspension discards the file cache."""
+    lookup = "PERFORM note FROM archive WHERE id = n * 7919 % 60000"
+
+    def is_found_after_lookups() -> bool:
+        suspend(shop)
+        shop.sql(f"DO $$ BEGIN FOR n IN 1..60000 LOOP {lookup}; END LOOP; END $$")
+        return "cold_cache" in findings(history.read())
+
+    wait_until(is_found_after_lookups, "the history shows the cold cache", 300)
+    assert "pageserver_stalled" not in findings(history.read())
+    return ["Pageserver", "DO"]
 
 
 def stage_backpressure(shop: Project, history: History) -> list[str]:
@@ -208,7 +224,7 @@ def stage_backpressure(shop: Project, history: History) -> list[str]:
     with shop.connect() as connection, ExitStack() as stack:
         connection.execute(flood.format(1).encode())
         with frozen(shop.cluster, "pageserver"):
-            stack.enter_context(running(connection, flood.format(4000)))
+            stack.enter_context(running(connection, flood.format(70_000)))
             history.wait_for("backpressure", "pg_logical_emit_message")
     return ["Backpressure", "pg_logical_emit_message"]
 
@@ -217,19 +233,18 @@ def stage_backpressure(shop: Project, history: History) -> list[str]:
 @pytest.mark.timeout(1500)
 @pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
 def test_eight_incidents_are_named_afterward(make_isolated_project: MakeProject, tmp_path: Path):
-    # Smaller limits than the defaults, so that little data and few clients reach them.
-    small = {"max_connections": "20", "shared_buffers": "16MB", "ogel.file_cache_size": "0"}
-    shop = make_isolated_project(**small, **{"ogel.max_apply_lag": "16MB", "max_parallel_workers_per_gather": "0"})
+    shop = make_isolated_project()
     history = History(shop)
     history.wait_until(lambda report: shop.sql("SELECT 1") and sum(report["sampled_s"]) > 5, "a quiet period passes")
     assert shop.ogel("diagnose")["findings"] == []
     shop.sql("CREATE TABLE accounts AS SELECT 0 AS balance")
     rows = "SELECT n AS id, n AS customer, repeat('x', {}) AS note FROM generate_series(1, {}) n"
     shop.sql(f"CREATE TABLE orders AS {rows.format(200, 20_000)}")
-    shop.sql(f"CREATE TABLE archive AS {rows.format(1500, 25_000)}; CREATE INDEX ON archive (id); ANALYZE")
-    lookups = (
-        "DO $$ BEGIN FOR n IN 1..4000 LOOP PERFORM note FROM archive WHERE id = n * 7919 % 25000; END LOOP; END $$"
-    )
+    for table, pages in {"events": 10_000, "archive": 60_000}.items():
+        shop.sql(f"CREATE TABLE {table} WITH (fillfactor = 10, autovacuum_enabled = off) AS {rows.format(500, pages)}")
+    shop.sql("CREATE INDEX ON archive (id); ANALYZE archive, orders")
+    read = ("SELECT max(note) FROM events WHERE ctid < $1", "'(1,0)'", "'(10000,0)'")
+    write = ("UPDATE accounts SET balance = $1", "2", "3")
     scan = "SELECT * FROM orders WHERE customer = 7"
     hashes = "SELECT max(md5(n::text)) FROM generate_series(1, 20000) n"
     safekeepers = ["safekeeper-1", "safekeeper-2"]
@@ -237,15 +252,9 @@ def test_eight_incidents_are_named_afterward(make_isolated_project: MakeProject,
         "lock_queue": stage_lock_queue(shop, history),
         "connections": stage_leak(shop, history),
         "missing_index": ["CPU", stage_load(shop, history, "missing_index", scan, "WHERE customer = $1")],
-        "cold_cache": ["Pageserver", stage_load(shop, history, "cold_cache", lookups, "DO")],
-        "pageserver_stalled": [
-            "Pageserver",
-            stage_outage(shop, history, "pageserver_stalled", ["pageserver"], "SELECT max(note) FROM archive"),
-        ],
-        "quorum_lost": [
-            "Quorum",
-            stage_outage(shop, history, "quorum_lost", safekeepers, "UPDATE accounts SET balance = balance"),
-        ],
+        "cold_cache": stage_cold_cache(shop, history),
+        "pageserver_stalled": ["Pageserver", stage_outage(shop, history, "pageserver_stalled", ["pageserver"], *read)],
+        "quorum_lost": ["Quorum", stage_outage(shop, history, "quorum_lost", safekeepers, *write)],
         "backpressure": stage_backpressure(shop, history),
         "cpu": ["CPU", stage_load(shop, history, "cpu", hashes, "md5")],
     }
@@ -263,3 +272,16 @@ def test_eight_incidents_are_named_afterward(make_isolated_project: MakeProject,
     env = os.environ | {"OGEL_API_KEY": shop.api.key}
     subprocess.run(["node", "test/diagnosis.mjs", *options], cwd=CONSOLE, env=env, check=True, timeout=540)
     assert shop.is_suspended()
+
+
+@pytest.mark.slow
+def test_g3_the_copy_into_a_masked_project_is_not_recorded(project: Project) -> None:
+    """The constraint makes the copy last for several samples."""
+    project.sql("CREATE TABLE t (id int PRIMARY KEY CHECK (pg_sleep(3) IS NOT NULL)); INSERT INTO t VALUES (1)")
+    masked = Masked(project, f"{project.name}-masked", '[tables."public.t"]\nkeep = ["id"]')
+    try:
+        assert "PgSleep" in {one["event"] for one in History(project).read()["waits"]}
+        suspend(masked)
+        assert "PgSleep" not in {one["event"] for one in History(masked).read()["waits"]}
+    finally:
+        masked.remove()
