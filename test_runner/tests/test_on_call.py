@@ -103,8 +103,11 @@ def test_an_on_call_key_ends_a_lock_queue_while_the_owner_holds_all_connections(
 def test_only_the_listed_transaction_of_a_client_is_signalled_and_no_compute_is_woken(project: Project):
     key, path = create_key(project.api, "careful", "--on-call", "-p", project.id), sessions_path(project)
     with project.connect() as client:
-        client.execute("BEGIN")
         pid = backend_pid(client)
+        idle = by_pid(key, project)[pid]["id"]
+        client.execute("BEGIN")
+        assert backend_pid(client) == pid
+        assert key.send("POST", f"{path}/{idle}/terminate")[0] == 404
         earlier = by_pid(key, project)[pid]["id"]
         client.execute("COMMIT AND CHAIN")
         assert key.send("POST", f"{path}/{earlier}/terminate")[0] == 404
@@ -115,7 +118,8 @@ def test_only_the_listed_transaction_of_a_client_is_signalled_and_no_compute_is_
         address = {"host": f"/proc/self/fd/{directory}", "port": socket.suffix[1:]}
         with psycopg.connect(user="ogel supervisor", dbname="postgres", **address) as own:  # type: ignore[arg-type]
             os.close(directory)
-            ids = """SELECT pid || '-' || (extract(epoch FROM backend_start) * 1e6)::int8 FROM pg_stat_activity
+            ids = """SELECT pid || '-' || (extract(epoch FROM coalesce(xact_start, backend_start)) * 1e6)::int8
+                     FROM pg_stat_activity
                      WHERE backend_type IN ('walsender', 'checkpointer') OR pid = pg_backend_pid()"""
             internal = [one for (one,) in own.execute(ids)]
             assert len(internal) >= 3 and set(by_pid(key, project)).isdisjoint(int(i.split("-")[0]) for i in internal)
@@ -123,6 +127,7 @@ def test_only_the_listed_transaction_of_a_client_is_signalled_and_no_compute_is_
                 assert [key.send("POST", f"{path}/{one}/{verb}")[0] for verb in ("cancel", "terminate")] == [422, 422]
             own.execute("SELECT")
         client.execute("CREATE TABLE t (); COMMIT")
+        assert key.send("POST", f"{path}/{idle}/terminate")[0] == 200
 
     # A key for its own branches cannot name the compute of another branch.
     agent = create_key(project.api, "agent", "--own-branches", "-p", project.id)

@@ -16,6 +16,8 @@ use crate::sql::{all_rows, connect, refused};
 
 /// Only OgelBase can open the Unix socket. A client could imitate an application name, but not this.
 const IS_CLIENT: &str = "(backend_type = 'client backend' AND client_addr IS NOT NULL)";
+/// The time in a session's ID. The ID of an idle session does not match while a later transaction is open.
+const SINCE: &str = "coalesce(xact_start, backend_start)";
 /// Each call of `pg_blocking_pids` briefly stops the lock manager, so a long queue is inspected only in part (G1).
 const INSPECTED_WAITERS: u32 = 100;
 const QUERY_CANCELED: &str = "57014";
@@ -39,10 +41,10 @@ pub async fn signal(socket: &Path, id: BackendId, signal: Signal) -> Result<Back
     let mut client = open(socket).await?;
     // The proxy gives a backend to other clients between transactions, and the system reuses process IDs.
     let (pid, verb) = (id.pid, signal.verb());
-    let is_named =
-        format!("pid = {pid} AND {} IN ({}, {})", id.since_us, micros("backend_start"), micros("xact_start"));
+    let is_named = format!("pid = {pid} AND {} = {}", micros(SINCE), id.since_us);
     let ended = || {
-        let error = format!("could not {verb} session {id}: the session or its transaction has ended");
+        let error =
+            format!("could not {verb} session {id}: the session or its transaction has ended, or a new one has begun");
         ApiError::not_found(error, "see `ogel session list`")
     };
     let session = read(&mut client, &is_named).await?.pop().ok_or_else(ended)?;
@@ -117,7 +119,7 @@ async fn read(client: &mut Client, condition: &str) -> Result<Vec<Backend>, ApiE
                  THEN array_to_string(pg_blocking_pids(pid), ' ') END,
              CASE WHEN {IS_CLIENT} THEN encode(substr(textsend(query), 1, {STATEMENT_BYTES}), 'hex') END
          FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND backend_start IS NOT NULL AND {condition}",
-        since = micros("coalesce(xact_start, backend_start)"),
+        since = micros(SINCE),
         state_ms = age("state_change"),
         transaction_ms = age("xact_start"),
     );
