@@ -156,6 +156,11 @@ def test_g8_indexes_are_measured_on_a_copy_that_reaches_nothing(project: Project
             "DELETE FROM orders WHERE folded(email) = 'buyer9@example.org'",
             "SELECT * FROM orders WHERE state = 'paid'",
             "SELECT email FROM orders WHERE email LIKE '%r77@%'",
+            # The copy resolves the name of a tenant's table to that of the schema public.
+            """CREATE TABLE items AS SELECT i AS id, i AS price, repeat('x', 500) FROM generate_series(1, 700) i;
+               CREATE SCHEMA tenant; CREATE TABLE tenant.items AS TABLE items; ANALYZE items, tenant.items""",
+            "BEGIN; SET LOCAL search_path = tenant; SELECT id AS by_path FROM items WHERE id = 7; COMMIT",
+            "SELECT items.price FROM tenant.items WHERE price = 7",
         )
         project.superuser_sql("SELECT id AS by_superuser FROM public.orders WHERE total = 7")
         state = """SELECT (SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM orders o),
@@ -174,13 +179,14 @@ def test_g8_indexes_are_measured_on_a_copy_that_reaches_nothing(project: Project
     assert sorted(index["sql"] for index in measurement["indexes"]) == [
         ["CREATE INDEX CONCURRENTLY ON public.orders ((folded((email)::text)))", "ANALYZE public.orders"],
         ["CREATE INDEX CONCURRENTLY ON public.orders (customer, total)"],
+        ["CREATE INDEX CONCURRENTLY ON tenant.items (price)"],
     ]
-    for index in measurement["indexes"]:
+    for index in (one for one in measurement["indexes"] if one["table"] == "public.orders"):
         (helped,) = (measurement["statements"][position] for position in index["statements"])
         assert helped["before"]["pages"] > 100 > 5 * helped["after"]["pages"] and helped["after"]["ms"] > 0
         assert index["size_bytes"] > 100_000 and 40 < index["wal_bytes_per_row"] < 400
-    outcomes = [statement(measurement, part)["outcome"] for part in ["WHERE state =", "LIKE", "by_superuser"]]
-    assert outcomes == ["not_improved", "unproven", "skipped"]
+    outcomes = {"WHERE state =": "not_improved", "LIKE": "unproven", "by_superuser": "skipped", "by_path": "unproven"}
+    assert {part: statement(measurement, part)["outcome"] for part in outcomes} == outcomes
 
 
 @pytest.mark.parametrize("crashes", [False, pytest.param(True, marks=pytest.mark.slow)])

@@ -80,6 +80,8 @@ pub struct Probe {
     pub candidates: Vec<Candidate>,
     /// Why it cannot be run. Its cost is then the planner's, in the field `pages`.
     pub why_estimated: Option<Refusal>,
+    /// Why its recorded executions may have used other tables.
+    pub ambiguity: Option<String>,
     /// Whether it has a range whose width the recorded executions do not show.
     pub assumes_range: bool,
     /// The recorded number of rows relative to that of the copy, if that is larger than 1.
@@ -98,6 +100,7 @@ impl Probe {
             tables: Vec::new(),
             candidates: Vec::new(),
             why_estimated: None,
+            ambiguity: None,
             assumes_range: false,
             row_ratio: 1.0,
             sets: Vec::new(),
@@ -129,6 +132,7 @@ impl Probe {
             scans.extend(copy.table(&scan.schema, &scan.table).await?.map(|table| (scan, table)));
         }
         scans.sort_by(|(_, one), (_, other)| other.pages.total_cmp(&one.pages));
+        self.ambiguity = scans.iter().find_map(|(_, table)| table.ambiguity(&tokens::scan(&self.statement.query)));
         let updated = self.add_candidates(copy, &plan, &scans).await?;
         if self.candidates.is_empty() {
             return Ok(());

@@ -85,14 +85,15 @@ impl<'a> Search<'a> {
             let (built, refusal) = self.build(position, &probe).await?;
             let (needed, after) = self.reduce(&probe, built, before).await?;
             let needs_prefix = needed.iter().any(|index| self.copy.built[*index].candidate.needs_prefix);
+            let prefix_note = "the index helps only if the patterns of LIKE begin with fixed text";
+            let doubt = probe.ambiguity.as_deref().or(needs_prefix.then_some(prefix_note));
             if needed.is_empty() {
                 result = refusal.map_or(result, |reason| (StatementOutcome::Skipped, reason));
             } else if probe.why_estimated.is_some() {
                 self.unproven(position, &needed).estimated_cost_ratio = Some(after.pages / before.pages);
                 result.0 = StatementOutcome::Unproven;
-            } else if needs_prefix {
+            } else if let Some(note) = doubt {
                 self.unproven(position, &needed).after = Some(after);
-                let note = "the index helps only if the patterns of LIKE begin with fixed text";
                 result = (StatementOutcome::Unproven, note.into());
             } else {
                 self.kept.extend(needed);

@@ -1,6 +1,7 @@
 //! What the catalogs say about a table of a plan. A partition is represented by its partitioned table.
 
 use compute_http::sql::literal;
+use compute_migrate::upgrade::care::tokens::{self, Token};
 use serde::Deserialize;
 
 /// A scan of a smaller table is about as cheap as an index lookup.
@@ -22,6 +23,8 @@ pub struct Table {
     pub indexes: Vec<ExistingIndex>,
     /// The foreign keys that reference it.
     pub references: Vec<Reference>,
+    /// A table of another schema that has the same name, and all of its columns.
+    pub namesake: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -59,6 +62,17 @@ impl Table {
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
+
+    /// Why the statement may have used another table. `pg_stat_statements` does not record a session's `search_path`.
+    pub fn ambiguity(&self, statement: &[Token]) -> Option<String> {
+        let namesake = self.namesake.as_ref()?;
+        let names = |words: &[Token]| words.iter().map(Token::name).collect::<Vec<_>>();
+        let (own, all) = (names(&tokens::scan(&self.name)), names(statement));
+        let is_unqualified = all.contains(own.last()?) && !all.windows(own.len()).any(|part| part == own.as_slice());
+        is_unqualified.then(|| {
+            format!("it was measured on {}, but with another search_path it uses {namesake} instead", self.name)
+        })
+    }
 }
 
 /// Returns no row for a system catalog. Like the queries of the rules, it runs no code of a tenant.
@@ -83,7 +97,12 @@ pub fn query(schema: &str, table: &str) -> String {
                         WHERE attrelid = conrelid AND attnum = ANY (conkey) ORDER BY array_position(conkey, attnum)))
                 FROM pg_constraint JOIN pg_class AS child ON child.oid = conrelid
                 JOIN pg_namespace ON pg_namespace.oid = child.relnamespace
-                WHERE contype = 'f' AND confrelid = root.oid AND conparentid = 0) AS references
+                WHERE contype = 'f' AND confrelid = root.oid AND conparentid = 0) AS references,
+            (SELECT min(other.oid::regclass::text) FROM pg_class AS other
+                WHERE other.relname = root.relname AND other.oid <> root.oid AND other.relkind IN ('r', 'p', 'm')
+                    AND other.relpersistence <> 't' AND NOT EXISTS (
+                        SELECT attname FROM pg_attribute WHERE attrelid = root.oid AND attnum > 0 AND NOT attisdropped
+                        EXCEPT SELECT attname FROM pg_attribute WHERE attrelid = other.oid)) AS namesake
         FROM (SELECT pg_class.oid FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
               WHERE nspname = {} AND relname = {} AND pg_class.oid >= 16384) AS class
         JOIN pg_class AS root ON root.oid = coalesce(pg_partition_root(class.oid), class.oid),
