@@ -55,16 +55,16 @@ impl Identity {
                 pool.until_paused_is(false).await;
                 (known, began) = (None, Instant::now());
             }
-            let slot = match self.wait(proxy, pool.take(&self.key, is_new, began)).await {
+            let mut slot = match self.wait(proxy, pool.take(&self.key, is_new, began)).await {
                 Some(Given::Server(server)) => return Ok(server),
-                Some(Given::Slot(slot)) => slot,
+                Some(Given::Slot(slot)) => Some(slot),
                 None => return Err(full("all connections of the database are in use").into()),
             };
             proxy.pauses.note_new_server();
             let connected = tokio::select! {
                 biased; // a server that is opened as a pause begins would be cut in its first transaction
                 () = pool.until_paused_is(true) => continue,
-                connected = self.connect(proxy, known.take(), ticket.as_deref(), &mut stream, slot) => connected,
+                connected = self.connect(proxy, known.take(), ticket.as_deref(), &mut stream, &mut slot) => connected,
             };
             let refusal = match connected {
                 Ok(server) => {
@@ -76,6 +76,10 @@ impl Identity {
             };
             let is_full = refusal.sqlstate == sqlstate::TOO_MANY_CONNECTIONS;
             let limit = Limited::of(&refusal.message).filter(|_| is_full);
+            // In all other cases, the slot is dropped here and goes to a waiting client.
+            if let Some(slot) = slot.filter(|_| is_full && limit.is_none()) {
+                slot.withdraw();
+            }
             // A client that was let in before tries its ticket: its role may have another password or name by now, or
             // may not log in any more. PostgreSQL sends nobody away for that who is connected.
             let others_have_them = is_full && limit.is_none_or(|of| pool.has_any(&self.key, of));
@@ -139,9 +143,9 @@ impl Identity {
         mut known: Option<Awake>,
         ticket: Option<&Ticket>,
         stream: &mut Option<&mut Stream>,
-        slot: Slot,
+        slot: &mut Option<Slot>,
     ) -> Result<Server, Failure> {
-        let (begun, mut slot) = (Instant::now(), Some(slot));
+        let begun = Instant::now();
         // The catalog may be the one that is out of date, so it interrupts at most one login.
         let mut follows_catalog = proxy.directory.has_standby();
         loop {
@@ -153,7 +157,7 @@ impl Identity {
                 Ok(place) => {
                     let opened = tokio::select! {
                         biased;
-                        opened = server::open(&place, &self.key, ticket, &mut slot) => opened,
+                        opened = server::open(&place, &self.key, ticket, &mut *slot) => opened,
                         () = until_moved(proxy, &self.target.endpoint, &place.address), if follows_catalog => {
                             follows_catalog = false;
                             continue;

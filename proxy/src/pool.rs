@@ -139,6 +139,8 @@ struct State {
     tickets: Vec<(Weak<Key>, Arc<Ticket>)>,
     /// Until then the compute takes no more servers.
     full_until: Option<Instant>,
+    /// The number of slots that are about to become free, and that no waiting client gets.
+    withheld: usize,
     /// When roles or databases got other settings.
     new_settings_at: Option<Instant>,
     given_at: Option<Instant>,
@@ -546,7 +548,8 @@ impl Slots for Pool {
     fn vacate(self: Arc<Self>) {
         let waiter = {
             let mut state = self.state.lock();
-            let waiter = state.next_waiter(None);
+            let waiter = if state.withheld > 0 { None } else { state.next_waiter(None) };
+            state.withheld = state.withheld.saturating_sub(1);
             self.waiting.store(state.waiters.len(), Ordering::Relaxed);
             state.open -= usize::from(waiter.is_none());
             waiter
@@ -554,6 +557,10 @@ impl Slots for Pool {
         if let Some(waiter) = waiter {
             let _taken = waiter.given.send(Given::Slot(Slot(self)));
         }
+    }
+
+    fn withhold_next(&self) {
+        self.state.lock().withheld += 1;
     }
 }
 
