@@ -28,6 +28,9 @@ pub struct Exposure {
     identity: String,
     signature: String,
     rule: String,
+    /// The result of [`definitions`] for an `sql` rule. Empty for other rules, and in the records of earlier releases.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    definitions: String,
 }
 
 /// Digests of the reasons for which rows of a table are unmasked or omitted.
@@ -72,9 +75,37 @@ fn origin<'a>(database: &'a Database, table: &'a Table, name: &str) -> Option<(&
     database.lineage(table).into_iter().find_map(|one| Some((one, one.column_named(name)?)))
 }
 
+fn plain(text: &str) -> String {
+    text.to_lowercase().replace('"', "")
+}
+
+fn calls(text: &str, name: &str) -> bool {
+    text.match_indices(name).any(|(at, _)| {
+        let is_suffix = text[..at].ends_with(|last: char| last.is_alphanumeric() || last == '_');
+        !is_suffix && text[at + name.len()..].trim_start().starts_with('(')
+    })
+}
+
+/// A digest of the generated columns and functions that an expression may use, directly or through each other.
+/// Functions are found by name, because PostgreSQL records no dependencies for a body that is a string.
+fn definitions(database: &Database, table: &Table, sql: &str) -> String {
+    let sql = plain(sql);
+    let generated = table.columns.iter().filter(|column| column.is_generated && sql.contains(&plain(&column.name)));
+    let mut found: BTreeSet<&String> = generated.filter_map(|column| column.expression.as_ref()).collect();
+    let mut due: Vec<String> = found.iter().map(|expression| plain(expression)).collect();
+    due.push(sql);
+    while let Some(text) = due.pop() {
+        for function in &database.functions {
+            if calls(&text, &plain(&function.name)) && found.insert(&function.definition) {
+                due.push(plain(&function.definition));
+            }
+        }
+    }
+    hash(&found)
+}
+
 /// A digest of the columns that an expression may read.
 fn inputs(database: &Database, table: &Table, sql: &str) -> String {
-    let plain = |text: &str| text.to_lowercase().replace('"', "");
     let inputs = table.columns.iter().filter(|input| plain(sql).contains(&plain(&input.name)));
     let place = |name: &str| origin(database, table, name).map(|(table, column)| (table.oid, column.number));
     hash(&BTreeSet::from_iter(inputs.map(|input| (&input.name, place(&input.name), &input.signature))))
@@ -84,7 +115,8 @@ fn objects<'a>(plan: &Plan<'a>) -> Vec<Object<'a>> {
     let mut all = Vec::new();
     let object = |name: String, identity: Option<String>, signature: String, rule: Option<&'a Rule>| {
         let (rule, identity) = (rule.unwrap_or(&Rule::Null), identity.unwrap_or_else(|| name.clone()));
-        Object { name, exposure: Exposure { identity, signature, rule: hash(rule) }, rule, column: None }
+        let exposure = Exposure { identity, signature, rule: hash(rule), definitions: String::new() };
+        Object { name, exposure, rule, column: None }
     };
     let kept_if = |name: String, is_copied: bool| object(name, None, String::new(), is_copied.then_some(&Rule::Keep));
     let copied = plan.databases.iter().map(|one| (one.database, Some(one)));
@@ -100,11 +132,11 @@ fn objects<'a>(plan: &Plan<'a>) -> Vec<Object<'a>> {
                 let identity = origin(database, table, &column.name)
                     .map(|(table, column)| format!("{} {} {}", database.oid, table.oid, column.number));
                 let rule = rules.and_then(|rules| rules.rules.get(&column.number).copied());
-                let mut signature = column.signature.clone();
+                let mut object = object(database.column_name(table, column), identity, column.signature.clone(), rule);
                 if let Some(Rule::Sql(sql)) = rule {
-                    signature += &inputs(database, table, sql);
+                    object.exposure.signature += &inputs(database, table, sql);
+                    object.exposure.definitions = definitions(database, table, sql);
                 }
-                let object = object(database.column_name(table, column), identity, signature, rule);
                 all.push(Object { column: Some((database, table, column)), ..object });
             }
         }
@@ -113,7 +145,7 @@ fn objects<'a>(plan: &Plan<'a>) -> Vec<Object<'a>> {
 }
 
 fn conditions(database: &Database, plan: &TablePlan<'_>) -> Conditions {
-    let digest = |sql: &&str| hash(&(sql, inputs(database, plan.table, sql)));
+    let digest = |sql: &&str| hash(&(sql, inputs(database, plan.table, sql), definitions(database, plan.table, sql)));
     let own = Vec::from_iter(plan.keep_where.iter().map(digest));
     let kept = plan.columns().into_iter().filter_map(|(column, _)| {
         let condition = plan.treatments.get(&column.number)?.kept_when.as_ref()?;
@@ -206,7 +238,10 @@ impl Earlier<'_> {
             }
             review.record.exposures.insert(name.clone(), now.clone());
             let is_replaced = known.get(name).is_some_and(|before| {
-                !self.is_by_name && (&before.identity, &before.signature) != (&now.identity, &now.signature)
+                let is_comparable = before.rule == now.rule && !before.definitions.is_empty();
+                let is_redefined = is_comparable && before.definitions != now.definitions;
+                let is_other = (&before.identity, &before.signature) != (&now.identity, &now.signature);
+                !self.is_by_name && (is_other || is_redefined)
             });
             let is_new = before.is_none_or(|(_, before)| before.rule != now.rule && before.rule != keep);
             if is_replaced || is_new {

@@ -49,6 +49,8 @@ pub struct Column {
     pub max_chars: Option<usize>,
     pub is_not_null: bool,
     pub is_generated: bool,
+    /// Its default, or the expression from which it is generated.
+    pub expression: Option<String>,
     /// Its default comes from a sequence, or is a new UUID.
     pub has_generator: bool,
     /// The columns from which it is generated.
@@ -177,11 +179,21 @@ impl Table {
     }
 }
 
+/// A function that belongs to no extension.
+#[derive(Debug, Deserialize)]
+pub struct Function {
+    /// Without its schema.
+    pub name: String,
+    /// Its signature and its body.
+    pub definition: String,
+}
+
 #[derive(Debug, Deserialize)]
 pub struct Database {
     pub name: String,
     pub oid: u32,
     pub tables: Vec<Table>,
+    pub functions: Vec<Function>,
     pub has_large_objects: bool,
     /// The names of its settings, and of those of roles.
     pub settings: Vec<String>,

@@ -59,6 +59,7 @@ columns AS (
         'has_generator',
             attidentity <> '' OR coalesce(pg_get_expr(adbin, adrelid) ~ '^\(?nextval\(|uuid\w*\(\)$', false),
         'sequences', coalesce(sequences, '{}'), 'checks', coalesce(checks, '{}'),
+        'expression', pg_get_expr(adbin, adrelid),
         'inputs', ARRAY(SELECT (regexp_matches(adbin, ':varattno (\d+)', 'g'))[1]::int)
     ) ORDER BY attnum) AS columns
     FROM pg_attribute JOIN types ON types.oid = atttypid LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
@@ -129,6 +130,11 @@ tables AS (
 SELECT json_build_object(
     'name', datname, 'oid', d.oid::int8,
     'tables', (SELECT coalesce(json_agg(tables ORDER BY name), '[]') FROM tables),
+    'functions', ARRAY(
+        SELECT json_build_object(
+            'name', proname, 'definition', concat_ws(' ', p.oid::regprocedure, prosrc, pg_get_function_sqlbody(p.oid)))
+        FROM pg_proc p WHERE p.oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace)
+            AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (p.tableoid, p.oid, 'e'))),
     'extensions', ARRAY(SELECT extname FROM pg_extension),
     'has_large_objects', EXISTS (SELECT FROM pg_largeobject_metadata),
     'settings', ARRAY(

@@ -95,6 +95,7 @@ MUTATIONS = [
         "M12", "letters keep their block", f"{CORE}/transform/scramble.rs", "range.contains(&point)", "false", PAIRS
     ),
     Mutation("M13", "given rules approve all", f"{CORE}/review.rs", "now != written(rules)", "true", "approve_only"),
+    Mutation("M13", "definitions may change", f"{CORE}/review.rs", "hash(&found)", "hash(&0)", "a_redefined"),
     Mutation("M13", "a refresh marks", f"{PLANE}/refresh.rs", "stored.refresh.number > 1", "false", CONFINED),
     Mutation(
         "M14",

@@ -254,6 +254,26 @@ def test_m13_given_rules_approve_only_what_they_change(masking: Masking) -> None
     assert kept == [f"{DATABASE}/public.{name}" for name in ("orders.buyer", "orders.is_gift", "users.nick")]
 
 
+def test_m13_a_redefined_function_or_generated_column_needs_an_approval(masking: Masking) -> None:
+    masking.change("""
+        CREATE FUNCTION hide(text) RETURNS text IMMUTABLE RETURN '';
+        CREATE FUNCTION is_staff(text) RETURNS bool IMMUTABLE LANGUAGE sql AS 'SELECT public.hide($1) <> $$$$';
+        CREATE FUNCTION staff() RETURNS int RETURN 1;
+        CREATE TABLE a (v text); CREATE TABLE b (v text);
+        CREATE TABLE c (v text, internal bool GENERATED ALWAYS AS (v = 'staff') STORED)""")
+    rules = """[tables]
+        "public.a".mask.v.sql = "hide(v)"
+        "public.b" = { mask.v = "null", keep_where = "is_staff(v)" }
+        "public.c" = { mask.v = "null", keep_where = "internal" }"""
+    masking.copy(rules)
+    masking.change("CREATE OR REPLACE FUNCTION staff() RETURNS int RETURN 2")
+    assert masking.check(rules) == set()
+    masking.change("""
+        CREATE OR REPLACE FUNCTION hide(text) RETURNS text IMMUTABLE RETURN $1;
+        ALTER TABLE c ALTER internal SET EXPRESSION AS (v <> '')""")
+    assert masking.problems(rules) == {f"{DATABASE}/public.{name}" for name in ("a.v", "b", "c")}
+
+
 def test_m14_a_password_in_a_definition_needs_an_approval(masking: Masking) -> None:
     define = "CREATE OR REPLACE FUNCTION crm(int) RETURNS text RETURN 'host=crm.invalid password={}'".format
     masking.change(define("first"))
