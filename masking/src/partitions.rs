@@ -34,6 +34,13 @@ pub(crate) fn parents<'a>(databases: impl Iterator<Item = &'a Database>) -> BTre
     tables.filter_map(entry).collect()
 }
 
+/// The identities of the ancestors from which a table was detached since the last refresh, the nearest first.
+pub(crate) fn lost_ancestors(database: u32, table: &Table, record: &Record) -> Vec<String> {
+    let parent = |oid: &u32| record.parents.get(&format!("{database} {oid}")).map(|former| former.parent);
+    let first = parent(&table.oid).filter(|oid| !table.parents.contains(oid));
+    std::iter::successors(first, parent).map(|oid| format!("{database} {oid}")).collect()
+}
+
 /// Gives a table without rules its former parent, unless its columns have changed (M1).
 pub fn reattach(databases: &mut [Database], rules: &Rules, record: &Record) {
     for database in databases {

@@ -294,7 +294,10 @@ impl Earlier<'_> {
         let positions = plan.positions();
         for table in plan.tables.iter().filter(|table| table.has_rows && !self.is_by_name) {
             let (name, now) = (database.table_name(table.table), conditions(database, table));
-            let before = known.values().find(|one| one.identity == now.identity).or(known.get(&name));
+            let find = |identity: &String| known.values().find(|one| one.identity == *identity);
+            // A partition has no entry for the conditions that it inherited.
+            let lost = partitions::lost_ancestors(database.oid, table.table, self.record);
+            let before = find(&now.identity).or(known.get(&name)).or_else(|| lost.iter().find_map(find));
             let parent = table.table.parents.first().and_then(|oid| positions.get(oid));
             let of_parent = parent.map(|at| conditions(database, &plan.tables[*at])).unwrap_or_default();
             let is_inherited = (&now.kept, &now.omitted) == (&of_parent.kept, &of_parent.omitted);

@@ -297,6 +297,15 @@ def test_m15_conditions_follow_references_and_need_an_approval(masking: Masking)
     assert masking.check(TEAM_RULES.replace("kind = 'gone'", "random() > 0.5")) == {"public.users"}
 
 
+def test_m15_a_detached_partition_does_not_lose_its_condition_without_an_approval(masking: Masking) -> None:
+    masking.change("""
+        CREATE TABLE log (is_erased bool) PARTITION BY LIST (is_erased); CREATE TABLE old PARTITION OF log DEFAULT""")
+    masking.copy(rules := 'tables."public.log" = { keep = ["is_erased"], omit_where = "is_erased" }')
+    masking.change("ALTER TABLE log DETACH PARTITION old")
+    assert masking.check(rules) == set()
+    assert masking.check(rules + '\ntables."public.old".keep = ["is_erased"]') == {f"{DATABASE}/public.old"}
+
+
 def test_m3_check_tries_indexes_and_foreign_keys(masking: Masking) -> None:
     masking.change("""
         CREATE TABLE partial (seat int, state text); CREATE UNIQUE INDEX ON partial (seat) WHERE state <> 'cancelled';
