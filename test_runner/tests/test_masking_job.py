@@ -363,6 +363,12 @@ def test_the_proposal_works_unedited(masking: Masking) -> None:
     assert base64.b64decode(key) == hashlib.pbkdf2_hmac("sha256", password.encode(), salt.encode(), int(iterations))
 
 
+def test_the_proposal_masks_the_number_of_an_identity_document(masking: Masking) -> None:
+    masking.change("""CREATE TABLE t AS
+        SELECT 'passport' AS document_type, '481516037' AS document_id, 'User' AS owner_type, 1 AS owner_id""")
+    assert tomllib.loads(masking.propose())["tables"]["public.t"]["mask"] == {"document_id": "scramble"}
+
+
 def test_partitions_come_and_go_and_hypertables_are_refused(masking: Masking) -> None:
     masking.change("""
         CREATE TABLE log (day int, line text) PARTITION BY LIST (day);

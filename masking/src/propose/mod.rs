@@ -408,7 +408,10 @@ impl Facts<'_> {
         let has_sibling = |words: Vec<String>| table.columns.iter().any(|one| names::words(&one.name) == words);
         let is_polymorphic = has_sibling([&stem[..], &["type".into()]].concat())
             || stem == ["object"] && has_sibling(names::words("content_type_id"));
-        if is_polymorphic && !self.holds(sample, r"bool_or(v::text !~ '^(\d+|[0-9a-f-]{36})$')") {
+        if is_polymorphic
+            && !names::is_personal_identifier(&stem)
+            && !self.holds(sample, r"bool_or(v::text !~ '^(\d+|[0-9a-f-]{36})$')")
+        {
             return Some(Some("with the type beside it, it looks like a reference to one of several tables"));
         }
         let is_unused = self.names_key && column.kind != Kind::Text && !self.holds(sample, "count(*) > 0");

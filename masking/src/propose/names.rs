@@ -21,6 +21,9 @@ const CODE_WORDS: &str = "action category currency direction encoding flag flags
 const SENSITIVE_WORDS: &str = "abuse addiction allergy blood citizenship criminal diagnosis disability disabled \
     disease ethnic ethnicity faith gender health hiv immigration marital medical nationality orientation patient \
     political pregnancy pregnant race religion religious sex sexual smoker union veteran";
+/// `document_type` and `document_id` can be the kind and the number of a passport.
+const IDENTIFIER_WORDS: &str = "card contact doc document government identification identity insurance legal licence \
+    license national passport personal phone social tax taxpayer";
 const SECRET_WORDS: &str = "key secret session token";
 const PERSON_ROLES: &str = "actor admin approver assignee author by creator editor manager member owner recipient \
     reporter reviewer sender user";
@@ -77,6 +80,11 @@ pub fn is_disposable(table: &Table) -> bool {
 
 pub fn holds_secrets(table: &Table) -> bool {
     is_table_of(table, SECRET_WORDS)
+}
+
+/// Whether the words before `id` suggest a number that identifies a person outside the database.
+pub fn is_personal_identifier(stem: &[String]) -> bool {
+    stem.last().is_some_and(|word| is_in(IDENTIFIER_WORDS, word))
 }
 
 pub fn is_code(column: &str) -> bool {
