@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 DOCKER = ("debootstrap", "docker-compose", "docker.io", "iptables")
+PHP = ("php-cli", "php-intl", "php-mbstring", "php-pgsql", "php-xml")
 SCALE_1 = "OGEL_COMPACTION_SCALE=1"  # the default limits; scaled-down ones give even small databases levels
 PG_17 = "OGEL_PG_MAJOR=17"
 
@@ -101,7 +102,7 @@ SUITES = [
     Suite("test-kubernetes", "release", resumes=False, packages=DOCKER, needs_own_runner=True),
     whole("test-package", packages=("debootstrap", "sudo", "systemd"), needs_build=False),
     Suite("test-extensions", "release", packages=DOCKER, needs_build=False),
-    Suite("test-apps", "release", packages=DOCKER, needs_build=False),
+    Suite("test-apps", "release", packages=DOCKER + PHP, needs_build=False),
     # These rewrite sources, after which the next suite compiles them again.
     whole("mutate-layers", "checked", needs_build=False),
     whole("mutate-masking", "checked"),

@@ -6,7 +6,8 @@ follows the application's instructions, `add NAME` stores something through it, 
 An application with `masks` (`TABLE.COLUMN=RULE`, or a `TABLE` without rows) also runs on a masked project. Its function
 `personal` enters a name, an address and a message.
 
-A new Django project is masked with the proposed rules, and needs no container.
+A new Django project and three of the applications are also masked with the proposed rules. These tests need neither a
+container nor the package; MediaWiki needs the host's PHP.
 """
 
 import json
@@ -21,6 +22,7 @@ from urllib.parse import urlsplit
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
+from harness.applications import MediaWiki, Miniflux, Trac, decide
 from harness.cluster import ROOT
 from harness.debian_container import Debian, debian_cluster
 from harness.masking import Masked, contents
@@ -83,6 +85,24 @@ def test_an_application_is_suspended_and_branched(debian: Debian, app: Path) -> 
         debian.ogel("branch", "create", "dev", "-p", masked)
         run("add item5", "dev", masked)
         assert "item5" in run("list", "dev", masked)
+
+
+@pytest.mark.parametrize("kind", [Miniflux, Trac, MediaWiki])
+def test_an_application_runs_on_the_proposed_rules(
+    project: Project, tmp_path: Path, kind: type[Miniflux | Trac | MediaWiki]
+) -> None:
+    application = kind(tmp_path)
+    application.fill(project.url())
+    assert "markermessagex9" in "".join(contents(project))
+
+    assert len(application.decisions) <= 2
+    rules = decide(project.run("mask", "init").stdout, application.decisions)
+    masked = Masked(project, f"{project.name}-masked", rules)
+    assert not re.search(r"(?i)marker[a-z]+x9", "".join(contents(masked)))
+    masked.ogel("branch", "create", "dev")
+    application.migrate(masked.url("dev"))
+    application.visit(masked.url("dev"), password="".join(re.findall(r'password = "(test-\w+)"', rules)[:1]) or "any")
+    masked.remove()
 
 
 DJANGO_MODELS = """

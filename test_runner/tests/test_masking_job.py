@@ -369,6 +369,24 @@ def test_the_proposal_masks_the_number_of_an_identity_document(masking: Masking)
     assert tomllib.loads(masking.propose())["tables"]["public.t"]["mask"] == {"document_id": "scramble"}
 
 
+def test_the_proposal_keeps_what_an_application_looks_up(masking: Masking) -> None:
+    masking.change("""
+        CREATE TABLE system (name text PRIMARY KEY, value text);
+        CREATE TABLE comment (comment_id serial PRIMARY KEY); CREATE TABLE actor (actor_name text UNIQUE);
+        CREATE TABLE users (user_name text UNIQUE, user_is_temp int, user_comment_id int, home text DEFAULT 'unread',
+            city text DEFAULT 'unknown', weight real, UNIQUE (user_name, weight));
+        INSERT INTO system VALUES ('database_version', '45'), ('token', '12345');
+        INSERT INTO comment VALUES (10000); INSERT INTO actor VALUES ('markerx9');
+        INSERT INTO users VALUES ('markerx9', 1, 10000, 'starred', 'Oslo', 1.5)""")
+    masking.copy(rules := masking.propose())
+    assert masking.sql("TABLE system ORDER BY 1") == [("database_version", "45"), ("token", "")]
+    assert tomllib.loads(rules)["tables"]["public.users"]["mask"]["city"] == "scramble"
+    joined = "users JOIN actor ON actor_name = user_name JOIN comment ON comment_id = user_comment_id"
+    assert masking.sql(f"SELECT user_name ~ 'marker', user_is_temp, home, weight FROM {joined}") == [
+        (False, 1, "unread", None)
+    ]
+
+
 def test_partitions_come_and_go_and_hypertables_are_refused(masking: Masking) -> None:
     masking.change("""
         CREATE TABLE log (day int, line text) PARTITION BY LIST (day);

@@ -30,6 +30,8 @@ const MAX_CANDIDATES: usize = 4;
 const SAMPLE_ROWS: u32 = 1000;
 const IS_FREE_TEXT: &str =
     r#"count(DISTINCT v) > 100 OR bool_or(length(v) > 64 OR v::text COLLATE "C" ~ '@|\d{5}| .* ')"#;
+/// Values such as `unread` or `timeline.days`.
+const IS_IDENTIFIER: &str = r#"count(DISTINCT v) <= 100 AND bool_and(v COLLATE "C" ~ '^([a-z_.-]\d?\d?)*$')"#;
 const SENSITIVE: &str = "its name suggests sensitive data, so consider \"null\" or a constant";
 const NO_RULE: &str = "no built-in rule fits its type and constraints; use a constant or an expression";
 
@@ -89,7 +91,11 @@ impl<'a> Proposal<'a> {
                 if proposal.referenced((table, column)).is_some() {
                     continue;
                 }
-                let candidates = candidate_keys((table, column), &keys);
+                let mut candidates = candidate_keys((table, column), &keys);
+                // Two keys must not reference each other.
+                candidates.retain(|key| {
+                    proposal.referenced(*key).is_none_or(|(one, other)| (one.oid, other.number) != place)
+                });
                 match candidates.iter().find(|key| sample.exists(database, &agrees((table, column), **key))) {
                     Some(key) => proposal.inferred.extend([(place, *key)]),
                     None => {
@@ -291,13 +297,19 @@ fn fitting_rules(table: &Table, column: &Column) -> Vec<Rule> {
     let all = names::rule(&column.name).into_iter().chain(birth).chain(by_type).chain(vector);
     // A later row could exceed the limit, even if the sample does not.
     let has_limit = is_number && column.checks.iter().any(|check| check.contains(" < ") || check.contains(" <= "));
+    let mut keys = table.unique_keys.iter().filter(|key| key.columns.contains(&column.number));
+    let allows_nulls = keys.all(|key| key.are_nulls_distinct && key.columns.len() > 1);
     let is_usable = |rule: &Rule| {
-        let stays_unique = rule.is_injective() || matches!(rule, Rule::Shift(_));
+        let stays_unique = rule.is_injective() || matches!(rule, Rule::Shift(_)) || allows_nulls && *rule == Rule::Null;
         misfit(column, rule).is_none()
             && (stays_unique || !table.is_unique(column.number))
             && !(has_limit && *rule == Rule::Scramble && !table.is_unique(column.number))
     };
     all.chain(constants.map(|text| Rule::Constant(text.into()))).filter(is_usable).collect()
+}
+
+fn is_text(column: &Column) -> bool {
+    column.kind == Kind::Text && !column.is_array
 }
 
 /// A column that references nothing.
@@ -335,6 +347,12 @@ impl Facts<'_> {
                 return Choice::of(password, Some("every account gets this password"));
             }
         }
+        if let Some(rule) = self.versions(sample) {
+            return Choice::of(rule, Some("this keeps the schema versions in the table, and empties the other values"));
+        }
+        if let Some(rule) = self.default_code(sample) {
+            return Choice::of(rule, Some("its values look like codes, so all rows get the default; consider keep"));
+        }
         let Some(rule) = fitting_rules(table, column).into_iter().next() else {
             return Choice { rule: None, reason: Some(NO_RULE) };
         };
@@ -348,6 +366,38 @@ impl Facts<'_> {
         Choice::of(rule, reason)
     }
 
+    /// Whether the column accepts any text in any row.
+    fn is_free(&self) -> bool {
+        let (table, column) = (self.table, self.column);
+        is_text(column) && !table.is_unique(column.number) && !table.is_constrained(column)
+    }
+
+    /// The rule for the values of a table of settings, if the application records its schema version there.
+    fn versions(&self, sample: &mut dyn Sample) -> Option<Rule> {
+        let (table, column) = (self.table, self.column);
+        if !self.is_free() || !column.name.to_lowercase().ends_with("value") {
+            return None;
+        }
+        let is_key = |one: &Column| table.unique_keys.iter().any(|key| key.columns == [one.number]);
+        let key =
+            table.columns.iter().find(|one| is_text(one) && is_key(one) && names::is_attribute(table, &one.name))?;
+        let (name, value) = (identifier(&key.name), identifier(&column.name));
+        let is_version = format!("{name} LIKE '%version' AND {value} ~ '^[0-9.]+$'");
+        let is_found = sample.exists(self.database, &format!("SELECT FROM {} WHERE {is_version}", table.sql_name));
+        is_found.then(|| Rule::Sql(format!("CASE WHEN {is_version} THEN {value} ELSE '' END")))
+    }
+
+    /// An application can fail on a scrambled code. It knows the default, which the schema reveals anyway.
+    fn default_code(&self, sample: &mut dyn Sample) -> Option<Rule> {
+        let (text, _) = self.column.expression.as_deref()?.strip_prefix('\'')?.split_once("'::")?;
+        let is_word = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_');
+        let is_code = is_word
+            && self.is_free()
+            && names::rule(&self.column.name).is_none()
+            && self.holds(sample, &format!("count(*) = 0 OR {IS_IDENTIFIER}"));
+        is_code.then(|| Rule::Constant(text.into()))
+    }
+
     /// Returns none if the column is masked, and otherwise the reason for a review, if any.
     fn keeps(&self, sample: &mut dyn Sample) -> Option<Option<&'static str>> {
         let (table, column) = (self.table, self.column);
@@ -356,7 +406,10 @@ impl Facts<'_> {
         }
         let is_sensitive = [&column.name, &column.type_name, &table.name].iter().any(|name| names::is_sensitive(name));
         let is_listed = column.checks.iter().any(|check| lists_values(column, check));
-        if matches!(column.kind, Kind::Bool | Kind::Enum) {
+        let is_flag = column.kind == Kind::Integer
+            && names::is_flag(&column.name)
+            && self.holds(sample, "count(*) = 0 OR bool_and(v IN (0, 1))");
+        if matches!(column.kind, Kind::Bool | Kind::Enum) || is_flag {
             return Some(is_sensitive.then_some(SENSITIVE));
         }
         if is_listed {
@@ -374,6 +427,10 @@ impl Facts<'_> {
         }
         if let Some(reason) = self.keeps_id(sample) {
             return Some(reason);
+        }
+        let is_attribute = is_text(column) && !is_sensitive && names::is_attribute(table, &column.name);
+        if is_attribute && self.holds(sample, IS_IDENTIFIER) {
+            return Some(Some("it looks like the name of an attribute, by which the application finds the value"));
         }
         let is_code = names::is_code(&column.name)
             && !is_sensitive

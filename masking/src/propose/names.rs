@@ -18,6 +18,9 @@ const DISPOSABLE_WORDS: &str = "cache objectcache session sessions";
 const CODE_WORDS: &str = "action category currency direction encoding flag flags format kind lang language level \
     locale method mime mode model namespace order position priority provider resolution role severity stage state \
     status theme timezone type unit version visibility";
+const FLAG_WORDS: &str = "active authenticated deleted disabled enabled hidden readonly verified";
+/// Tables with a row for each attribute of something.
+const ATTRIBUTE_TABLES: &str = "attribute change config custom meta option preference prop property setting system";
 const SENSITIVE_WORDS: &str = "abuse addiction allergy blood citizenship criminal diagnosis disability disabled \
     disease ethnic ethnicity faith gender health hiv immigration marital medical nationality orientation patient \
     political pregnancy pregnant race religion religious sex sexual smoker union veteran";
@@ -91,6 +94,21 @@ pub fn is_code(column: &str) -> bool {
     ends_with_any(column, CODE_WORDS)
 }
 
+pub fn is_flag(column: &str) -> bool {
+    words(column).iter().any(|word| is_in("can has is", word)) || ends_with_any(column, FLAG_WORDS)
+}
+
+/// Whether a column says which attribute the value beside it is, as `meta_key` does for `meta_value`.
+pub fn is_attribute(table: &Table, column: &str) -> bool {
+    let mut stem = words(column);
+    let is_name = stem.pop().is_some_and(|last| is_in("field key name property propname", &last));
+    let has_value = table.columns.iter().any(|one| {
+        let other = words(&one.name);
+        other.starts_with(&stem) && is_in("newvalue value", &other[stem.len()..].concat())
+    });
+    is_name && has_value && is_table_of(table, ATTRIBUTE_TABLES)
+}
+
 pub fn is_sensitive(name: &str) -> bool {
     let is_listed = |word: &String| SENSITIVE_WORDS.split(' ').any(|listed| is_plural_of(word, listed));
     words(&name.replace(['.', '"'], "_")).iter().any(is_listed)
@@ -110,9 +128,19 @@ pub fn reference_stem(column: &str) -> Option<Vec<String>> {
     words.pop_if(|last| is_in("fk id ids uuid", last)).filter(|_| !words.is_empty()).map(|_| words)
 }
 
+/// Such as `user_name` and `actor_name`.
+fn is_login(words: &[String]) -> bool {
+    words.len() == 2 && is_in(PERSON_TABLES, &words[0]) && words[1] == "name"
+}
+
 /// How well the name of a column suggests that it references a key. Zero means not at all.
 pub fn reference_score((table, column): (&Table, &str), (parent, key): (&Table, &str), is_primary: bool) -> usize {
     let (own, key_words, table_words) = (words(column), words(key), words(short_name(parent)));
+    // Where columns have the prefix of their table, `rev_comment_id` references `comment_id`.
+    let ends_with_key = key_words.len() > 1 && own.ends_with(&key_words);
+    if own != key_words && is_login(&own) && is_login(&key_words) {
+        return 1;
+    }
     let stem = match own.strip_suffix(&key_words[..]) {
         Some([]) if is_in("code id key name number slug title token uuid value", &key.to_lowercase()) => return 0,
         Some([]) => return 2,
@@ -125,6 +153,9 @@ pub fn reference_score((table, column): (&Table, &str), (parent, key): (&Table, 
         return 3
             + stem.iter().rev().zip(table_words.iter().rev()).skip(1).take_while(|(one, other)| one == other).count()
             + usize::from(table_words.len() <= stem.len());
+    }
+    if ends_with_key {
+        return 2;
     }
     let is_parent = last == "parent" && parent.oid == table.oid;
     usize::from(is_parent || is_in(PERSON_ROLES, last) && is_table_of(parent, PERSON_TABLES))
