@@ -403,3 +403,11 @@ def test_partitions_come_and_go_and_hypertables_are_refused(masking: Masking) ->
         CREATE VIEW _timescaledb_catalog.hypertable AS SELECT 'public' AS schema_name, 'log' AS table_name""")
     assert masking.check(rules) == {"public.old", "public.log"}
     assert masking.check(rules.replace("{", "{ as_plain_table = true,")) == {"public.old"}
+
+
+def test_a_former_hypertable_accepts_rows(masking: Masking) -> None:
+    masking.change("""
+        CREATE TABLE t (v int); CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE $$no$$; END';
+        CREATE TRIGGER ts_insert_blocker BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION refuse()""")
+    masking.copy('tables."public.t".keep = ["v"]')
+    assert masking.sql("INSERT INTO t VALUES (1) RETURNING v") == [(1,)]

@@ -30,6 +30,12 @@ fn setting(statement: &Statement) -> Option<String> {
     is_setting.then(|| statement.value(at + 1).to_lowercase())
 }
 
+/// TimescaleDB's triggers refuse writes to a table that is no longer a hypertable.
+fn creates_hypertable_trigger(statement: &Statement) -> bool {
+    statement.starts_with("CREATE TRIGGER")
+        && ["ts_insert_blocker", "ts_cagg_invalidation_trigger"].contains(&statement.value(2).as_str())
+}
+
 fn names_temporary_role(statement: &Statement) -> bool {
     let is_temporary = |name: String| name == READER || name.starts_with(SESSION_ROLE);
     statement.starts_with_any(&["CREATE ROLE", "ALTER ROLE", "GRANT"])
@@ -114,6 +120,7 @@ impl<'a> Definitions<'a> {
             || is_unnamed_setting
             || is_omitted
             || statement.starts_with("CREATE USER MAPPING")
+            || creates_hypertable_trigger(statement)
             || names_temporary_role(statement))
     }
 
