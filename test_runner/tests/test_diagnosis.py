@@ -280,8 +280,12 @@ def test_g3_the_copy_into_a_masked_project_is_not_recorded(project: Project) -> 
     project.sql("CREATE TABLE t (id int PRIMARY KEY CHECK (pg_sleep(3) IS NOT NULL)); INSERT INTO t VALUES (1)")
     masked = Masked(project, f"{project.name}-masked", '[tables."public.t"]\nkeep = ["id"]')
     try:
-        assert "PgSleep" in {one["event"] for one in History(project).read()["waits"]}
-        suspend(masked)
-        assert "PgSleep" not in {one["event"] for one in History(masked).read()["waits"]}
+        history, own = History(masked), "SELECT pg_sleep($1)"
+
+        def statements() -> set[str]:
+            return {one["statement"]["text"] for one in history.read()["statements"]}
+
+        wait_until(lambda: masked.sql("SELECT pg_sleep(1)") and own in statements(), "its own use is recorded")
+        assert "COPY" not in statements()
     finally:
         masked.remove()
