@@ -139,7 +139,8 @@ def test_g1_logins_that_wait_for_a_locked_catalog_are_sampled(project: Project):
         history.wait_for("lock_queue")
         assert not lock.done()
         login.result(120)
-    assert findings(history.read())["lock_queue"]["blocker"]["session"]["statement"]["text"].startswith("LOCK")
+    # The text is that of both statements until pg_stat_statements knows the second.
+    assert "pg_sleep" in findings(history.read())["lock_queue"]["blocker"]["session"]["statement"]["text"]
 
 
 def fill_connections(project: Project, stack: ExitStack) -> None:
