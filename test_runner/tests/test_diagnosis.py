@@ -244,7 +244,8 @@ def test_eight_incidents_are_named_afterward(make_isolated_project: MakeProject,
     for table, pages in {"events": 10_000, "archive": 60_000}.items():
         shop.sql(f"CREATE TABLE {table} WITH (fillfactor = 10, autovacuum_enabled = off) AS {rows.format(500, pages)}")
     shop.sql("CREATE INDEX ON archive (id); ANALYZE archive, orders")
-    read = ("SELECT max(note) FROM events WHERE ctid < $1", "'(1,0)'", "'(10000,0)'")
+    # With more pages, this statement would also count as one that lacks an index.
+    read = ("SELECT max(note) FROM events WHERE ctid < $1", "'(1,0)'", "'(400,0)'")
     write = ("UPDATE accounts SET balance = $1", "2", "3")
     scan = "SELECT * FROM orders WHERE customer = 7"
     hashes = "SELECT max(md5(n::text)) FROM generate_series(1, 20000) n"
