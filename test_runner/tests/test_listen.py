@@ -189,7 +189,7 @@ def test_the_address_is_saved_until_it_is_removed(
     assert str(urlsplit(cluster.url()).password) not in printed
     assert cluster.ogel("restart")["public_name"] == f"db.invalid:{port}"
     url = cluster.ogel("url", "-p", "shop")["connection_string"]
-    assert url == before.replace(f"127.0.0.1:{urlsplit(before).port}", f"db.invalid:{port}")
+    assert url == before.replace(f"127.0.0.1:{urlsplit(before).port}", f"db.invalid:{port}") + "?sslmode=require"
 
     # The commands on the server need neither the public name nor a typed password.
     for where in (["-p", "shop"], ["-p", "shop", "--at", "now"], ["dev"], ["--at", "now"]):
