@@ -195,6 +195,7 @@ def test_g8_a_measurement_is_limited_and_leaves_nothing(request: pytest.FixtureR
     api, cluster = project.api, project.cluster
     run(project, ORDERS, "SELECT * FROM orders WHERE total = 7")
     done = project.run("--json", "advise", "--measure", "--disk-limit", "1")
+    assert done.stdout, done.stderr
     measurement = json.loads(done.stdout)["measurement"]
     assert (done.returncode, measurement["indexes"], len(measurement["incomplete"])) == (1, [], 1)
 

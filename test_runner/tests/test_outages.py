@@ -53,6 +53,8 @@ def test_g11_diagnosis_gets_a_connection_during_a_leak_by_the_owner(make_project
         leak(leaked, url, 4)
         with pytest.raises(psycopg.OperationalError, match="reserved"):
             psycopg.connect(**direct)
+        # A leaked client may have waited for a slot that the supervisor held, and the proxy reports once a second.
+        wait_until(lambda: waiting_clients(project) == 0, "no client waits yet")
         waiter = pool.submit(project.run, "psql", "-c", "SELECT 1")
         wait_until(lambda: waiting_clients(project) == 1, "a client waits")
         warned = pool.submit(project.run, "psql", "-c", "SELECT 1")
