@@ -25,6 +25,8 @@ const MAY_MAKE: &str = "SELECT current_setting('shared_preload_libraries') ~ 'pg
 /// One transaction.
 const MAKE: &str =
     "CREATE SCHEMA IF NOT EXISTS ogel_supervisor; CREATE EXTENSION pg_stat_statements SCHEMA ogel_supervisor";
+/// The SQLSTATEs with which [`MAKE`] fails once another request has committed it.
+const CREATED_CONCURRENTLY: [&str; 3] = ["23505", "42710", "42P06"];
 
 /// A place where it is safe to read them.
 #[derive(Debug, Clone)]
@@ -53,7 +55,10 @@ pub async fn find(client: &mut Client, socket: &Path) -> Result<Option<Place>, W
     if let Some(mut client) = session::connect_to(socket, POSTGRES).await?
         && text(&mut client, MAY_MAKE).await?.as_deref() == Some("t")
     {
-        client.simple_query(MAKE).await?;
+        match client.simple_query(MAKE).await {
+            Err(WireError::Server(message)) if CREATED_CONCURRENTLY.contains(&message.sqlstate.as_str()) => {}
+            created => _ = created?,
+        }
     }
     let query =
         "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate ORDER BY datname <> 'postgres', oid";
