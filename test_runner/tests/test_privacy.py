@@ -50,5 +50,7 @@ def test_what_an_earlier_version_left_open_is_closed(used: Cluster):
     used.up()
     # Folders on the way to PostgreSQL's hold nothing that is worth reading.
     harmless = {"ogel.json", "ogel.json.stored", "daemon.lock", "lock", "ogel-compute", "host.pub", "architecture"}
+    # It holds only a newline, and exists only if the compute took more than a second to stop.
+    harmless.add("stop-progress")
     assert [path for path in open_files(used.dir) if path.name not in harmless] == []
     assert used.sql("SELECT secret FROM t") == [("a secret",)]
