@@ -112,9 +112,11 @@ def test_g6_a_failing_destination_is_reported_without_its_secrets(watched: Clust
     wait_until(lambda: f"destination {number}" in subjects(api, "notification"), "the destination is reported")
     shown = [tested.stdout, tested.stderr, watched.run("status").stdout, watched.run("notify", "list").stdout]
     assert f"destination {number}" in shown[2]
-    watched.chaos("resume", "safekeeper-3")
-    failed = refusing.requests[-1].headers["webhook-id"]
+    failed = next(one for one in refusing.requests if json.loads(one.body)["type"] != "test").headers["webhook-id"]
     refusing.status = 200
+    # The refused message can be about another finding. The end of this one would then replace its queued beginning.
+    await_states(refusing, ["open"], "service", "safekeeper")
+    watched.chaos("resume", "safekeeper-3")
     await_states(refusing, BOTH, "service", "safekeeper")
     assert refusing.accepted()[0].headers["webhook-id"] == failed
     assert f"destination {number}" not in subjects(api, "notification")
