@@ -150,8 +150,11 @@ def test_m4_m5_m6_m7_m11_no_marker_reaches_the_target(project: Project, mask: Ma
         filled = "/".join(names.get(part[1:-1], part) for part in path.split("/"))
         responses += [key.send("GET", filled)] if "get" in methods and "{" not in filled and path != "/" else []
     assert markers(json.dumps(responses).encode()) <= COPIED
-    findings = key.ask("GET", "/ogel/v1/health")["findings"]
-    assert [one["subject"] for one in findings if one["check"] == "masking"] == [masked.name]
+
+    def reported() -> list[str]:
+        return [one["subject"] for one in key.ask("GET", "/ogel/v1/health")["findings"] if one["check"] == "masking"]
+
+    assert wait_until(reported, "the failed refresh is reported") == [masked.name]
 
     for limited in (key, key_for(project)):
         assert limited.send("POST", f"{masked.path}/refresh", {"rules": SECRET_RULES})[0] == 403
