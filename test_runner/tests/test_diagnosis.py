@@ -57,6 +57,14 @@ def warnings(project: Project) -> set[str]:
     return {finding["check"] for finding in own}
 
 
+def statement_texts(report: Any) -> set[str]:
+    return {one["statement"]["text"] for one in report["statements"]}
+
+
+def blocker_pids(report: Any) -> set[int | None]:
+    return {one["blocker"].get("pid") for one in report["blockers"]}
+
+
 def stored_rows(cluster: Cluster) -> int:
     with closing(sqlite3.connect(cluster.dir / "control-plane/series.sqlite")) as file:
         query = "SELECT (SELECT count(*) FROM activity_minute) + (SELECT count(*) FROM activity_text)"
@@ -68,7 +76,9 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
     shop = make_isolated_project(max_connections="12", **NO_CACHES)
     history = History(shop)
     shop.sql(f"""CREATE ROLE "{ESCAPES}" LOGIN PASSWORD '{SECRET}'; CREATE TABLE orders (note text)""")
-    shop.sql(f"""GRANT ALL ON orders TO "{ESCAPES}"; CREATE TABLE cold AS SELECT generate_series(1, 50000) AS n""")
+    shop.sql(f'GRANT ALL ON orders TO "{ESCAPES}"')
+    shop.sql("CREATE TABLE cold WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 50000) AS n")
+    queued = {"ALTER TABLE; COMMIT", "SELECT * FROM orders WHERE note = $1"}
     with ExitStack() as stack:
         role = shop.connect().info.user.replace(shop.name, ESCAPES, 1)
         holder = stack.enter_context(shop.connect(user=role, password=SECRET, application_name="holder"))
@@ -78,6 +88,7 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
         migration, reader, cold, writer = sessions = [stack.enter_context(shop.connect()) for _ in range(4)]
         for session in sessions:
             session.execute("BEGIN")
+        migration_pid = backend_pid(migration)
         writer.execute("INSERT INTO cold VALUES (0)")
         cold.execute("SELECT sum(n) FROM cold")
         with ExitStack() as statements:
@@ -86,14 +97,18 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
             history.wait_until(lambda report: report["blockers"], "the migration waits")
             statements.enter_context(running(reader, f"SELECT * FROM orders WHERE note = '{SECRET}' -- {SECRET}"))
             statements.callback(holder.close)
-            history.wait_until(lambda report: len(report["statements"]) > 1, "the reader waits")
+            history.wait_until(lambda report: queued <= statement_texts(report), "the reader waits")
             fill_connections(shop, stack)
             with ExitStack() as storage, frozen(shop.cluster, "pageserver", "safekeeper-1", "safekeeper-2"):
                 storage.enter_context(running(cold, "SELECT max(n) FROM cold"))
                 storage.enter_context(running(writer, "COMMIT"))
                 wanted = {"lock_queue", "connections", "pageserver_stalled", "quorum_lost"}
                 history.wait_until(lambda report: wanted <= findings(report).keys(), "all causes are found")
+                # A slow statement of the setup can count for the same causes.
+                history.wait_for("pageserver_stalled", "max(n)")
+                history.wait_for("quorum_lost", "COMMIT")
             wait_until(lambda: history.read() and "connections" in warnings(shop), "the health model warns")
+            assert blocker_pids(history.read()) <= {head, None}
     wait_until(lambda: not warnings(shop), "the warning ends")
 
     # Nothing reads the history between this statement and the suspension.
@@ -101,6 +116,7 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
     suspend(shop)
     restart_control_plane(shop)
     with frozen(shop.cluster, "pageserver"):
+        history.wait_until(lambda report: "SELECT pg_sleep($1)" in statement_texts(report), "the last minute is stored")
         as_json, text = shop.run("--json", "diagnose"), shop.run("diagnose", "--since", "10m")
     assert (as_json.returncode, text.returncode) == (0, 0), as_json.stderr + text.stderr
     assert shop.is_suspended()
@@ -109,11 +125,14 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
     blocker = found["lock_queue"]["blocker"]
     assert (blocker["pid"], blocker["state"], blocker["session"]["role"]) == (head, "idle in transaction", ESCAPES)
     assert blocker["session"]["statement"]["text"] == "INSERT INTO orders VALUES ($1)"
-    assert {one["blocker"].get("pid") for one in report["blockers"]} <= {head, None}
+    # After the holder has left, the migration blocks the reader until it commits.
+    assert blocker_pids(report) <= {head, migration_pid, None}
     assert found["pageserver_stalled"]["statement"]["text"] == "SELECT max(n) FROM cold"
     assert found["quorum_lost"]["statement"]["text"] == "COMMIT"
-    texts = {one["statement"]["text"] for one in report["statements"]}
-    assert {"ALTER TABLE; COMMIT", "SELECT * FROM orders WHERE note = $1", "SELECT pg_sleep($1)"} <= texts
+    texts = statement_texts(report)
+    assert {"SELECT * FROM orders WHERE note = $1", "SELECT pg_sleep($1)"} <= texts
+    # The text from pg_stat_statements replaces the sampled one if the metrics were read after the migration.
+    assert {"ALTER TABLE; COMMIT", "ALTER TABLE"} & texts
     assert report["sampled_s"][0] == 0 and report["load"][0]["sessions"][0] is None
     assert str(head) in text.stdout
     assert not {"\x1b", "\x9b"} & set(text.stdout + as_json.stdout)
