@@ -9,7 +9,7 @@ import subprocess
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 import psycopg
@@ -29,6 +29,17 @@ PROMPT_S = 20
 def leak(stack: ExitStack, url: str, count: int) -> None:
     for _ in range(count):
         stack.enter_context(psycopg.connect(url, connect_timeout=60)).execute("SELECT 'leaked'")
+
+
+def when_admitted(connect: Callable[[], Any]) -> Any:
+    """A session of the supervisor, or a refused login, can briefly occupy the last free connection."""
+
+    def attempt() -> list[Any]:
+        with suppress(Refused, psycopg.OperationalError):
+            return [connect()]
+        return []
+
+    return wait_until(attempt, "a connection is free")[0]
 
 
 def run_sql(project: Project, session: str, statement: str) -> dict[str, Any]:
@@ -53,17 +64,11 @@ def test_g11_diagnosis_gets_a_connection_during_a_leak_by_the_owner(make_project
         leak(leaked, url, 4)
         with pytest.raises(psycopg.OperationalError, match="reserved"):
             psycopg.connect(**direct)
-        # A leaked client may have waited for a slot that the supervisor held, and the proxy reports once a second.
-        wait_until(lambda: waiting_clients(project) == 0, "no client waits yet")
-        waiter = pool.submit(project.run, "psql", "-c", "SELECT 1")
-        wait_until(lambda: waiting_clients(project) == 1, "a client waits")
-        warned = pool.submit(project.run, "psql", "-c", "SELECT 1")
-        wait_until(lambda: waiting_clients(project) == 2, "two clients wait")
 
         for body in ({"role": project.name}, {"use_reserved": False}):
             with pytest.raises(Refused):
                 project.api.ask("POST", sessions, body)
-        session = project.api.ask("POST", sessions, {})
+        session = when_admitted(lambda: project.api.ask("POST", sessions, {}))
         assert session["role"] == "pg_monitor"
         found = run_sql(
             project, session["session"], "SELECT count(*) FROM pg_stat_activity WHERE query ~ '^SELECT .leak'"
@@ -73,10 +78,21 @@ def test_g11_diagnosis_gets_a_connection_during_a_leak_by_the_owner(make_project
             assert run_sql(project, session["session"], statement)["error"]["code"] == "42501"
 
         # The last reserved connection remains for a superuser.
-        project.api.ask("POST", sessions, {"role": project.name, "use_reserved": True})
+        second = when_admitted(lambda: project.api.ask("POST", sessions, {"role": project.name, "use_reserved": True}))
         with pytest.raises(Refused):
             project.api.ask("POST", sessions, {})
         assert project.superuser_sql("SELECT 1") == "1"
+        for opened in (session, second):
+            project.api.ask("DELETE", f"/ogel/v1/sql/{opened['session']}")
+
+        # An earlier client may have waited for a slot that the supervisor held, and the proxy reports once a second.
+        wait_until(lambda: waiting_clients(project) == 0, "no client waits yet")
+        waiter = pool.submit(project.run, "psql", "-c", "SELECT 1")
+        wait_until(lambda: waiting_clients(project) == 1, "a client waits")
+        warned = pool.submit(project.run, "psql", "-c", "SELECT 1")
+        wait_until(lambda: waiting_clients(project) == 2, "two clients wait")
+        session = when_admitted(lambda: project.api.ask("POST", sessions, {}))
+        assert session["role"] == "pg_monitor"
         project.api.ask("DELETE", f"/ogel/v1/sql/{session['session']}")
     assert (waiter.result().returncode, warned.result().returncode) == (0, 0)
     assert ("hint" in waiter.result().stderr, "hint" in warned.result().stderr) == (False, True)
@@ -102,8 +118,8 @@ def test_g11_the_supervisor_gets_a_connection_during_a_leak_by_superusers(make_c
     cluster = make_cluster(max_connections="6").up()
     with ExitStack() as leaked:
         url = cluster.url()
-        wait_until(lambda: cluster.sql("SELECT count(*) FROM pg_stat_activity WHERE datid > 0") == [(1,)], "it is idle")
-        leak(leaked, url, 6)
+        for _ in range(6):
+            when_admitted(lambda: leak(leaked, url, 1))
         cluster.ogel("role", "create", "created")
     assert cluster.sql("SELECT count(*) FROM pg_roles WHERE rolname = 'created'") == [(1,)]
 
@@ -127,6 +143,11 @@ def omitted(project: Project, path: str) -> str | None:
         return response.headers["ogel-omitted"] and str(response.headers["ogel-omitted"])
 
 
+def wait_until_complete(project: Project, paths: list[str]) -> None:
+    """A listing also omits the data of a service that is only slow."""
+    wait_until(lambda: all(omitted(project, path) is None for path in paths), "the listings omit nothing")
+
+
 def test_listings_omit_the_data_of_a_frozen_service(make_isolated_project: MakeProject) -> None:
     project = make_isolated_project()
     project.sql("SELECT")
@@ -139,7 +160,7 @@ def test_listings_omit_the_data_of_a_frozen_service(make_isolated_project: MakeP
     key = create_key(project.api, "agent", "--own-branches", "--expires", "1h")
     for service, paths in needs.items():
         with ThreadPoolExecutor(8) as pool:
-            assert set(pool.map(lambda path: omitted(project, path), paths)) == {None}
+            wait_until_complete(project, paths)
             with frozen(project.cluster, service):
                 health = pool.submit(key.ask, "GET", "/ogel/v1/health")
                 why = pool.submit(project.run, "why", timeout_s=PROMPT_S)
