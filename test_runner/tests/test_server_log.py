@@ -31,7 +31,9 @@ def fill_log(project: Project, kilobytes: int) -> None:
 
 
 def errors(project: Project, *options: str) -> list[str]:
-    entries = project.ogel("server-log", "--errors", *options)["entries"]
+    """Leaves out other roles: on a busy machine, the supervisor's queries for metrics can time out."""
+    logged = project.ogel("server-log", "--errors", *options)["entries"]
+    entries = [entry for entry in logged if f" {project.name}@" in entry["prefix"]]
     return [entry["details"][-1].removeprefix("STATEMENT:  ") for entry in entries if entry["severity"] == "ERROR"]
 
 
