@@ -3,7 +3,6 @@
 import json
 import tempfile
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +10,7 @@ import psycopg
 import pytest
 
 from harness import metrics
-from harness.cluster import Cluster, backend_pid, lsn, row, wait_until
+from harness.cluster import Cluster, lsn, row, wait_until
 from harness.held_uploads import HeldUploads
 from harness.project import Project
 
@@ -63,6 +62,11 @@ def test_h145_a_delayed_segment_leaves_no_gap_in_backups_or_after_a_failover(
     shop = start(cluster, uploads)
     path, store, first = shop.timeline_path(), cluster.dir / "remote", position(shop) // SEGMENT
     finish_segments(shop, 4)
+    # A safekeeper overlaps its uploads only if it knows of the later segments when its first upload ends.
+    wait_until(
+        lambda: all(lsn(cluster.http(node, path)["commit_lsn"]) // SEGMENT == first + 4 for node in SAFEKEEPERS),
+        "all safekeepers have the segments",
+    )
     uploads.hold(f"{shop.timeline()}/wal/00000001{first + 1:016X}")
     wait_until(lambda: segments(store, shop) == [first, first + 2, first + 3], "later segments are archived")
 
@@ -75,7 +79,9 @@ def test_h145_a_delayed_segment_leaves_no_gap_in_backups_or_after_a_failover(
 
     wait_until(are_pages_ahead, "the pageserver has stored the pages after the gap")
     assert max(map(archived, SAFEKEEPERS)) == first + 1
-    wait_until(lambda: status(cluster)["backlogs"]["archive"]["bytes"] == 3 * SEGMENT, "the status has the backlog")
+    wait_until(
+        lambda: status(cluster)["backlogs"].get("archive", {}).get("bytes") == 3 * SEGMENT, "the status has the backlog"
+    )
     assert cluster.ogel("store", "check")["good"] and cluster.ogel("store", "scrub")["good"]
     cluster.environment |= {"OGEL_SECOND_REMOTE": tmp_path.as_uri(), "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
     assert cluster.run("backup", "create").returncode != 0, "the backup lacks commits"
@@ -112,22 +118,15 @@ def test_h146_a_backlog_that_threatens_the_disks_slows_writers_until_it_drains(
 
     def is_slowed() -> bool:
         """Whether a statement that writes 3 MB pauses. It must succeed."""
-        with shop.connect() as writer, shop.connect() as watcher, ThreadPoolExecutor() as threads:
-            writer.execute("BEGIN")
-            query, seen = f"SELECT wait_event FROM pg_stat_activity WHERE pid = {backend_pid(writer)}", set()
-            insert = "INSERT INTO t SELECT 1, repeat('x', 1000) FROM generate_series(1, 3000); COMMIT"
-            writing = threads.submit(writer.execute, insert)
-
-            def has_ended() -> bool:
-                seen.add(row(watcher, query)[0])
-                return writing.done()
-
-            wait_until(has_ended, "the statement ends")
-            writing.result()
-        return "OgelBackpressure" in seen
+        pauses = "SELECT waits FROM ogel.wait_counts() WHERE wait_event = 'OgelBackpressure'"
+        with shop.connect() as writer:
+            before = row(writer, pauses)
+            writer.execute("INSERT INTO t SELECT 1, repeat('x', 1000) FROM generate_series(1, 3000)")
+            return row(writer, pauses) > before
 
     finish_segments(shop, 3)
     wait_until(lambda: 1e6 < limit() < 16e6, "the compute has a limit for three quarters of the space")
+    shop.sql("CREATE EXTENSION ogel")
     assert is_slowed()
     wait_until(lambda: warnings() == 3, "each safekeeper warns")
     uploads.release()
