@@ -34,14 +34,17 @@ def test_h151_a_read_of_a_counter_applies_a_bounded_number_of_deltas(
                 f"DO 'BEGIN FOR i IN 2..{UPDATES} LOOP UPDATE counter SET n = n + 1; COMMIT; END LOOP; END'"
             )
             connection.execute("RESET synchronous_commit")
-            connection.execute("UPDATE counter SET n = n + 1")
-            positions[expected] = row(connection, "SELECT pg_current_wal_flush_lsn()::text")[0]
-    for expected, lsn in positions.items():
+            (ctid,) = row(connection, "UPDATE counter SET n = n + 1 RETURNING ctid::text")
+            positions[expected] = row(connection, "SELECT pg_current_wal_flush_lsn()::text")[0], ctid
+    for expected, (lsn, ctid) in positions.items():
         assert project.run("branch", "create", f"at-{expected}", "--at", lsn).returncode == 0
         with project.connect(f"at-{expected}") as connection:
+            # The limit is per page, and the table grows while another session's snapshot prevents pruning.
+            connection.execute("SET enable_seqscan = off")
             before = counter("deltas_applied")
-            assert row(connection, "TABLE counter") == (expected,)
+            assert row(connection, f"SELECT n FROM counter WHERE ctid = '{ctid}'") == (expected,)
             assert counter("deltas_applied") - before < MAX_DELTAS
+            assert row(connection, "TABLE counter") == (expected,)
         # The second branch reads from a file.
         project.cluster.http("pageserver", f"{project.timeline_path()}/checkpoint", "POST")
     for stage in ("ingest", "flush"):
