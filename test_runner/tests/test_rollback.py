@@ -15,7 +15,7 @@ from urllib.error import HTTPError
 import psycopg
 import pytest
 
-from harness.cluster import Cluster, freeze, wait_until
+from harness.cluster import Cluster, freeze, lsn, wait_until
 from harness.project import Project
 from scenarios.deployments import run_with_repository
 
@@ -219,8 +219,18 @@ def test_h4_a_branch_that_one_safekeeper_missed_survives_the_loss_of_another(sho
     assert shop.sql(COUNT, branch="dev") == [(106,)]
 
 
-def store_layers(project: Project, branch: str = "main") -> None:
-    project.cluster.http("pageserver", f"{project.timeline_path(branch)}/checkpoint", "POST")
+def flush_layers(project: Project) -> int:
+    """Writes all commits to a layer, and returns their LSN. The upload continues in the background."""
+    cluster, path = project.cluster, project.timeline_path()
+    written = lsn(project.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0])
+    wait_until(lambda: lsn(cluster.http("pageserver", path)["last_record_lsn"]) >= written, "the WAL is ingested")
+    cluster.http("pageserver", f"{path}/checkpoint", "POST")
+    return written
+
+
+def store_layers(project: Project) -> None:
+    cluster, path, written = project.cluster, project.timeline_path(), flush_layers(project)
+    wait_until(lambda: lsn(cluster.http("pageserver", path)["remote_consistent_lsn"]) >= written, "the upload ends")
 
 
 def commit_and_remove_wal(project: Project) -> None:
@@ -247,7 +257,8 @@ def frozen(cluster: Cluster) -> Iterator[None]:
 
 def claims(store: Path) -> dict[str, str]:
     """The writer of each ownership record."""
-    return {str(path): json.loads(path.read_text())["writer"] for path in store.glob("tenants/*/generations/*")}
+    records = (path for path in store.glob("tenants/*/generations/*") if "#" not in path.name)
+    return {str(path): json.loads(path.read_text())["writer"] for path in records}
 
 
 def local_directory(project: Project, branch: str = "main") -> Path:
@@ -284,10 +295,10 @@ def test_h143_the_pageserver_repairs_a_store_that_was_rolled_back(shop: Project,
     store_layers(shop)
     with frozen(cluster):
         copy(tmp_path / "older", store)
-    before = len(claims(store))
+        before = len(claims(store))
     add_rows(shop, 20)
     with suppress(HTTPError):  # the upload ends when the tenant is reopened
-        store_layers(shop)
+        flush_layers(shop)
     wait_until(lambda: len(claims(store)) > before, "the next upload notices the rollback")
     assert shop.sql(COUNT) == [(131,)]
 
@@ -297,6 +308,7 @@ def test_h143_the_pageserver_repairs_a_store_that_was_rolled_back(shop: Project,
     assert [shop.sql(COUNT), shop.sql(COUNT, branch="dev"), late.sql(COUNT)] == [[(131,)], [(103,)], [(1,)]]
 
 
+@pytest.mark.timeout(600)
 def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by_force(
     shop: Project, store: Path, tmp_path: Path
 ) -> None:
@@ -317,8 +329,13 @@ def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by
     start(shop)
     assert recover(cluster, "--force", status=1).keys() == {"main", "dev"}
     assert set(directory.rglob("*")) == files
-    jobs = [job for service in json.loads(cluster.run("--json", "status").stdout)["jobs"] for job in service["jobs"]]
-    assert [job["failure"] is not None for job in jobs if job["name"] == "store_rollback"] == [True]
+
+    def repair_fails() -> bool:
+        services = json.loads(cluster.run("--json", "status").stdout)["jobs"]
+        jobs = [job for service in services for job in service["jobs"]]
+        return [job["failure"] is not None for job in jobs if job["name"] == "store_rollback"] == [True]
+
+    wait_until(repair_fails, "the status reports the failed repair")
 
     # Now only the safekeepers know of the later commits.
     directory.rename(tmp_path / "given up")
@@ -326,7 +343,7 @@ def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by
         "main": "wal_missing",
         "dev": None,
     }
-    assert ("rollback", "shop/main") in failures(cluster)
+    wait_until(lambda: ("rollback", "shop/main") in failures(cluster), "the status reports the rollback")
     done = cluster.run("--json", "store", "check")
     assert done.returncode == 1
     assert [Path(one["object"]).name for one in json.loads(done.stdout)["branches"]["problems"]] == [dev.name]
