@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness import metrics
-from harness.cluster import wait_until
+from harness.cluster import lsn, wait_until
 from harness.encryption import new_key
 from harness.levels import SHALLOW_TREE
 from harness.project import Project
@@ -37,7 +37,20 @@ def invert_a_byte(paths: list[Path]) -> None:
             os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, middle)[0] ^ 0xFF]), middle)
 
 
+def store_layers(shop: Counters) -> None:
+    """A flush waits neither for ingest nor for the upload."""
+    written = lsn(shop.servers.sql("SELECT pg_current_wal_flush_lsn()::text", shop.url)[0][0])
+
+    def is_stored() -> bool:
+        shop.flush()
+        return lsn(shop.servers.http("pageserver-1", shop.timeline_path)["remote_consistent_lsn"]) >= written
+
+    wait_until(is_stored, "the object store has the table")
+
+
 def check_corrupt_objects_are_refused(shop: Counters) -> None:
+    # A former owner has the older layers, and would download none of them.
+    store_layers(shop)
     servers, objects = shop.servers, list(shop.layer_directory("remote").glob("*.layer"))
     invert_a_byte(objects)
     number = switch(servers, "on", "--no-wait")["secondary"]["pageserver"]
@@ -71,10 +84,18 @@ def test_a_failover_finds_the_layers_on_the_secondary(make_servers: MakeServers,
     check_only_replaced_layers_are_removed(shop, number)
     assert servers.http("pageserver-1", f"/v1/tenant/{shop.tenant}/owner") == owner
     assert servers.http(f"pageserver-{number}", "/v1/node")["secondaries"][0]["timelines"] == [shop.timeline]
-    (shown,) = servers.ogel("status")["secondaries"]
-    assert (shown["project"], shown["state"], warnings(servers)) == ("shop", "warm", []) and shown["lag_s"] < 60
-    warm = metrics.read(servers.http(PLANE, "/metrics"))["ogel_secondary_warm"]
-    assert warm.values == {f'ogel_secondary_warm{{tenant="{shop.tenant}"}}': 1}
+
+    def is_shown_warm() -> bool:
+        secondaries = servers.ogel("status").get("secondaries", [])
+        shown = [(one["project"], one["state"]) for one in secondaries]
+        return shown == [("shop", "warm")] and secondaries[0]["lag_s"] < 60 and warnings(servers) == []
+
+    # A secondary counts as unavailable after one late response.
+    wait_until(is_shown_warm, "the status shows a warm secondary")
+    warm = {f'ogel_secondary_warm{{tenant="{shop.tenant}"}}': 1}
+    wait_until(
+        lambda: metrics.read(servers.http(PLANE, "/metrics"))["ogel_secondary_warm"].values == warm, "the gauge is set"
+    )
 
     assert shop.fail_over(updates=5) == (number, 0)
     third = shop.await_secondary(besides=number)
