@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ogel_api::proxy::{Awake, Target};
+use ogel_api::{
+    proxy::{Awake, Target},
+    roles::SESSION_ROLE,
+};
 use ogel_pgwire::{ServerMessage, sqlstate};
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_PAUSE: Duration = Duration::from_millis(250);
 /// A host is lost after six seconds of silence, and its databases start elsewhere then.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// A superuser session can use a reserved connection, so it does not queue until it has tried after each of these
+/// pauses. Another client's refused login can briefly occupy that connection.
+const RESERVED_PAUSES_MS: &[u64] = &[0, 100, 300, 1000];
 /// Both use reserved connections.
 const FULL_HINT: &str =
     "Find and terminate leaked sessions on the console's Queries screen, or with `ogel psql --superuser`.";
@@ -50,17 +56,26 @@ impl Identity {
     ) -> Result<Server, Failure> {
         let full = |text: &str| ServerMessage::fatal(sqlstate::TOO_MANY_CONNECTIONS, text).with_hint(FULL_HINT);
         let (mut began, mut ticket) = (Instant::now(), None);
+        let is_superuser_session = self.key.parameters.get("user").is_some_and(|role| role.starts_with(SESSION_ROLE));
+        let mut reserved_pauses = if is_superuser_session { RESERVED_PAUSES_MS.iter() } else { [].iter() };
         loop {
             if pool.is_paused() {
                 pool.until_paused_is(false).await;
                 (known, began) = (None, Instant::now());
             }
-            let mut slot = match self.wait(proxy, pool.take(&self.key, is_new, began)).await {
+            let given = if let Some(pause_ms) = reserved_pauses.next() {
+                sleep(Duration::from_millis(*pause_ms)).await;
+                Some(pool.take_at_once(&self.key, is_new))
+            } else {
+                self.wait(proxy, pool.take(&self.key, is_new, began)).await
+            };
+            let mut slot = match given {
                 Some(Given::Server(server)) => return Ok(server),
                 Some(Given::Slot(slot)) => Some(slot),
                 None => return Err(full("all connections of the database are in use").into()),
             };
             proxy.pauses.note_new_server();
+            let _is_waiting = pool.note_login(began);
             let connected = tokio::select! {
                 biased; // a server that is opened as a pause begins would be cut in its first transaction
                 () = pool.until_paused_is(true) => continue,

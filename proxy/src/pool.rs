@@ -133,6 +133,8 @@ struct State {
     /// Servers that no client has, each with the time when it ends.
     free: Vec<(Instant, Server)>,
     waiters: VecDeque<Waiter>,
+    /// When the clients began to wait that are now logging in to a compute that was full.
+    retrying: Vec<Weak<Instant>>,
     holders: Vec<Weak<Holder>>,
     welcomes: Vec<(Instant, Arc<Key>, Arc<Welcome>)>,
     /// The last ticket of each key that has clients.
@@ -401,6 +403,15 @@ impl Pool {
         state.open > 0
     }
 
+    /// A compute that was full will probably refuse this login too. The client then counts as waiting until the result
+    /// is dropped.
+    pub fn note_login(&self, began: Instant) -> Option<Arc<Instant>> {
+        let mut state = self.state.lock();
+        state.retrying.retain(|one| one.strong_count() > 0);
+        let was_full = state.full_until.is_some_and(|until| until.elapsed() < FULL_FOR);
+        was_full.then(|| Arc::new(began)).inspect(|began| state.retrying.push(Arc::downgrade(began)))
+    }
+
     /// Whether anybody has a server that counts where a role or database may have no more.
     pub fn has_any(&self, key: &Key, of: Limited) -> bool {
         let state = self.state.lock();
@@ -473,6 +484,17 @@ impl Pool {
             }
             state.ask_for_one(key, None);
         }
+    }
+
+    /// Like [`Pool::take`], but ignores the queue, the size of the pool and earlier refusals.
+    pub fn take_at_once(self: &Arc<Self>, key: &Arc<Key>, is_new: bool) -> Given {
+        let mut dead = Vec::new();
+        let mut state = self.state.lock();
+        if let Some(server) = state.take_free(key, is_new, &mut dead) {
+            return Given::Server(server);
+        }
+        state.open += 1;
+        Given::Slot(Slot(self.clone()))
     }
 
     /// A client lets go of its server. A database that sleeps `idle_after` some time need not wait longer for that.
@@ -618,12 +640,14 @@ impl Pools {
     pub fn waiting_for(&self, minimum: Duration) -> std::collections::BTreeMap<String, u32> {
         let count = |pool: &Pool| {
             let state = pool.state.lock();
-            let waiters = state.waiters.iter().filter(|one| !one.given.is_closed() && one.began.elapsed() >= minimum);
-            u32::try_from(waiters.count()).unwrap_or(u32::MAX)
+            let queued = state.waiters.iter().filter(|one| !one.given.is_closed()).map(|one| one.began);
+            let retrying = state.retrying.iter().filter_map(Weak::upgrade).map(|began| *began);
+            let waiting = queued.chain(retrying).filter(|began| began.elapsed() >= minimum);
+            u32::try_from(waiting.count()).unwrap_or(u32::MAX)
         };
         let all = self.all.lock();
-        let busy = all.iter().filter(|(_, pool)| pool.waiting.load(Ordering::Relaxed) > 0);
-        busy.map(|(endpoint, pool)| (endpoint.clone(), count(pool))).filter(|(_, count)| *count > 0).collect()
+        let counts = all.iter().map(|(endpoint, pool)| (endpoint, count(pool))).filter(|(_, count)| *count > 0);
+        counts.map(|(endpoint, count)| (endpoint.clone(), count)).collect()
     }
 
     /// Ends servers that nobody uses, and forgets computes that nobody uses.
@@ -659,6 +683,20 @@ mod tests {
         }
         let waited = began.elapsed();
         assert!(waited >= PATIENCE && waited < PATIENCE + FULL_FOR, "{waited:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_counts_as_waiting_while_it_retries_a_full_compute() {
+        let pools = Pools::new(None, Duration::from_secs(60));
+        let (pool, began) = (pools.of("ep"), Instant::now());
+        let waiting = || pools.waiting_for(Duration::from_secs(1)).remove("ep");
+        let _first_login = pool.note_login(began);
+        pool.note_full();
+        tokio::time::advance(FULL_FOR).await;
+        let retry = pool.note_login(began);
+        assert_eq!(waiting(), Some(1));
+        drop(retry);
+        assert_eq!(waiting(), None);
     }
 
     #[tokio::test]

@@ -93,6 +93,7 @@ def test_g11_diagnosis_gets_a_connection_during_a_leak_by_the_owner(make_project
         wait_until(lambda: waiting_clients(project) == 2, "two clients wait")
         session = when_admitted(lambda: project.api.ask("POST", sessions, {}))
         assert session["role"] == "pg_monitor"
+        assert project.superuser_sql("SELECT 1") == "1"
         project.api.ask("DELETE", f"/ogel/v1/sql/{session['session']}")
     assert (waiter.result().returncode, warned.result().returncode) == (0, 0)
     assert ("hint" in waiter.result().stderr, "hint" in warned.result().stderr) == (False, True)
