@@ -269,8 +269,9 @@ def test_sessions_end_if_the_last_host_empties_unlogged_tables(own_world: World)
             session.execute("TABLE t")
 
 
-@pytest.mark.slow
+@pytest.mark.heavy
 def test_a_moved_branch_resumes_while_another_waits_for_a_transaction(own_world: World) -> None:
+    """One move must finish within the five seconds that the other waits, so this test cannot run beside others."""
     servers = own_world.servers
     servers.stop("host-2")
     servers.ogel("branch", "create", "dev", "-p", "shop")

@@ -60,9 +60,12 @@ def may_raise_priorities() -> bool:
     return bool(held and int(held[1], 16) >> cap_sys_nice & 1)
 
 
-@pytest.mark.slow
+@pytest.mark.heavy
 def test_a_database_gives_way_by_its_tier(cluster: Cluster):
-    """Linux gives a process a quarter more than one that is nicer by one: 6 steps are a quarter, 3 a half."""
+    """Linux gives a process a quarter more than one that is nicer by one: 6 steps are a quarter, 3 a half.
+
+    Priorities also apply while the machine is overloaded, so this test cannot run beside others.
+    """
     shop = cluster.ogel("project", "create", "shop")
     usual, steps = os.getpriority(os.PRIO_PROCESS, 0), {"warm": 6, "hot": 3, "persistent": 0}
     other = cluster.ogel("project", "create", "other")["connection_string"]
