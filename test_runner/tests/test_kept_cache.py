@@ -19,6 +19,8 @@ from harness.project import MakeProject, Project, project_cluster
 from test_cache_resize import SETTINGS, TABLE, pages_fetched, wait_for_size
 
 PAGES = 1000
+# For counts of the whole server, which include the catalog pages of background sessions.
+MORE_PAGES = 4000
 
 
 @pytest.fixture(scope="module")
@@ -56,7 +58,7 @@ def fetched(project: Project, expected_sum: int = 0, branch: str = "main") -> in
 
 
 def test_a_default_project_wakes_and_restarts_with_its_cache(project: Project) -> None:
-    loaded(project).sql("CREATE SEQUENCE s; CREATE UNLOGGED TABLE u AS SELECT nextval('s')")
+    loaded(project, MORE_PAGES).sql("CREATE SEQUENCE s; CREATE UNLOGGED TABLE u AS SELECT nextval('s')")
     project.api.ask("PATCH", endpoint_path(project), {"endpoint": {"suspend_timeout_seconds": 1}})
     cache = project.cluster.dir / "host/caches" / project.endpoint()
     wait_until((cache / "marker.json").exists, "the idle compute is suspended")
@@ -65,14 +67,14 @@ def test_a_default_project_wakes_and_restarts_with_its_cache(project: Project) -
     # This run has not read the table's part of the cache, but must pass it on.
     suspend(project)
     all_fetched = "SELECT sum(pages) FROM ogel.request_counts()"
-    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < PAGES / 10
+    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < MORE_PAGES / 10
     project.api.ask("POST", f"{endpoint_path(project)}/restart")
-    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < PAGES / 10
+    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < MORE_PAGES / 10
     # This maximum has another layout than the default.
     settings = ("shared_buffers=2MB", "ogel.file_cache_size=700MB", "ogel.file_cache_max_size=1500MB")
     project.ogel("compute", "restart", "main", *(f"--pg-setting={setting}" for setting in settings))
     assert project.sql("SHOW shared_buffers") == [("2MB",)]
-    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < PAGES / 10
+    assert fetched(project) == 0 and project.sql(all_fetched)[0][0] < MORE_PAGES / 10
 
 
 def test_changes_after_a_save_of_the_table_are_saved_too(make_project: MakeProject) -> None:
@@ -179,7 +181,7 @@ def test_a_cache_belongs_to_one_branch_and_is_deleted_with_it(shop: Project) -> 
 def test_a_branch_of_the_local_project_keeps_its_cache(shared_cluster: Cluster) -> None:
     cluster, api = shared_cluster, Api(shared_cluster)
     cluster.ogel("branch", "create", "dev")
-    cluster.sql(f"CREATE EXTENSION ogel; {TABLE.format(PAGES)}", branch="dev")
+    cluster.sql(f"CREATE EXTENSION ogel; {TABLE.format(MORE_PAGES)}", branch="dev")
     (path,) = api.catalog(
         "SELECT '/projects/' || branch.project || '/endpoints/' || endpoint.id"
         " FROM endpoint JOIN branch ON branch.id = endpoint.branch WHERE branch.name = 'dev'"
@@ -187,9 +189,9 @@ def test_a_branch_of_the_local_project_keeps_its_cache(shared_cluster: Cluster) 
     cache = cluster.dir / "host/caches/compute-dev"
     for action in ("suspend", "restart"):
         api.ask("POST", f"{path}/{action}")
-        assert cluster.sql("SELECT count(v) FROM t", branch="dev") == [(PAGES,)]
+        assert cluster.sql("SELECT count(v) FROM t", branch="dev") == [(MORE_PAGES,)]
         ((pages,),) = cluster.sql("SELECT sum(pages) FROM ogel.request_counts()", branch="dev")
-        assert pages < PAGES / 10, action
+        assert pages < MORE_PAGES / 10, action
         assert not (cache / "marker.json").exists()
     for command in ("compute stop dev", "branch reset dev --from main", "branch delete dev"):
         cluster.ogel("compute", "start", "dev")
