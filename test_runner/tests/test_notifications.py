@@ -500,6 +500,20 @@ def test_failures_of_data(receivers: Receivers, tmp_path: Path) -> None:
         cluster.remove()
 
 
+@pytest.mark.slow
+def test_a_failed_assessment_is_notified(watched: Cluster, receivers: Receivers) -> None:
+    watch, title = Watch(watched, receivers), "control-plane (health)"
+    with closing(sqlite3.connect(watched.dir / "control-plane/catalog.sqlite", timeout=30)) as catalog:
+        catalog.execute("ALTER TABLE trouble RENAME TO unreadable")
+        try:
+            await_states(watch.webhook, ["open"], "health", "control-plane")
+            wait_until(lambda: watch.smtp.count(f"failure: {title}") == 1, "the e-mail arrives")
+        finally:
+            catalog.execute("ALTER TABLE unreadable RENAME TO trouble")
+    await_states(watch.webhook, BOTH, "health", "control-plane")
+    wait_until(lambda: watch.smtp.count(f"resolved: {title}") == 1, "the second e-mail arrives")
+
+
 def test_a_failed_compute_of_the_local_project_is_notified(receivers: Receivers) -> None:
     cluster = Cluster(environment={"OGEL_MINUTE_S": "2"})
     try:
