@@ -7,7 +7,7 @@ TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
 SHIPPED_GOALS = $(filter up package bench% $(addprefix test-,apps compose extensions kubernetes package railway upgrade),$(MAKECMDGOALS))
-CHECKED_GOALS = $(filter-out $(SHIPPED_GOALS),$(filter test% chaos mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS)))
+CHECKED_GOALS = $(filter-out $(SHIPPED_GOALS),$(filter test% chaos mutate-diagnosis mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS)))
 
 # One run of make has one profile, so goals that need both run one after the other. Otherwise the rest of this file applies.
 ifneq ($(and $(SHIPPED_GOALS),$(CHECKED_GOALS)),)
@@ -242,6 +242,9 @@ mutate-layers: ## Disable each rule of the layer store in turn, and require a te
 mutate-masking: postgres ext build-rust ## Disable each rule of masked projects in turn, and require a test to fail; RULES="M1 M9" selects
 	$(MODULE) suites.mutate_masking $(RULES)
 
+mutate-diagnosis: postgres ext build-rust ## Disable each rule of the diagnosis in turn, and require a test to fail; RULES="G3 G6" selects
+	$(MODULE) suites.mutate_diagnosis $(RULES)
+
 mutate-replica: postgres ext build-rust ## Disable each rule of a replica in turn, and require a test to fail; RULES="H59 H62" selects
 	$(MODULE) suites.mutate_replica $(RULES)
 
@@ -370,6 +373,7 @@ bench-compaction-schemes: postgres ext build-rust ## Writes, store size and cold
 bench-encryption: postgres ext build-rust ## CPU time of ingest and uncached page reads, with and without encryption at rest
 bench-tls: postgres ext build-rust ## Commits and cold scans, with and without TLS between services
 bench-masking: postgres ext build-rust ## The first copy and refreshes of a masked 5 GB project, compared with pg_dump | pg_restore
+bench-diagnosis: postgres ext build-rust ## CPU time, memory and size of the activity history, with 100 active sessions
 bench-failover: postgres ext build-rust ## Failover time of a killed or frozen pageserver with 200 active projects (BENCH_ARGS="--projects 1")
 bench-tenants: postgres-all ext build-rust ## Errors, latency, memory and cost of 1,000 projects over 30 minutes
 bench-wake: postgres-all ext build-rust ## Warm-up time after a suspension, with and without the list of hot pages
@@ -389,7 +393,7 @@ bench-misses: postgres-all ext build-rust ## CPU time per page miss, in the comp
 bench-restart: postgres-all ext build-rust ## Throughput and fetched pages after a compute restart (BENCH_ARGS=--help)
 bench-sparse: postgres-all ext build-rust ## Operations on a sparse database of up to 1 TB, with a check of its rows (BENCH_ARGS=--help)
 bench-endurance: postgres-all ext build-rust ## Random writes and bulk bursts during backups, a restart, a move and a failover (BENCH_ARGS=--help)
-$(addprefix bench-,archive backup misses restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+$(addprefix bench-,archive backup misses restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking diagnosis failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

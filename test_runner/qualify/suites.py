@@ -106,5 +106,6 @@ SUITES = [
     # These rewrite sources, after which the next suite compiles them again.
     whole("mutate-layers", "checked", needs_build=False),
     whole("mutate-masking", "checked"),
+    whole("mutate-diagnosis", "checked"),
     whole("mutate-replica"),
 ]

@@ -1,18 +1,11 @@
-"""Disables each rule of masked projects in turn, and requires a test to fail (`make mutate-masking`).
-
-One build serves all mutations. The import process inherits no environment, so a file selects the mutation. The programs
-are built again at the end.
-"""
+"""Disables each rule of masked projects in turn, and requires a test to fail (`make mutate-masking`)."""
 
 from __future__ import annotations
 
-import subprocess
 import sys
-import tempfile
-from pathlib import Path
 
-from harness.cluster import ROOT
-from suites.mutation import Mutation, choose, report, rewritten, with_switches
+from suites.cluster_mutations import run
+from suites.mutation import Mutation, choose
 
 CORE = "masking/src"
 JOB = "import/src/mask"
@@ -20,7 +13,6 @@ PLANE = "control-plane/operations/src/masked"
 MARKERS, UPDATE, CHANGES = "no_marker_reaches", "an_update_equals", "changed_columns_and_rules"
 PAIRS, CONFINED = "no_pair_of_columns", "neither_marks"
 FILES = ["test_runner/tests/test_masking.py", "test_runner/tests/test_masking_job.py"]
-TEST_FAILED = 1
 
 MUTATIONS = [
     Mutation(
@@ -125,37 +117,5 @@ MUTATIONS = [
     Mutation("M15", "children are stale", f"{JOB}/dependents.rs", "Ok([[has_moved]] ||", "false", "enter_or_leave"),
 ]
 
-
-def build() -> None:
-    subprocess.run(["make", "--no-print-directory", "build-rust"], cwd=ROOT, check=True)
-
-
-def fails(selection: str) -> bool:
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=no", *FILES, "-k", selection]
-    status = subprocess.run(command, cwd=ROOT).returncode
-    if status not in (0, TEST_FAILED):
-        sys.exit(f"pytest exited with status {status}")
-    return status == TEST_FAILED
-
-
-def main() -> int:
-    chosen = choose(MUTATIONS, __doc__)
-    with tempfile.NamedTemporaryFile(prefix="ogel-mutation-") as file:
-        (switch := Path(file.name)).chmod(0o644)
-
-        def is_caught(mutation: Mutation) -> bool:
-            switch.write_text(mutation.name)
-            return fails(mutation.test)
-
-        try:
-            with rewritten(with_switches(chosen, f'std::fs::read_to_string("{switch}")')):
-                build()
-            if fails(" or ".join({one.test for one in chosen})):
-                sys.exit("a test fails with all rules in place")
-            return report((one, is_caught(one)) for one in chosen)
-        finally:
-            build()
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run(choose(MUTATIONS, __doc__), FILES))

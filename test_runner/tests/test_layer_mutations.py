@@ -1,11 +1,11 @@
-"""`make mutate-layers` and `make mutate-masking` stay in step with the sources and the documented invariants."""
+"""The mutation suites stay in step with the sources and the documented invariants."""
 
 from __future__ import annotations
 
 import re
 
 from harness.cluster import ROOT
-from suites import mutate_masking
+from suites import mutate_diagnosis, mutate_masking
 from suites.layer_mutations import MUTATIONS
 from suites.mutate_layers import SWITCH
 from suites.mutation import with_switches
@@ -21,4 +21,10 @@ def test_every_invariant_has_a_mutation_that_applies() -> None:
 def test_every_masking_rule_has_a_mutation_that_applies() -> None:
     mutations = mutate_masking.MUTATIONS
     assert {one.hazard for one in mutations} == {f"M{number}" for number in range(1, 16) if number != 11}
+    assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)
+
+
+def test_every_rule_of_the_diagnosis_has_a_mutation_that_applies() -> None:
+    mutations = mutate_diagnosis.MUTATIONS
+    assert {one.hazard for one in mutations} == {f"G{number}" for number in range(1, 12) if number not in (7, 9)}
     assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)
