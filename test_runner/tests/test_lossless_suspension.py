@@ -37,6 +37,11 @@ def why(project: Project) -> dict[str, Any]:
     return dict(project.api.ask("GET", f"/ogel/v1/projects/{project.id}/why")[0])
 
 
+def wait_for_obstacle(project: Project, kind: str) -> dict[str, Any]:
+    """The response omits the obstacle while the host or the pageserver is slow."""
+    return dict(wait_until(lambda: (found := why(project)).get("obstacle") == kind and found, f"{kind} is reported"))
+
+
 def has_no_client(project: Project) -> bool:
     return bool(project.cluster.http("host", f"/v1/computes/{project.endpoint()}")["clients"] == 0)
 
@@ -89,7 +94,7 @@ def test_an_exhausted_budget_empties_no_table(make_project: MakeProject, enforce
     assert not project.is_suspended()
     project.cluster.ogel("project", "limits", project.name, "--hours", "none", "--enforce-budget", "no")
     assert project.sql(COUNT) == [(10_000,)]
-    assert why(project)["obstacle"] == "unlogged_tables"
+    wait_for_obstacle(project, "unlogged_tables")
 
 
 @contextmanager
@@ -110,8 +115,8 @@ def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
             session.execute("INSERT INTO t VALUES (3)")
             set_timeout(project, 1)
             assert obstacle_of(suspend_on_host(project)) == "quorum"
-            during = why(project)
-            assert (during["is_awake"], during["since"], during["obstacle"]) == (True, before["since"], "quorum")
+            during = wait_for_obstacle(project, "quorum")
+            assert (during["is_awake"], during["since"]) == (True, before["since"])
         wait_until(project.is_suspended, "the compute is suspended after the outage")
         assert session.execute(f"SELECT ({COUNT}), count(*) FROM t").fetchall() == [(1000, 3)]
     assert "last_loss" not in why(project)
@@ -150,7 +155,10 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     for project in projects:
         project.sql(UNLOGGED.format(50_000))
     leave_free(small_disk, 4)
-    assert obstacle_of(suspend_on_host(projects[0])) == why(projects[0]).get("obstacle") == "disk_space"
+    assert obstacle_of(suspend_on_host(projects[0])) == "disk_space"
+    wait_for_obstacle(projects[0], "disk_space")
+    # A shutdown that stays blocked for ten seconds is forced, so neither request may have to wait for the proxy.
+    wait_until(lambda: all(map(has_no_client, projects)), "the proxy releases both computes")
     leave_free(small_disk, 28)
     with ThreadPoolExecutor() as pool, blocked_shutdown(projects[0]), blocked_shutdown(projects[1]):
         responses = [pool.submit(suspend_on_host, project) for project in projects]
