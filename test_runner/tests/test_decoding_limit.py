@@ -42,7 +42,8 @@ def test_decoding_fails_at_the_limit_and_loses_no_change(
                 wait_until(lambda: spilled_mb(pgdata) > 16, "the open transaction is spilled")
                 with (pgdata / "ballast").open("wb") as ballast:
                     os.posix_fallocate(ballast.fileno(), 0, (LIMIT_MB - 16) << 20)
-                assert '"feed"' in consumer.communicate(timeout=30)[1]
+                # After a measurement, the supervisor pauses for 20 times its duration, which includes any stall.
+                assert '"feed"' in consumer.communicate(timeout=120)[1]
             finally:
                 consumer.kill()
         assert spilled_mb(pgdata) == 0
