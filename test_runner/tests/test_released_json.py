@@ -115,6 +115,25 @@ def missing(recorded: set[str], seen: set[str]) -> set[str]:
     return recorded - seen - {f"{field.rpartition(':')[0]}:null" for field in seen}
 
 
+def released() -> dict[str, set[str]]:
+    lines = (line.split("\t") for line in RECORD.read_text().splitlines())
+    return {command: set(found.split()) for command, found in lines}
+
+
+def when_complete(name: str, read: Callable[[], Any]) -> tuple[str, Any]:
+    """A listing omits the data of a service that is slow to respond."""
+    wanted = released().get(name, set())
+
+    def attempt() -> tuple[str, Any] | None:
+        output = read()
+        if lost := missing(wanted, fields(output)):
+            print(name, "lacks", *sorted(lost))
+            return None
+        return name, output
+
+    return name, wait_until(attempt, f"`{name}` prints its released fields")[1]
+
+
 def run_remotely(directory: Path, address: str, key: str, *words: str) -> Any:
     env = {"OGEL_API": address, "OGEL_API_KEY": key}
     done = subprocess.run([RELEASE / "ogel", "--json", *words], env=env, cwd=directory, capture_output=True, timeout=60)
@@ -129,7 +148,10 @@ def api_of(cluster: Cluster) -> tuple[str, str]:
 
 def outputs(cluster: Cluster, directory: Path) -> Iterator[tuple[str, Any]]:
     def run(line: str, situation: str = "") -> tuple[str, Any]:
-        return f"{line} {situation}".strip(), cluster.ogel(*line.split())
+        name, words = f"{line} {situation}".strip(), line.split()
+        if "list" in words or "status" in words:
+            return when_complete(name, lambda: cluster.ogel(*words))
+        return name, cluster.ogel(*words)
 
     yield run("up --port 0")
     line, shop = run("project create shop")
@@ -143,7 +165,7 @@ def outputs(cluster: Cluster, directory: Path) -> Iterator[tuple[str, Any]]:
     yield "import t.csv", cluster.ogel("import", str(directory / "t.csv"), "--table", "csv", "-p", "shop")
     wait_until(lambda: cluster.ogel("status")["healthy"], "the first backup is complete")
     yield run("status")
-    yield "status (remote)", run_remotely(directory, *api_of(cluster), "status")
+    yield when_complete("status (remote)", lambda: run_remotely(directory, *api_of(cluster), "status"))
     yield from map(run, OF_THE_CLUSTER.strip().splitlines())
     for node in ("control-plane", "safekeeper-1", "safekeeper-2"):
         yield run(f"chaos kill {node}")
@@ -159,9 +181,9 @@ def test_no_released_field_disappears(make_cluster: Callable[..., Cluster], tmp_
     seen = {line: fields(output) for line, output in outputs(cluster, tmp_path)}
     if OUTPUT:
         Path(OUTPUT).write_text("".join(f"{line}\t{' '.join(sorted(found))}\n" for line, found in seen.items()))
-    recorded = dict(line.split("\t") for line in RECORD.read_text().splitlines())
+    recorded = released()
     assert recorded.keys() == seen.keys()
-    lost = {line: missing(set(released.split()), seen[line]) for line, released in recorded.items()}
+    lost = {line: missing(wanted, seen[line]) for line, wanted in recorded.items()}
     assert {line: found for line, found in lost.items() if found} == {}
 
 
