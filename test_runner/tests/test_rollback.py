@@ -90,6 +90,17 @@ def archive_tail(project: Project) -> dict[str, Any]:
     return next(tail for tail in tails if tail["timeline"] == project.timeline())
 
 
+def wait_for_commits(project: Project, safekeeper: str) -> None:
+    """A commit waits only for a majority, so any one safekeeper can lag."""
+    written, path = lsn(project.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0]), project.timeline_path()
+
+    def has_commits() -> bool:
+        state = project.cluster.http(safekeeper, path)
+        return lsn(state["flush_lsn"]) >= lsn(state["commit_lsn"]) >= written
+
+    wait_until(has_commits, f"{safekeeper} has all commits")
+
+
 def test_h140_a_rolled_back_machine_refuses_writes_until_it_is_recovered(
     shop: Project, store: Path, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
@@ -116,7 +127,8 @@ def test_h140_a_rolled_back_machine_refuses_writes_until_it_is_recovered(
     assert causes == {"main": "rolled_back", "dev": "quorum_lost", "before": "quorum_lost"}
     assert shop.timeline() == timeline
     assert {name for name, one in recover(cluster).items() if one["is_recovered"]} == causes.keys()
-    assert recover(cluster) == {} and failures(cluster) == {("process", "compute-main")}  # --no-compute
+    assert recover(cluster) == {}
+    wait_until(lambda: failures(cluster) == {("process", "compute-main")}, "only the failure from --no-compute remains")
 
     assert shop.url() == url and shop.sql(COUNT) == shop.sql(COUNT, branch="dev") == [(123,)]
     add_rows(shop, 1000)
@@ -148,15 +160,24 @@ def test_h140_commits_that_only_the_archive_or_one_safekeeper_has_are_kept(shop:
             copy(tmp_path / name, cluster.dir / name)
         start(shop)
 
-    commit_and_roll_back(SAFEKEEPERS, lambda: archive_tail(shop))
+    def archive_commit() -> None:
+        wait_for_commits(shop, "safekeeper-1")
+        archive_tail(shop)
+
+    def all_respond() -> bool:
+        return not recover(cluster, "--dry-run", status=1)["main"]["unavailable_safekeepers"]
+
+    commit_and_roll_back(SAFEKEEPERS, archive_commit)
     assert_refused(shop)
     cluster.chaos("kill", "safekeeper-3")
     assert not recover(cluster, status=1)["main"]["is_recovered"], "the third safekeeper may have later commits"
     cluster.chaos("resume", "safekeeper-3")
+    wait_until(all_respond, "the third safekeeper has opened the timeline")
     assert recover(cluster)["main"]["is_recovered"]
     assert shop.sql(COUNT) == [(101,)]
 
     def is_committed_on_third() -> bool:
+        wait_for_commits(shop, "safekeeper-3")
         state = cluster.http("safekeeper-3", shop.timeline_path())
         return bool(state["proposer_connected"] and state["commit_lsn"] == state["flush_lsn"])
 
@@ -180,14 +201,17 @@ def test_h140_wal_of_two_histories_is_not_mixed_in_a_store(shop: Project, store:
     copy(tmp_path / "old", store)
     start(shop)
     shop.sql("SELECT pg_logical_emit_message(true, 'second', repeat('x', 500000))")
+    wait_for_commits(shop, "safekeeper-1")
     suspend(shop)
 
     copy(tmp_path / "first" / tails, store / tails)
-    (first,) = (store / tails).iterdir()
+    # A safekeeper that lagged at the shutdown has left a shorter tail beside the complete one.
+    first = set((store / tails).iterdir())
     assert archive_tail(shop)["stored_lsn"] is None
-    assert list((store / tails).iterdir()) == [first]
+    assert set((store / tails).iterdir()) == first
 
-    first.unlink()
+    for tail in first:
+        tail.unlink()
     assert archive_tail(shop)["error"] is None
     cluster.ogel("down")
     cluster.ogel("store", "check")
@@ -212,7 +236,7 @@ def test_h4_a_branch_that_one_safekeeper_missed_survives_the_loss_of_another(sho
         held = cluster.http("safekeeper-3", "/v1/status")["timelines"]
         return shop.timeline("dev") in {one["timeline"] for one in held}
 
-    wait_until(has_rejoined, "both safekeepers copy the branch from the second", 40)
+    wait_until(has_rejoined, "both safekeepers copy the branch from the second")
     cluster.chaos("kill", "safekeeper-2")
     shop.restart_compute(branch="dev")
     add_rows(shop, 1, "dev")
