@@ -44,7 +44,8 @@ def test_no_job_runs_as_a_superuser(with_cron: Cluster) -> None:
     ended = "SELECT DISTINCT username, status FROM cron.job_run_details WHERE end_time IS NOT NULL ORDER BY 1"
     wait_until(lambda: len(project.sql(ended)) == 2, "both jobs have ended")
     assert project.sql(ended) == [("guarded", "succeeded"), ("postgres", "failed")]
-    assert project.sql("SELECT DISTINCT who FROM runs") == [("guarded",)] and not project.is_marked()
+    roles = wait_until(lambda: project.sql("SELECT DISTINCT who FROM runs"), "the job has committed")
+    assert roles == [("guarded",)] and not project.is_marked()
 
     # A job of a missing role would stop all other jobs.
     project.sql("CREATE ROLE analyst; UPDATE cron.job SET username = 'analyst' WHERE jobname = 'other'")
@@ -69,7 +70,9 @@ def test_jobs_have_transactions_and_outlast_other_roles(with_cron: Cluster) -> N
         BEGIN; INSERT INTO steps VALUES (3); ROLLBACK; CREATE TEMP TABLE t AS SELECT 4; INSERT INTO steps TABLE t"""
     project.sql("SELECT cron.schedule('block', '1 seconds', %s)", job)
     ended = "SELECT DISTINCT username, status FROM cron.job_run_details WHERE end_time IS NOT NULL ORDER BY 1"
-    wait_until(lambda: "shared" in dict(project.sql(ended)), "the owner's job has ended", 30)
+    wait_until(lambda: "shared" in dict(project.sql(ended)), "the owner's job has ended")
+    # pg_cron can record an end time as soon as the first statement completes.
+    wait_until(lambda: project.sql("SELECT n FROM steps WHERE n = 4"), "its last statement has committed")
     assert project.sql(ended) == [("distant", "failed"), ("dropped", "failed"), ("shared", "succeeded")]
     assert project.sql("SELECT DISTINCT n FROM steps ORDER BY 1") == [(2,), (4,)]
     assert project.sql("SELECT username FROM cron.job WHERE active ORDER BY 1") == [("changed",), ("shared",)]
@@ -88,9 +91,9 @@ def test_a_scheduler_that_keeps_exiting_is_reported(with_cron: Cluster) -> None:
         return [one["subject"] for one in findings if one["check"] == "worker"]
 
     with project.connect() as session:
-        assert wait_until(reported, "the scheduler is reported", 30) == ["looping/main"]
+        assert wait_until(reported, "the scheduler is reported") == ["looping/main"]
         session.execute("CREATE DATABASE missing")
-        wait_until(lambda: not reported(), "the warning ends", 60)
+        wait_until(lambda: not reported(), "the warning ends")
     project.remove()
 
 
@@ -121,11 +124,11 @@ def test_a_reset_restores_the_schedule_of_a_suspended_compute(with_cron: Cluster
     wake = f"SELECT round(due_at / 60e6) * 60 {recorded} AND due_at IS NOT NULL"
     read_at = project.api.catalog(f"SELECT read_at {recorded}")
     project.ogel("branch", "reset", "main", "--to", scheduled)
-    wait_until(lambda: project.api.catalog(f"SELECT read_at {recorded}") != read_at, "the schedule is read again", 60)
+    wait_until(lambda: project.api.catalog(f"SELECT read_at {recorded}") != read_at, "the schedule is read again")
     wait_until(project.is_suspended, "the compute is suspended again")
     assert not project.api.catalog(wake)  # a reset pauses pg_cron
     project.ogel("branch", "start-workers", "main")
-    wait_until(lambda: bool(project.api.catalog(wake)), "a wake is scheduled", 60)
+    wait_until(lambda: bool(project.api.catalog(wake)), "a wake is scheduled")
     assert [float(at) for at in project.api.catalog(wake)] == [due.timestamp()]
     project.remove()
 
