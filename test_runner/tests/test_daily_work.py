@@ -124,8 +124,9 @@ def test_protection_postpones_the_expiration_of_preserved_states(shared: Cluster
     branch("create", "held", "--expires", "1h")
     for verb in ("reset", "protect"):
         branch(verb, "held")
+    branch("create", "later")
     branch("expire", "held", "2s")
-    branch("create", "later", "--expires", "3s")
+    branch("expire", "later", "3s")
     wait_until(lambda: "later" not in names(), "a later expiration is processed")
     assert {"held", "held-before-1"} <= names()
     assert shared.run("branch", "unprotect", "held", "-p", project).returncode == 1
@@ -221,7 +222,7 @@ def test_owners_from_earlier_releases_get_the_logging_privilege(shared: Cluster)
 def test_the_local_project_has_an_activity_history_that_needs_a_write_key(shared: Cluster) -> None:
     shared.sql("SELECT pg_sleep(2.1), 'hunter2'")
     shared.restart_compute()
-    assert "SELECT pg_sleep($1), $2" in follow("diagnose", shared)
+    wait_until(lambda: "SELECT pg_sleep($1), $2" in follow("diagnose", shared), "the last minute is stored")
     key, path = branches_key(shared), f"projects/{id_of(shared, 'main')}/branches"
     branch = key.ask("GET", f"/api/v2/{path}")["branches"][0]["id"]
     assert key.send("GET", f"/ogel/v1/{path}/{branch}/activity")[0] == 403
