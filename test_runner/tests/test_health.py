@@ -105,7 +105,7 @@ def test_a_backup_service_whose_status_cannot_be_read_is_a_failure(make_servers:
         wait_until(lambda: status(servers)["healthy"], "the cluster is healthy")
         # Its `/v1/health` still succeeds. `/v1/status` has an invalid response, and then the status 404.
         for service.status in ({"jobs": []}, {}):
-            assert failures(servers) == {("service", "copier")}
+            wait_until(lambda: failures(servers) == {("service", "copier")}, "only the backup service fails")
         service.shutdown()
 
 

@@ -53,7 +53,8 @@ def test_the_page_names_every_metric_and_no_other(cluster: Cluster, shop: dict):
     assert port == at["host"]
     cluster.sql("SELECT")
     (local,) = wait_until(lambda: databases(cluster, "main/main"), "the local project is a target", 20)
-    assert metrics.of(port, local["labels"]["__metrics_path__"])["pg_up"].values == {"pg_up": 1}
+    local_path = local["labels"]["__metrics_path__"]
+    wait_until(lambda: metrics.of(port, local_path)["pg_up"].values == {"pg_up": 1}, "the local project responds")
     # The compute is asked how it started a moment after that.
     wait_until(
         lambda: (
@@ -62,11 +63,15 @@ def test_the_page_names_every_metric_and_no_other(cluster: Cluster, shop: dict):
         "the start is known",
         20,
     )
+    # The sizes are read last. After a query that exceeds its timeout, the remaining metrics are omitted.
+    of_database = wait_until(
+        lambda: "pg_database_size_bytes" in (read := metrics.of(port, path)) and read, "all statistics are read"
+    )
     found = {
         "Control plane": metrics.of(at["control-plane"]),
         "Proxy": metrics.of(at["proxy"]),
         "Host": metrics.of(at["host"]),
-        "Databases": metrics.of(port, path),
+        "Databases": of_database,
         "Safekeeper": metrics.of(at["safekeeper-1"]),
         "Pageserver": metrics.of(at["pageserver"]),
     }
