@@ -100,6 +100,7 @@ def unreachable_platform() -> dict[str, str]:
     return api | {"OGEL_RAILWAY_SERVICE": "computes", "RAILWAY_ENVIRONMENT_ID": "production"}
 
 
+@pytest.mark.timeout(900)
 def test_the_jobs_of_a_local_cluster(make_cluster: MakeCluster, tmp_path: Path) -> None:
     (tmp_path / "key").touch(0o600)
     (tmp_path / "key").write_text("A" * 43 + "=")

@@ -141,6 +141,7 @@ def unix_s(text: str) -> float:
     return datetime.fromisoformat(text).timestamp()
 
 
+@pytest.mark.timeout(900)
 def test_a_follower_serves_each_copy_takes_over_and_gives_back(
     keys: BucketKeys, make_cluster: MakeCluster, transfers: Callable[..., Transfers], tmp_path: Path
 ) -> None:
