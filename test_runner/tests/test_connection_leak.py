@@ -42,7 +42,6 @@ def test_waiting_clients_do_not_repeat_their_logins_without_a_pause(make_project
     assert "connections" in findings(history.read())
 
 
-@pytest.mark.slow
 def test_g11_a_superuser_session_passes_the_waiting_clients(make_project: MakeProject) -> None:
     """In the queue, each session would win one retry in 31, so the other clients would time out first."""
     project = make_project(max_connections="9")
