@@ -14,16 +14,19 @@ INCIDENT, DESTINATION, COPY = "g5_an_incident", "g6_a_failing_destination", "g8_
 ROUTES = "each_route_with_each_kind"
 TESTED = ["advice", "connection_leak", "diagnosis", "keys", "notifications", "on_call", "outages", "server_log"]
 FILES = [f"test_runner/tests/test_{name}.py" for name in TESTED]
-LOG_IN = """let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    drop(runtime.map(|runtime| runtime.block_on(crate::sql::connect(shown.socket.as_deref()))));"""
+READ_CATALOG = """let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let read = async {
+        crate::sql::connect(shown.socket.as_deref()).await.ok()?.simple_query("TABLE pg_authid").await.ok()
+    };
+    drop(runtime.map(|runtime| runtime.block_on(read)));"""
 
 MUTATIONS = [
     Mutation(
         "G1",
-        "the sampler logs in",
+        "the sampler reads a catalog",
         f"{SUPERVISOR}/activity/sampler.rs",
         "= [[sample(directory, recorder)]] else",
-        f"{LOG_IN} $",
+        f"{READ_CATALOG} $",
         "g1_logins",
     ),
     Mutation(
