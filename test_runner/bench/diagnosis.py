@@ -13,12 +13,14 @@ import sqlite3
 import sys
 import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing
 from pathlib import Path
+from typing import Any
 
 from harness.cluster import Cluster, process_status
 from harness.incidents import History
+from harness.peak_memory import growth
 from harness.processes import children
 from harness.project import Project
 
@@ -79,33 +81,34 @@ def stored_bytes(project: Project) -> tuple[float, int]:
     return minute_bytes, text_bytes
 
 
+def active_sessions(report: Any) -> float:
+    """The mean of the busiest minute."""
+    points = zip(*(one["sessions"] for one in report["load"]), strict=True)
+    return float(max((sum(value or 0 for value in point) for point in points), default=0))
+
+
 def measure(project: Project, seconds: int) -> bool:
     statements, stop = create_statements(project), threading.Event()
     project.ogel("compute", "restart")
     project.sql("SELECT")
-    samplers = find_samplers(project)
-    idle_kb = memory_kb(samplers)
-    with ThreadPoolExecutor(SESSIONS) as pool:
+    samplers, history = find_samplers(project), History(project)
+    with growth(lambda: {"kb": memory_kb(samplers)}) as grown, ThreadPoolExecutor(SESSIONS) as pool, ExitStack() as end:
+        end.callback(stop.set)
         workers = [pool.submit(work, project, statements, stop) for _ in range(SESSIONS)]
-        time.sleep(15)
-        began, cpu_before, peak_kb = time.monotonic(), cpu_seconds(samplers), 0
-        while time.monotonic() - began < seconds:
-            time.sleep(1)
-            peak_kb = max(peak_kb, memory_kb(samplers))
+        history.wait_until(lambda report: active_sessions(report) > 0.9 * SESSIONS, "the sessions are active")
+        began, cpu_before = time.monotonic(), cpu_seconds(samplers)
+        wait(workers, timeout=seconds, return_when=FIRST_EXCEPTION)
         share = (cpu_seconds(samplers) - cpu_before) / (time.monotonic() - began)
-        report = History(project).read()
-        stop.set()
-        for worker in workers:
-            worker.result()
-    points = zip(*(one["sessions"] for one in report["load"]), strict=True)
-    active = max(sum(value or 0 for value in point) for point in points)
+        active = active_sessions(history.read())
+    for worker in workers:
+        worker.result()
     minute_bytes, text_bytes = stored_bytes(project)
     history_mb = (minute_bytes * RETAINED_MINUTES + text_bytes) / 1e6
     print(f"active sessions: {active:.0f}")
     print(f"CPU of the sampling threads: {share:.2%} of a core (goal: {MAX_CORE_SHARE:.0%})")
-    print(f"growth of their processes: {peak_kb - idle_kb} kB (goal: {MAX_MEMORY_KB} kB)")
+    print(f"growth of their processes: {grown['kb']} kB (goal: {MAX_MEMORY_KB} kB)")
     print(f"14 days at {minute_bytes:.0f} bytes per minute: {history_mb:.0f} MB (goal: {MAX_HISTORY_MB} MB)")
-    return share <= MAX_CORE_SHARE and peak_kb - idle_kb <= MAX_MEMORY_KB and history_mb < MAX_HISTORY_MB
+    return share <= MAX_CORE_SHARE and grown["kb"] <= MAX_MEMORY_KB and history_mb < MAX_HISTORY_MB
 
 
 def main() -> int:
