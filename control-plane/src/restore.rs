@@ -1,7 +1,5 @@
 //! `control-plane restore`, a step of `ogel restore`: the catalog in a new store becomes that of a new cluster.
 
-mod found;
-
 use std::{collections::HashSet, fs, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, anyhow, ensure};
@@ -9,10 +7,10 @@ use clap::Parser;
 use control_plane_catalog::{
     Record, Unfinished,
     copy::{Copies, Piece},
-    migrate, notifications,
+    found, migrate, notifications,
     problem::Problem,
     secrets::Vault,
-    timelines,
+    stamp, timelines,
 };
 use control_plane_core::direct_ports::ports;
 use ogel_api::{endpoint_cache::EndpointCache, postgres::PgMajor};
@@ -115,6 +113,7 @@ impl RestoreCommand {
         let mut connection = Connection::open(&path)?;
         migrate(&mut connection).context("could not migrate the catalog")?;
         connection.execute_batch(FORGET_THE_MACHINES)?;
+        stamp::renew_identity(&connection)?;
         self.note_remade(&connection)?;
         let tx = connection.transaction()?;
         if let Some(file) = &self.found {

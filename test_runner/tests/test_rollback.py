@@ -397,3 +397,47 @@ def test_h143_evicted_layers_are_rebuilt_from_the_wal_of_the_safekeepers(
     start(shop)
     assert shop.sql(COUNT) == shop.sql(COUNT, branch="dev") == [(101,)]
     assert recover(cluster) == {}
+
+
+def test_h154_a_catalog_that_was_rolled_back_with_the_store_is_recovered(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, catalog = shop.cluster, shop.cluster.dir / "control-plane"
+    safekeepers = ",".join(f"127.0.0.1:{node['http_port']}" for node in cluster.config()["safekeepers"])
+    pageserver = f"127.0.0.1:{cluster.config()['pageserver']['http_port']}"
+    by_hand = ["--tenant", shop.timeline_path().split("/")[3], "--timeline", "ab" * 16]
+    by_hand += ["--auth-token-file", str(cluster.dir / "auth/admin.token")]
+    done = cluster.run("create-timeline", *by_hand, "--pageserver", pageserver, "--safekeepers", safekeepers)
+    assert done.returncode == 0, done.stderr
+    assert ("rollback", "catalog") not in failures(cluster)
+    shop.ogel("branch", "create", "dev")
+    cluster.ogel("down")
+    copy(store, tmp_path / "older")
+    copy(catalog, tmp_path / "catalog")
+    start(shop)
+    shop.ogel("branch", "reset", "dev")
+    add_rows(shop, 7, "dev")
+    late = Project(cluster, "late")
+    late.sql("CREATE TABLE t AS SELECT 1 AS a")
+    timelines = [shop.timeline("dev"), late.timeline()]
+    suspend(shop, "dev")
+    suspend(late)
+    cluster.ogel("down")
+    copy(tmp_path / "older", store)
+    copy(tmp_path / "catalog", catalog)
+    start(shop)
+
+    with pytest.raises(psycopg.OperationalError):
+        add_rows(shop, 1, "dev")
+    assert recover(cluster, "--dry-run", status=1) == {}
+    assert ("rollback", "catalog") in failures(cluster)
+    found = {one["timeline"]: (one["project"], one["branch"]) for one in cluster.ogel("recover")["later_timelines"]}
+    assert found == {timelines[0]: ("shop", "found-1"), timelines[1]: ("found-1", "main")}
+    assert ("rollback", "catalog") not in failures(cluster)
+
+    shop.ogel("role", "password", "shop", "--new", "-b", "found-1")
+    shop.ogel("branch", "reset", "dev", "--from", "found-1")
+    assert shop.sql(COUNT, branch="dev") == [(107,)]
+    cluster.ogel("role", "password", "late", "--new", "-p", "found-1")
+    with psycopg.connect(cluster.ogel("url", "-p", "found-1")["connection_string"]) as connection:
+        assert connection.execute(COUNT).fetchall() == [(1,)]

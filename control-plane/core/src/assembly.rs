@@ -37,7 +37,7 @@ use crate::{
     projects::{Projects, local_import, locks::ProjectLocks, main_database::MainDatabase},
     replication::{Publishing, slot_watch::SlotWatch},
     roles::{Roles, known_roles::KnownRoles},
-    storage::{Storage, pending::PendingTimelines},
+    storage::{Storage, later_timelines::LaterTimelines, pending::PendingTimelines},
     usage::{budgets::Budgets, meters::Meters, prices::PriceList, store_sizes::StoreSizes},
 };
 
@@ -70,6 +70,7 @@ pub struct Core {
     pub audit_log: Arc<AuditLog>,
     pub host_registry: Arc<HostRegistry>,
     pub pending: Arc<PendingTimelines>,
+    pub later_timelines: Arc<LaterTimelines>,
     pub runs: Arc<ComputeRuns>,
     pub meters: Arc<Meters>,
     pub store_sizes: Arc<StoreSizes>,
@@ -146,7 +147,8 @@ impl Core {
         let keys = part!(BootstrapKeys: config, store);
         let audit_log = Arc::new(AuditLog::new(&config, &store, &clock));
         let host_registry = part!(HostRegistry: store, hosts);
-        let pending = Arc::new(PendingTimelines::new(&store));
+        let pending = Arc::new(PendingTimelines::new(&store, &config.catalog));
+        let later_timelines = Arc::new(LaterTimelines::new(&config, &store, &storage, &locks));
         let runs = Arc::new(ComputeRuns::new(&store, &hosts, &metrics));
         let meters = Arc::new(Meters::new(&store, &storage));
         let store_sizes = Arc::new(StoreSizes::new(&config)?);
@@ -160,7 +162,7 @@ impl Core {
         let known_roles = Arc::new(KnownRoles::new(&store, &hosts, &direct_ports, &pauses));
         let start_failures = Arc::new(StartFailures::new(&config, &store, &hosts));
         let launcher = part!(Launcher: config, store, vault, pageservers, hosts, runs, direct_ports, pauses,
-            start_failures);
+            start_failures, later_timelines);
         let followers = part!(Followers: store, hosts, pending, runs, known_roles, launcher);
         let starter = part!(Starter: store, storage, hosts, locks, pending, budgets, known_roles, launcher, followers);
         let stopper = part!(Stopper: store, hosts, runs, activity, slots, direct_ports, known_roles);
@@ -189,6 +191,6 @@ impl Core {
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,
             direct_ports, known_roles, start_failures, followers, starter, stopper, waker, states, logins, tiers, roles,
             endpoints, deletions, branches, restorer, projects, publishing, point_in_time, snapshots, replicas, pauses,
-            pageservers, extensions, project_extensions, audit_log, store_sizes))
+            pageservers, extensions, project_extensions, audit_log, store_sizes, later_timelines))
     }
 }

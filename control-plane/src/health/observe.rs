@@ -114,12 +114,13 @@ async fn own(parts: &Parts) -> Vec<ServiceFacts> {
 pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
     let (before, listed) = (branches(parts).await?, services::list(parts, TIMEOUT)?);
     let of_kind = |kind| listed.iter().filter(move |service| service.kind == kind);
-    let (own, others, safekeepers, rollbacks, backups, pageservers) = tokio::join!(
+    let (own, others, safekeepers, rollbacks, backups, later_timelines, pageservers) = tokio::join!(
         own(parts),
         join_all(listed.iter().map(of_service)),
         join_all(of_kind(Kind::Safekeeper).map(of_safekeeper)),
         join_all(of_kind(Kind::Pageserver).map(rollbacks_of)),
         join_all(of_kind(Kind::Backup).map(of_backups)),
+        parts.later_timelines.count(),
         async { if parts.pageservers.is_several() { parts.pageservers.list().await.map(Some) } else { Ok(None) } },
     );
     let (safekeepers, unread): (Vec<_>, Vec<_>) = safekeepers.into_iter().unzip();
@@ -139,6 +140,7 @@ pub async fn cluster(parts: &Parts) -> Result<ClusterFacts, Problem> {
         preserved_states: preserved.map(|(timeline, _)| *timeline).collect(),
         safekeepers,
         rollbacks: rollbacks.into_iter().flatten().flatten().flat_map(|found| found.timelines).collect(),
+        later_timelines: later_timelines?,
         pageservers: pageservers?.map(|all| all.pageservers),
         lost_hosts: lost.collect(),
         has_no_host: parts.hosts.are_absent(),

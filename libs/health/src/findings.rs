@@ -71,6 +71,8 @@ pub struct ClusterFacts {
     pub safekeepers: Vec<SafekeeperFacts>,
     /// The timelines whose safekeepers lack committed WAL, including those that a recovery has replaced.
     pub rollbacks: Vec<Rollback>,
+    /// The number of timelines on the safekeepers that a later state of the catalog has created.
+    pub later_timelines: usize,
     /// Set if there are several, whose failover the control plane manages.
     pub pageservers: Option<Vec<Pageserver>>,
     /// Hosts that ran computes when they stopped responding.
@@ -258,7 +260,15 @@ fn of_rollbacks(facts: &ClusterFacts) -> Vec<DiagnosticCheck> {
         );
         Some(finding(Failed, "rollback", facts.branches.get(&one.timeline)?, detail, RECOVERY_HINT))
     });
-    found.collect()
+    let catalog = (facts.later_timelines > 0).then(|| {
+        let detail = format!(
+            "the catalog was rolled back: it lacks {} timelines of later projects, branches or resets",
+            facts.later_timelines
+        );
+        let hint = "run `ogel recover`; see docs/store.md#rollback-of-the-catalog";
+        finding(Failed, "rollback", "catalog", detail, hint)
+    });
+    catalog.into_iter().chain(found).collect()
 }
 
 fn of_response(facts: &ClusterFacts, service: &ServiceFacts) -> Option<DiagnosticCheck> {

@@ -1,4 +1,5 @@
-//! `ogel recover`: continues the branches whose safekeepers were rolled back or lost.
+//! `ogel recover`: continues the branches whose safekeepers were rolled back or lost, and those that a rollback of
+//! the catalog has lost.
 
 use std::process::ExitCode;
 
@@ -8,7 +9,8 @@ use ogel_api::{
     storage::continuity::WalLoss,
 };
 use reqwest::StatusCode;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::{paused_jobs, print, say};
 use crate::{
@@ -19,7 +21,8 @@ use crate::{
 const AFTER_HELP: &str = "\
 Checks every branch and snapshot, uploads what a rollback of the object store has lost, and changes only those that \
 the safekeepers cannot continue. They keep their connection strings, their history, and every commit that the \
-pageserver, the object store or a safekeeper still has. The command is safe to repeat.
+pageserver, the object store or a safekeeper still has. If the catalog was rolled back, the later timelines of all \
+projects become branches named found-N. The command is safe to repeat.
 
 Exit status: 0 if all are intact or recovered; otherwise 1.";
 
@@ -37,15 +40,49 @@ pub struct Args {
     force: bool,
 }
 
+/// The response of `/ogel/v1/recover-catalog`.
+#[derive(Deserialize)]
+struct CatalogRecovery {
+    timelines: Vec<LaterTimeline>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct LaterTimeline {
+    tenant: String,
+    timeline: String,
+    is_recovered: bool,
+    project: Option<String>,
+    branch: Option<String>,
+    error: Option<String>,
+}
+
+async fn recover_catalog(api: &Api, options: &Value) -> anyhow::Result<Vec<LaterTimeline>> {
+    let body = match api.stream("/ogel/v1/recover-catalog", options).await {
+        // An earlier release lacks the route.
+        Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => return Ok(Vec::new()),
+        response => response?.bytes().await?,
+    };
+    let parsed = serde_json::from_slice::<CatalogRecovery>(&body);
+    Ok(parsed.context("could not parse the control plane's response")?.timelines)
+}
+
 /// Carries out `ogel recover`.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
     let api = Api::open(layout).await?;
-    let projects = match &args.project {
-        Some(named) => vec![api.project(named).await?],
-        None => api.projects().await?,
+    let named = match &args.project {
+        Some(named) => Some(api.project(named).await?),
+        None => None,
     };
     let options = serde_json::to_value(RecoverProject { dry_run: args.dry_run, force: args.force })?;
     let (mut results, mut errors) = (Vec::new(), Vec::new());
+    let later = recover_catalog(&api, &options).await.unwrap_or_else(|error| {
+        errors.push(format!("could not check the catalog: {error:#}"));
+        Vec::new()
+    });
+    let projects = match named {
+        Some(project) => vec![project],
+        None => api.projects().await?,
+    };
     for project in &projects {
         say(&format!("checking project {}", project.name));
         let recover = async {
@@ -61,13 +98,24 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
     }
     let mut affected = results.iter().flat_map(|result| &result.branches);
-    let is_good = errors.is_empty() && affected.all(|branch| branch.is_recovered && branch.error.is_none());
-    print(json, &json!({ "good": is_good, "projects": results, "errors": errors }), |_| report(&results, &errors));
+    let is_good = errors.is_empty()
+        && later.iter().all(|one| one.is_recovered)
+        && affected.all(|branch| branch.is_recovered && branch.error.is_none());
+    let result = json!({ "good": is_good, "later_timelines": later, "projects": results, "errors": errors });
+    print(json, &result, |_| report(&later, &results, &errors));
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn report(results: &[ProjectRecovery], errors: &[String]) -> String {
+fn report(later: &[LaterTimeline], results: &[ProjectRecovery], errors: &[String]) -> String {
     let mut lines = errors.to_vec();
+    lines.extend(later.iter().map(describe_later));
+    if later.iter().any(|one| one.branch.is_some()) {
+        lines.push(
+            "warning: the rollback has undone later resets; before clients write, compare the found branches with the \
+             others; see docs/store.md#rollback-of-the-catalog"
+                .to_owned(),
+        );
+    }
     for result in results {
         lines.extend(result.branches.iter().map(|branch| describe(&result.project, branch).join("\n  ")));
     }
@@ -80,6 +128,16 @@ fn report(results: &[ProjectRecovery], errors: &[String]) -> String {
         remaining.len()
     ));
     lines.join("\n")
+}
+
+fn describe_later(later: &LaterTimeline) -> String {
+    let state = match (later.project.as_ref().zip(later.branch.as_ref()), &later.error) {
+        (Some((project, branch)), _) => format!("recovered as branch {project}/{branch}"),
+        (None, Some(error)) => format!("not recovered\n  error: {error}"),
+        (None, None) if later.is_recovered => "it had been deleted".to_owned(),
+        (None, None) => "needs recovery".to_owned(),
+    };
+    format!("timeline {}, lost in a rollback of the catalog: {state}", later.timeline)
 }
 
 fn describe(project: &str, branch: &BranchRecovery) -> Vec<String> {

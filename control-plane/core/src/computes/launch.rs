@@ -25,6 +25,7 @@ use crate::{
     direct_ports::DirectPorts,
     hosts::{Hosts, Serves},
     pageservers::{Lease, Pageservers},
+    storage::later_timelines::LaterTimelines,
 };
 
 pub struct Launcher {
@@ -37,6 +38,7 @@ pub struct Launcher {
     pub direct_ports: Arc<DirectPorts>,
     pub pauses: Arc<Pauses>,
     pub start_failures: Arc<StartFailures>,
+    pub later_timelines: Arc<LaterTimelines>,
 }
 
 impl Launcher {
@@ -52,6 +54,9 @@ impl Launcher {
         self.pauses.check_start(&endpoint)?;
         if project.direct_ports.is_some() && !endpoint.is_read_only {
             return self.direct_ports.order(&project.id, &endpoint, DoorAction::Start, reason).await;
+        }
+        if !endpoint.is_read_only {
+            self.later_timelines.check_start(project).await?;
         }
         // Clients of a proxy do not know the port, and somebody else may have it by now. One that runs keeps its own.
         let before = endpoint.address.as_ref().filter(|_| self.config.proxy.is_none());

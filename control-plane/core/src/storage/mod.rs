@@ -2,6 +2,7 @@
 
 pub(crate) mod cleanup;
 mod continuity;
+pub mod later_timelines;
 mod log_end;
 mod missing_timelines;
 pub mod pending;

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use control_plane_catalog::{NOT_COPIED, Store, Unfinished, problem::Problem, secrets};
+use control_plane_catalog::{NOT_COPIED, Store, Unfinished, problem::Problem, stamp::History};
 use ogel_ids::{TenantId, TimelineId};
 use parking_lot::Mutex;
 use tokio::{
@@ -19,6 +19,8 @@ const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The unfinished timelines that the job `cleanup` has to leave alone.
 pub struct PendingTimelines {
     store: Store,
+    /// The name of the catalog.
+    catalog: String,
     timelines: Mutex<HashSet<TimelineId>>,
     leftovers: Notify,
     /// When the last completed round of the job `cleanup` began.
@@ -39,9 +41,10 @@ impl Drop for PendingTimeline {
 }
 
 impl PendingTimelines {
-    pub fn new(store: &Store) -> Self {
+    pub fn new(store: &Store, catalog: &str) -> Self {
         Self {
             store: store.clone(),
+            catalog: catalog.to_owned(),
             timelines: Mutex::default(),
             leftovers: Notify::default(),
             swept: watch::Sender::default(),
@@ -50,16 +53,19 @@ impl PendingTimelines {
 
     /// Notes a new timeline, and the endpoint that is made for it, before anything of them is made.
     pub async fn begin(self: &Arc<Self>, tenant: TenantId, endpoint: Option<&str>) -> Result<PendingTimeline, Problem> {
-        let timeline = TimelineId::from_bytes(secrets::random());
-        self.timelines.lock().insert(timeline);
-        let pending = PendingTimeline { timeline, all: self.clone() };
-        let noted = Unfinished { timeline, tenant, endpoint: endpoint.map(str::to_owned) };
-        match self.store.with(move |tx| noted.save(tx)).await {
+        let (all, endpoint) = (self.clone(), endpoint.map(str::to_owned));
+        let noted = self.store.with(move |tx| {
+            let timeline = History::read(tx, &all.catalog)?.new_timeline(tenant);
+            all.timelines.lock().insert(timeline);
+            let pending = PendingTimeline { timeline, all };
+            Unfinished { timeline, tenant, endpoint }.save(tx).map(|()| pending)
+        });
+        match noted.await {
             // The note is made, but not what somebody has asked for.
             Err(problem) if problem.message == NOT_COPIED => Err(Problem::not_now(
                 "the object store is not responding, so nothing was changed; hint: try again later",
             )),
-            noted => noted.map(|()| pending),
+            noted => noted,
         }
     }
 

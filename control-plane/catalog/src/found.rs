@@ -1,10 +1,5 @@
-//! Enters restored timelines that the catalog does not know as projects and branches named `found-N`.
+//! Enters timelines that the catalog does not know as projects and branches named `found-N`.
 
-use control_plane_catalog::{
-    Branch, find,
-    new::{new_endpoint, new_id, new_project},
-    problem::Problem,
-};
 use fleet::catalog::ids::Kind;
 use jiff::Timestamp;
 use ogel_api::{
@@ -13,6 +8,12 @@ use ogel_api::{
 };
 use ogel_ids::{TenantId, TimelineId};
 use rusqlite::Transaction;
+
+use crate::{
+    Branch, find,
+    new::{new_endpoint, new_id, new_project},
+    problem::Problem,
+};
 
 pub type Found = (TenantId, TimelineId, PgMajor);
 
@@ -27,11 +28,11 @@ pub fn known_timelines(tx: &Transaction<'_>) -> rusqlite::Result<Vec<String>> {
 }
 
 /// The first timeline of an unknown tenant becomes the default branch of a new project. The control plane learns roles
-/// and databases when the compute first starts.
-pub fn enter(tx: &Transaction<'_>, (tenant, timeline, pg_version): Found) -> Result<(), Problem> {
+/// and databases when the compute first starts. Returns `None` if the tenant belongs to a soft-deleted project.
+pub fn enter(tx: &Transaction<'_>, (tenant, timeline, pg_version): Found) -> Result<Option<Branch>, Problem> {
     // Two projects cannot have one tenant, so the soft-deleted one could not be undeleted any more.
     if tx.prepare("SELECT 1 FROM deleted_project WHERE tenant = ?")?.exists([tenant.to_string()])? {
-        return Ok(());
+        return Ok(None);
     }
     let root = |project: &str, name: &str| {
         Branch::root(project, &new_id(Kind::Branch), name, (timeline, pg_version), Timestamp::now())
@@ -45,7 +46,8 @@ pub fn enter(tx: &Transaction<'_>, (tenant, timeline, pg_version): Found) -> Res
         }
     };
     branch.save(tx)?;
-    new_endpoint(&branch.id, &NewEndpointOptions::of(EndpointType::ReadWrite)).save(tx)
+    new_endpoint(&branch.id, &NewEndpointOptions::of(EndpointType::ReadWrite)).save(tx)?;
+    Ok(Some(branch))
 }
 
 fn free_name(tx: &Transaction<'_>, table: &str) -> rusqlite::Result<String> {

@@ -1,0 +1,215 @@
+//! Detects a rollback of the catalog together with its copy, and enters the lost timelines again (H154).
+//!
+//! The proof is a timeline on a safekeeper that no row refers to, and whose ID names a revision that the catalog lacks.
+//! The catalog cannot tell which branch it belonged to, so any branch of its project may have been reset.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use control_plane_catalog::{
+    Project, Store, Unfinished, find,
+    found::{self, known_timelines},
+    problem::Problem,
+    stamp::History,
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use ogel_api::{
+    postgres::PgMajor,
+    recover::RecoverProject,
+    storage::safekeeper::{self, Status},
+};
+use ogel_ids::{TenantId, TimelineId};
+use parking_lot::Mutex;
+
+use super::{Storage, path};
+use crate::{config::Config, direct_ports::ports, projects::locks::ProjectLocks};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// For this long after the control plane has started, primaries wait for a majority of the safekeepers to respond.
+const STARTUP_WAIT: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Timelines, each with the address of a safekeeper that has it.
+type Listing = BTreeMap<(TenantId, TimelineId), String>;
+
+pub struct LaterTimelines {
+    config: Arc<Config>,
+    store: Store,
+    storage: Arc<Storage>,
+    locks: Arc<ProjectLocks>,
+    started: Instant,
+    /// The tenants that have later timelines; `None` until a majority of the safekeepers has responded.
+    affected: Mutex<Option<HashSet<TenantId>>>,
+}
+
+/// What a recovery has done with one timeline.
+pub struct Outcome {
+    pub tenant: TenantId,
+    pub timeline: TimelineId,
+    /// The names of its project and branch. `None` in a dry run, and if the timeline had been deleted.
+    pub entered: Result<Option<(String, String)>, Problem>,
+}
+
+/// The state of a later timeline in the storage.
+enum Stored {
+    Live { pg_version: PgMajor, is_root: bool },
+    Deleted,
+}
+
+impl LaterTimelines {
+    pub fn new(config: &Arc<Config>, store: &Store, storage: &Arc<Storage>, locks: &Arc<ProjectLocks>) -> Self {
+        Self {
+            config: config.clone(),
+            store: store.clone(),
+            storage: storage.clone(),
+            locks: locks.clone(),
+            started: Instant::now(),
+            affected: Mutex::default(),
+        }
+    }
+
+    /// The number of later timelines on the safekeepers that respond.
+    pub async fn count(&self) -> Result<usize, Problem> {
+        Ok(self.scan(self.storage.safekeepers.len()).await?.len())
+    }
+
+    /// Refuses to start a primary of an affected project. A rollback restarts the control plane, so an unaffected
+    /// project causes no request after the first scan.
+    pub async fn check_start(&self, project: &Project) -> Result<(), Problem> {
+        let is_affected = || self.affected.lock().as_ref().map(|tenants| tenants.contains(&project.tenant));
+        while is_affected() != Some(false) {
+            let later = self.scan(self.majority()).await?;
+            if is_affected() == Some(true) || later.keys().any(|(tenant, _)| *tenant == project.tenant) {
+                return Err(Problem::rule(format!(
+                    "cannot start a primary of project {}: the catalog was rolled back, so the branch may lack later \
+                     commits; hint: run `ogel recover`; see docs/store.md#rollback-of-the-catalog",
+                    project.name
+                )));
+            }
+            if is_affected().is_some() || self.started.elapsed() > STARTUP_WAIT {
+                break;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Enters each later timeline as a branch. Safe to repeat.
+    pub async fn recover(&self, options: RecoverProject) -> Result<Vec<Outcome>, Problem> {
+        let mut all = Vec::new();
+        for (id, holder) in self.scan(self.storage.safekeepers.len()).await? {
+            all.push((id, self.inspect(id, &holder, options.force).await));
+        }
+        // The first timeline of a lost project becomes its default branch.
+        all.sort_by_key(|(_, stored)| !matches!(stored, Ok(Stored::Live { is_root: true, .. })));
+        let mut outcomes = Vec::new();
+        for ((tenant, timeline), stored) in all {
+            let entered = match stored {
+                Ok(stored) if !options.dry_run => self.enter(tenant, timeline, stored).await,
+                stored => stored.map(|_| None),
+            };
+            outcomes.push(Outcome { tenant, timeline, entered });
+        }
+        Ok(outcomes)
+    }
+
+    fn majority(&self) -> usize {
+        self.storage.safekeepers.len() / 2 + 1
+    }
+
+    /// Returns when `enough` safekeepers have responded, or all have been tried. Also returns how many responded.
+    async fn list(&self, enough: usize) -> (Listing, usize) {
+        let http = &self.storage.http.within(RESPONSE_TIMEOUT);
+        let mut requests = FuturesUnordered::new();
+        for node in &self.storage.safekeepers {
+            requests.push(async move { (node, http.get::<Status>(node, "/v1/status").await) });
+        }
+        let (mut listing, mut responded) = (Listing::new(), 0);
+        while responded < enough
+            && let Some((node, status)) = requests.next().await
+        {
+            let Ok(status) = status else { continue };
+            listing.extend(status.timelines.iter().map(|one| ((one.tenant, one.timeline), node.clone())));
+            responded += 1;
+        }
+        (listing, responded)
+    }
+
+    async fn scan(&self, enough: usize) -> Result<Listing, Problem> {
+        // Only a catalog with a copy has revisions, and a follower's catalog lags behind its timelines.
+        if self.config.remote.remote.is_none() || self.config.follows_copies {
+            *self.affected.lock() = Some(HashSet::new());
+            return Ok(Listing::new());
+        }
+        let ((mut later, mut responded), catalog) = (self.list(enough).await, self.config.catalog.clone());
+        let filtered = self.store.with_late_copy(move |tx| {
+            let history = History::read(tx, &catalog)?;
+            later.retain(|&(tenant, timeline), _| history.lacks(tenant, timeline));
+            if !later.is_empty() {
+                let known: HashSet<String> = known_timelines(tx)?.into_iter().collect();
+                later.retain(|(_, timeline), _| !known.contains(&timeline.to_string()));
+            }
+            Ok(later)
+        });
+        let mut later = filtered.await?;
+        if !later.is_empty() {
+            // A timeline may have been deleted meanwhile. It leaves all safekeepers before its last row is deleted.
+            let (current, count) = self.list(enough).await;
+            later.retain(|id, _| current.contains_key(id));
+            responded = responded.min(count);
+        }
+        if responded >= self.majority() {
+            *self.affected.lock() = Some(later.keys().map(|(tenant, _)| *tenant).collect());
+        }
+        Ok(later)
+    }
+
+    async fn inspect(&self, id: (TenantId, TimelineId), holder: &str, force: bool) -> Result<Stored, Problem> {
+        let (tenant, timeline) = id;
+        // This request makes the pageserver upload what the object store has lost.
+        let _the_state_shows_any_failure = self.storage.continuity(tenant, timeline).await;
+        let state = self.storage.find(tenant, timeline).await?;
+        if state.as_ref().is_some_and(|state| state.state == "deleting") {
+            return Ok(Stored::Deleted);
+        }
+        if state.is_none() && !force {
+            return Err(Problem::not_now(
+                "only the safekeepers have it, and their WAL alone cannot be read; hint: put the current state of the \
+                 object store back, or restore a backup; to give it up, repeat with --force and delete the branch",
+            ));
+        }
+        let held: safekeeper::Timeline = self.storage.http.get(holder, &path(tenant, timeline)).await?;
+        let is_root = state.is_some_and(|state| state.ancestor.is_none());
+        Ok(Stored::Live { pg_version: PgMajor::of_num(held.pg_version_num), is_root })
+    }
+
+    async fn enter(
+        &self,
+        tenant: TenantId,
+        timeline: TimelineId,
+        stored: Stored,
+    ) -> Result<Option<(String, String)>, Problem> {
+        let _guard = match self.store.with(move |tx| find::project_of_tenant(tx, tenant)).await? {
+            Some(project) => Some(self.locks.take(&project.id).await),
+            None => None,
+        };
+        let entered = self.store.with(move |tx| {
+            if known_timelines(tx)?.contains(&timeline.to_string()) {
+                return Err(Problem::not_now("another recovery has entered it; hint: repeat the command"));
+            }
+            let Stored::Live { pg_version, .. } = stored else {
+                // It stays for as long as a branch reads it.
+                return Unfinished { timeline, tenant, endpoint: None }.save(tx).map(|()| None);
+            };
+            let branch = found::enter(tx, (tenant, timeline, pg_version))?.ok_or_else(|| {
+                Problem::rule("its project is deleted; hint: undelete the project, and repeat the command")
+            })?;
+            ports::assign(tx, &branch.project)?;
+            Ok(Some((find::project(tx, &branch.project)?.name, branch.name)))
+        });
+        entered.await
+    }
+}
