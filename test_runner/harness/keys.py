@@ -5,7 +5,10 @@ from __future__ import annotations
 import json
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any
 
 from harness.api import Api
@@ -38,3 +41,15 @@ class Key:
 def create_key(api: Api, name: str, *options: str) -> Key:
     """`options` are those of `ogel key create`."""
     return Key(api.url.removesuffix("/api/v2"), api.cluster.ogel("key", "create", name, *options)["key"])
+
+
+@contextmanager
+def point_in_time_query(key: Key, project: str, branch: str) -> Iterator[str]:
+    """Yields the connection string of a disposable compute."""
+    request = urllib.request.Request(
+        f"{key.root}/ogel/v1/projects/{project}/branches/{branch}/look",
+        json.dumps({"at": datetime.now(UTC).isoformat()}).encode(),
+        {"authorization": f"Bearer {key.secret}"},
+    )
+    with urllib.request.urlopen(request, timeout=120) as response:
+        yield json.loads(response.readline())["connection_string"]

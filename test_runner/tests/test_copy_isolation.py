@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
-import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -17,7 +14,7 @@ import pytest
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
 from harness.consumers import Publisher
-from harness.keys import Key, create_key
+from harness.keys import create_key, point_in_time_query
 from harness.marks import first_in_ci
 
 READ_ONLY = "25006"
@@ -63,18 +60,6 @@ def wait_for_row(url: str, number: int) -> None:
 def system_identifier(url: str) -> bytes | None:
     with psycopg.connect(url, replication="database") as connection:
         return connection.pgconn.exec_(b"IDENTIFY_SYSTEM").get_value(0, 0)
-
-
-@contextmanager
-def point_in_time_query(key: Key, project: str, branch: str) -> Iterator[str]:
-    """Yields the connection string of a disposable compute."""
-    request = urllib.request.Request(
-        f"{key.root}/ogel/v1/projects/{project}/branches/{branch}/look",
-        json.dumps({"at": datetime.now(UTC).isoformat()}).encode(),
-        {"authorization": f"Bearer {key.secret}"},
-    )
-    with urllib.request.urlopen(request, timeout=120) as response:
-        yield json.loads(response.readline())["connection_string"]
 
 
 def test_a_disposable_compute_does_not_reach_the_publisher(cluster: Cluster, source: Publisher) -> None:

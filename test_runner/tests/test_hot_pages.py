@@ -11,6 +11,7 @@ import psycopg
 import pytest
 
 from harness.cluster import wait_until
+from harness.keys import create_key, point_in_time_query
 from harness.project import MakeProject, Project
 
 ROWS = 20_000  # 10 MiB
@@ -61,6 +62,23 @@ def test_pages_come_back_when_somebody_works_and_no_stale_ones(make_project: Mak
     with again(project) as client:
         assert client.execute("SELECT count(*), min(left(filler, 1)) FROM t").fetchone() == (ROWS, "y")
         assert client.execute("SELECT a FROM one").fetchone() == (2,)
+
+
+def test_a_temporary_compute_does_not_prewarm_tables(make_project: MakeProject) -> None:
+    """A masked refresh starts three such computes, which would fetch more pages than the refresh needs."""
+    project = make_project(shared_buffers="1MB")
+    project.sql("CREATE EXTENSION ogel; CREATE TABLE one AS SELECT 1 AS a")
+    project.sql(f"CREATE TABLE t AS SELECT i, repeat('x', 500) AS filler FROM generate_series(1, {ROWS}) i")
+    project.sql("SELECT sum(length(filler)) FROM t")
+    project.restart_compute("stop")
+    key = create_key(project.api, project.name, "-p", project.name)
+    with point_in_time_query(key, project.id, "main") as url, psycopg.connect(url, autocommit=True) as copy:
+        copy.execute("SELECT a FROM one")
+        project.ogel("branch", "create", "later")
+        with project.connect("later", autocommit=True) as branch:
+            branch.execute("SELECT a FROM one")
+            wait_until(lambda: used_bytes(branch) > 10 << 20, "a branch that started later has loaded the pages")
+        assert used_bytes(copy) < 8 << 20
 
 
 @pytest.mark.slow

@@ -21,7 +21,7 @@ use crate::{
     access::{self, superusers::Superusers},
     computes::{
         launch::Launcher,
-        temporary::{TemporaryCompute, TemporaryComputes},
+        temporary::{MINIMAL_PREWARM, TemporaryCompute, TemporaryComputes},
     },
     direct_ports::DirectPorts,
     hosts::Hosts,
@@ -87,6 +87,7 @@ impl PointInTime {
             &branch.id,
             &NewEndpointOptions { replica_kind, ..NewEndpointOptions::of(EndpointType::ReadOnly) },
         );
+        endpoint.settings.pg_settings.insert(MINIMAL_PREWARM.0.into(), MINIMAL_PREWARM.1.into());
         let is_redacted = !access::has(Right::Write);
         if is_redacted {
             endpoint.settings.pg_settings.insert(REDACT_CREDENTIALS.into(), "on".into());

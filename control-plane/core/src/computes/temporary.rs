@@ -18,6 +18,9 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{access, storage::pending::PendingTimeline};
 
+/// Prewarms little more than the system catalogs. A branch's hot pages belong to its workload, which a temporary
+/// compute does not run.
+pub const MINIMAL_PREWARM: (&str, &str) = ("ogel.hot_pages", "256");
 /// Computes per project for all limited keys together. Each one uses a shared host.
 const MAX_LIMITED: usize = 10;
 /// Computes per project for unlimited keys and background tasks, which limited keys must not lock out.

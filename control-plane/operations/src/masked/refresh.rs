@@ -12,7 +12,7 @@ use control_plane_catalog::{
 };
 use control_plane_core::{
     branches::{replace::Filled, restore::Restorer},
-    computes::{runs::ComputeRuns, start::Starter},
+    computes::{runs::ComputeRuns, start::Starter, temporary::MINIMAL_PREWARM},
     extensions::enable::ProjectExtensions,
     hosts::Hosts,
     storage::{
@@ -224,7 +224,7 @@ impl Refresh<'_> {
 
     async fn hide(&self, start: &Source) -> Result<Hidden, Problem> {
         let mut endpoint = new_endpoint(&self.branch.id, &NewEndpointOptions::of(EndpointType::ReadWrite));
-        let settings = NO_WORKERS.into_iter().chain([("autovacuum", "off"), ISOLATED]);
+        let settings = NO_WORKERS.into_iter().chain([("autovacuum", "off"), ISOLATED, MINIMAL_PREWARM]);
         endpoint.settings.pg_settings.extend(settings.map(|(name, value)| (name.to_owned(), value.into())));
         let pending = self.parts.pending.begin(self.project.tenant, Some(&endpoint.id)).await?;
         self.parts.storage.make(self.project.tenant, pending.timeline, start).await?;
