@@ -48,7 +48,7 @@ test("the charts go on by themselves, with one cursor, and wake nobody", async (
   page.on("request", (request) => asked.push(`${request.method()} ${new URL(request.url()).pathname.split("/").pop()}`));
   await page.clock.runFor(31_000);
   assert.equal(asked.filter((one) => one === "GET series").length, 3);
-  assert.deepEqual(asked.filter((one) => !/^GET (series|branches)$/.test(one)), []);
+  assert.deepEqual(asked.filter((one) => !/^GET (series|branches|health)$/.test(one)), []);
   await charts.first().evaluate((chart) => chart.scrollIntoView());
   const box = await charts.first().boundingBox();
   await page.mouse.move(box.x + 100, box.y + 60);
