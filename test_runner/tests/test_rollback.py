@@ -441,3 +441,41 @@ def test_h154_a_catalog_that_was_rolled_back_with_the_store_is_recovered(
     cluster.ogel("role", "password", "late", "--new", "-p", "found-1")
     with psycopg.connect(cluster.ogel("url", "-p", "found-1")["connection_string"]) as connection:
         assert connection.execute(COUNT).fetchall() == [(1,)]
+
+
+@pytest.mark.slow
+def test_h154_one_safekeeper_proves_the_rollback_until_it_is_recovered(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster = shop.cluster
+    directories = [store, *(cluster.dir / name for name in ("control-plane", *SAFEKEEPERS[:2]))]
+    shop.ogel("branch", "create", "dev")
+    suspend(shop)
+    cluster.ogel("down")
+    for directory in directories:
+        copy(directory, tmp_path / f"older-{directory.name}")
+    start(shop)
+    shop.ogel("branch", "reset", "dev")
+    later = shop.timeline("dev")
+    suspend(shop, "dev")
+    wait_until(lambda: later in str(cluster.http("safekeeper-3", "/v1/status")), "safekeeper-3 has the timeline")
+    cluster.ogel("down")
+    copy(cluster.dir / "safekeeper-3", tmp_path / "safekeeper-3")
+    for directory in directories:
+        copy(tmp_path / f"older-{directory.name}", directory)
+    start(shop)
+
+    wait_until(lambda: ("rollback", "catalog") in failures(cluster), "the status reports the rollback")
+    cluster.chaos("kill", "safekeeper-3")
+    assert ("rollback", "catalog") in failures(cluster)
+    with pytest.raises(psycopg.OperationalError):
+        add_rows(shop, 1, "dev")
+    cluster.chaos("resume", "safekeeper-3")
+    wait_until(lambda: cluster.run("recover").returncode == 0, "the cluster is recovered")
+
+    shop.ogel("branch", "delete", "found-1", "--permanent", "--yes")
+    wait_until(lambda: not shop.api.catalog("SELECT timeline FROM unfinished"), "the found branch is deleted")
+    copy_safekeepers(cluster, ["safekeeper-3"], tmp_path, cluster.dir)
+    assert later in str(cluster.http("safekeeper-3", "/v1/status"))
+    assert ("rollback", "catalog") not in failures(cluster)
+    assert shop.sql(COUNT, branch="dev") == [(100,)]

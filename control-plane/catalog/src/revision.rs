@@ -2,14 +2,11 @@
 //!
 //! Each run of a control plane has its own row, so a file that diverged before another run took over never passes for a
 //! descendant of that run. The table is created here and not by a migration: only a catalog with a copy needs it, and
-//! it is read before migrations run.
+//! it is read before migrations run. No row is deleted, because timeline IDs refer to them.
 
 use rusqlite::Connection;
 
 use crate::secrets;
-
-/// Rows of older runs are deleted. A file that lacks a row is restored from the copy.
-const KEPT_RUNS: u32 = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Revision {
@@ -25,8 +22,7 @@ impl Revision {
         let tx = connection.unchecked_transaction()?;
         tx.execute_batch(&format!(
             "CREATE TABLE IF NOT EXISTS revision (id INTEGER PRIMARY KEY, run INTEGER NOT NULL, counter INTEGER NOT NULL);
-             INSERT INTO revision (run, counter) VALUES ({run}, 0);
-             DELETE FROM revision WHERE id <= last_insert_rowid() - {KEPT_RUNS}"
+             INSERT INTO revision (run, counter) VALUES ({run}, 0)"
         ))?;
         tx.commit()?;
         Ok(Self { run, counter: 0 })
@@ -35,7 +31,9 @@ impl Revision {
     /// Counts the changes that were just committed. This needs no fsync: a file that loses the update is restored.
     pub fn advance(&mut self, connection: &Connection) -> rusqlite::Result<()> {
         self.counter += 1;
-        let mut update = connection.prepare_cached("UPDATE revision SET counter = ? WHERE run = ?")?;
+        let mut update = connection.prepare_cached(
+            "UPDATE revision SET counter = ? WHERE id = (SELECT id FROM revision WHERE run = ? ORDER BY id DESC LIMIT 1)",
+        )?;
         connection.pragma_update(None, "synchronous", "NORMAL")?;
         let updated = update.execute([self.counter, self.run]);
         connection.pragma_update(None, "synchronous", "FULL")?;

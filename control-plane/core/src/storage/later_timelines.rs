@@ -30,6 +30,8 @@ use crate::{config::Config, direct_ports::ports, projects::locks::ProjectLocks};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// For this long after the control plane has started, primaries wait for a majority of the safekeepers to respond.
 const STARTUP_WAIT: Duration = Duration::from_secs(15);
+/// How long a primary's start waits for a minority, which may be the only one to have a later timeline.
+const MINORITY_WAIT: Duration = Duration::from_millis(500);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Timelines, each with the address of a safekeeper that has it.
@@ -41,8 +43,14 @@ pub struct LaterTimelines {
     storage: Arc<Storage>,
     locks: Arc<ProjectLocks>,
     started: Instant,
-    /// The tenants that have later timelines; `None` until a majority of the safekeepers has responded.
-    affected: Mutex<Option<HashSet<TenantId>>>,
+    findings: Mutex<Findings>,
+}
+
+#[derive(Default)]
+struct Findings {
+    later: Listing,
+    /// Whether a majority of the safekeepers has responded to one scan.
+    has_majority: bool,
 }
 
 /// What a recovery has done with one timeline.
@@ -67,29 +75,30 @@ impl LaterTimelines {
             storage: storage.clone(),
             locks: locks.clone(),
             started: Instant::now(),
-            affected: Mutex::default(),
+            findings: Mutex::default(),
         }
     }
 
-    /// The number of later timelines on the safekeepers that respond.
+    /// The number of later timelines.
     pub async fn count(&self) -> Result<usize, Problem> {
-        Ok(self.scan(self.storage.safekeepers.len()).await?.len())
+        Ok(self.scan(RESPONSE_TIMEOUT).await?.len())
     }
 
     /// Refuses to start a primary of an affected project. A rollback restarts the control plane, so an unaffected
     /// project causes no request after the first scan.
     pub async fn check_start(&self, project: &Project) -> Result<(), Problem> {
-        let is_affected = || self.affected.lock().as_ref().map(|tenants| tenants.contains(&project.tenant));
-        while is_affected() != Some(false) {
-            let later = self.scan(self.majority()).await?;
-            if is_affected() == Some(true) || later.keys().any(|(tenant, _)| *tenant == project.tenant) {
+        let has_majority = || self.findings.lock().has_majority;
+        let is_affected = || self.findings.lock().later.keys().any(|(tenant, _)| *tenant == project.tenant);
+        while !has_majority() || is_affected() {
+            self.scan(MINORITY_WAIT).await?;
+            if is_affected() {
                 return Err(Problem::rule(format!(
                     "cannot start a primary of project {}: the catalog was rolled back, so the branch may lack later \
                      commits; hint: run `ogel recover`; see docs/store.md#rollback-of-the-catalog",
                     project.name
                 )));
             }
-            if is_affected().is_some() || self.started.elapsed() > STARTUP_WAIT {
+            if has_majority() || self.started.elapsed() > STARTUP_WAIT {
                 break;
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -100,7 +109,7 @@ impl LaterTimelines {
     /// Enters each later timeline as a branch. Safe to repeat.
     pub async fn recover(&self, options: RecoverProject) -> Result<Vec<Outcome>, Problem> {
         let mut all = Vec::new();
-        for (id, holder) in self.scan(self.storage.safekeepers.len()).await? {
+        for (id, holder) in self.scan(RESPONSE_TIMEOUT).await? {
             all.push((id, self.inspect(id, &holder, options.force).await));
         }
         // The first timeline of a lost project becomes its default branch.
@@ -120,31 +129,32 @@ impl LaterTimelines {
         self.storage.safekeepers.len() / 2 + 1
     }
 
-    /// Returns when `enough` safekeepers have responded, or all have been tried. Also returns how many responded.
-    async fn list(&self, enough: usize) -> (Listing, usize) {
+    /// Returns the timelines, and the safekeepers that responded. Once a majority has, the others get `grace`.
+    async fn list(&self, grace: Duration) -> (Listing, Vec<&String>) {
         let http = &self.storage.http.within(RESPONSE_TIMEOUT);
         let mut requests = FuturesUnordered::new();
         for node in &self.storage.safekeepers {
             requests.push(async move { (node, http.get::<Status>(node, "/v1/status").await) });
         }
-        let (mut listing, mut responded) = (Listing::new(), 0);
-        while responded < enough
-            && let Some((node, status)) = requests.next().await
-        {
+        let (mut listing, mut responded) = (Listing::new(), Vec::new());
+        loop {
+            let patience = if responded.len() < self.majority() { 2 * RESPONSE_TIMEOUT } else { grace };
+            let Ok(Some((node, status))) = tokio::time::timeout(patience, requests.next()).await else { break };
             let Ok(status) = status else { continue };
             listing.extend(status.timelines.iter().map(|one| ((one.tenant, one.timeline), node.clone())));
-            responded += 1;
+            responded.push(node);
         }
         (listing, responded)
     }
 
-    async fn scan(&self, enough: usize) -> Result<Listing, Problem> {
+    /// Updates and returns the later timelines. One stays listed while its safekeeper does not respond.
+    async fn scan(&self, grace: Duration) -> Result<Listing, Problem> {
         // Only a catalog with a copy has revisions, and a follower's catalog lags behind its timelines.
         if self.config.remote.remote.is_none() || self.config.follows_copies {
-            *self.affected.lock() = Some(HashSet::new());
+            self.findings.lock().has_majority = true;
             return Ok(Listing::new());
         }
-        let ((mut later, mut responded), catalog) = (self.list(enough).await, self.config.catalog.clone());
+        let ((mut later, mut responded), catalog) = (self.list(grace).await, self.config.catalog.clone());
         let filtered = self.store.with_late_copy(move |tx| {
             let history = History::read(tx, &catalog)?;
             later.retain(|&(tenant, timeline), _| history.lacks(tenant, timeline));
@@ -157,14 +167,15 @@ impl LaterTimelines {
         let mut later = filtered.await?;
         if !later.is_empty() {
             // A timeline may have been deleted meanwhile. It leaves all safekeepers before its last row is deleted.
-            let (current, count) = self.list(enough).await;
+            let (current, again) = self.list(grace).await;
             later.retain(|id, _| current.contains_key(id));
-            responded = responded.min(count);
+            responded.retain(|node| again.contains(node));
         }
-        if responded >= self.majority() {
-            *self.affected.lock() = Some(later.keys().map(|(tenant, _)| *tenant).collect());
-        }
-        Ok(later)
+        let mut findings = self.findings.lock();
+        findings.later.retain(|_, holder| !responded.contains(&&*holder));
+        findings.later.extend(later);
+        findings.has_majority |= responded.len() >= self.majority();
+        Ok(findings.later.clone())
     }
 
     async fn inspect(&self, id: (TenantId, TimelineId), holder: &str, force: bool) -> Result<Stored, Problem> {
@@ -200,6 +211,7 @@ impl LaterTimelines {
             if known_timelines(tx)?.contains(&timeline.to_string()) {
                 return Err(Problem::not_now("another recovery has entered it; hint: repeat the command"));
             }
+            found::remember(tx, timeline)?;
             let Stored::Live { pg_version, .. } = stored else {
                 // It stays for as long as a branch reads it.
                 return Unfinished { timeline, tenant, endpoint: None }.save(tx).map(|()| None);
@@ -210,6 +222,6 @@ impl LaterTimelines {
             ports::assign(tx, &branch.project)?;
             Ok(Some((find::project(tx, &branch.project)?.name, branch.name)))
         });
-        entered.await
+        entered.await.inspect(|_| drop(self.findings.lock().later.remove(&(tenant, timeline))))
     }
 }

@@ -55,7 +55,7 @@ impl PendingTimelines {
     pub async fn begin(self: &Arc<Self>, tenant: TenantId, endpoint: Option<&str>) -> Result<PendingTimeline, Problem> {
         let (all, endpoint) = (self.clone(), endpoint.map(str::to_owned));
         let noted = self.store.with(move |tx| {
-            let timeline = History::read(tx, &all.catalog)?.new_timeline(tenant);
+            let timeline = History::new_timeline(tx, &all.catalog, tenant)?;
             all.timelines.lock().insert(timeline);
             let pending = PendingTimeline { timeline, all };
             Unfinished { timeline, tenant, endpoint }.save(tx).map(|()| pending)
