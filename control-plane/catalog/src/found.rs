@@ -27,8 +27,8 @@ pub fn known_timelines(tx: &Transaction<'_>) -> rusqlite::Result<Vec<String>> {
     texts(&queries.collect::<Vec<_>>().join(" UNION "))
 }
 
-/// Keeps a recovered timeline known after its deletion, because a rolled-back safekeeper can have it again. Few catalogs
-/// need the table, so no migration creates it.
+/// Keeps a recovered timeline known after its deletion, because a rolled-back safekeeper can have it again. Few
+/// catalogs need the table, so no migration creates it.
 pub fn remember(tx: &Transaction<'_>, timeline: TimelineId) -> rusqlite::Result<()> {
     tx.execute_batch("CREATE TABLE IF NOT EXISTS recovered_timeline (timeline TEXT PRIMARY KEY)")?;
     tx.execute("INSERT INTO recovered_timeline VALUES (?)", [timeline.to_string()]).map(drop)
