@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -104,7 +105,9 @@ def test_the_budget_applies_and_a_killed_host_keeps_the_log(
 
     fail(project, "TABLE third")
     os.kill(project.cluster.node("host")["process"]["pid"], signal.SIGKILL)
-    wait_until(lambda: any(retained(project).glob("*.")), "the next host takes the log", timeout_s=90)
+    # The host may at once join the file with an earlier one, so its name proves nothing.
+    search = ["grep", "-rqs", "TABLE third", str(retained(project))]
+    wait_until(lambda: subprocess.run(search).returncode == 0, "the next host takes the log", timeout_s=90)
     wait_until(lambda: project.run("server-log").returncode == 0, "the host responds")
     assert errors(project) == ["TABLE second", "TABLE third"]
 
