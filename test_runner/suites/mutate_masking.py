@@ -101,7 +101,7 @@ MUTATIONS = [
         "M14",
         "the target can connect",
         f"{PLANE}/refresh.rs",
-        '"off"), [[ISOLATED]] ]',
+        '"off"), [[ISOLATED]], MINIMAL_PREWARM',
         '(ISOLATED.0, "off")',
         CONFINED,
     ),
