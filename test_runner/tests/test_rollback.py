@@ -6,6 +6,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -441,6 +442,40 @@ def test_h154_a_catalog_that_was_rolled_back_with_the_store_is_recovered(
     cluster.ogel("role", "password", "late", "--new", "-p", "found-1")
     with psycopg.connect(cluster.ogel("url", "-p", "found-1")["connection_string"]) as connection:
         assert connection.execute(COUNT).fetchall() == [(1,)]
+
+
+def test_h154_a_rolled_back_catalog_removes_no_branch_that_was_completed_later(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, catalog = shop.cluster, shop.cluster.dir / "control-plane"
+    suspend(shop)
+    with ThreadPoolExecutor() as pool:
+        cluster.chaos("stop", "pageserver")
+        creation = pool.submit(shop.ogel, "branch", "create", "dev")
+        (timeline,) = wait_until(lambda: shop.api.catalog("SELECT timeline FROM unfinished"), "the creation begins")
+        cluster.chaos("stop", "control-plane")
+        copy(store, tmp_path / "older")
+        copy(catalog, tmp_path / "catalog")
+        cluster.chaos("resume", "control-plane")
+        cluster.chaos("resume", "pageserver")
+        creation.result()
+    add_rows(shop, 7, "dev")
+    shop.ogel("snapshot", "create", "later")
+    suspend(shop, "dev")
+    cluster.ogel("down")
+    copy(tmp_path / "older", store)
+    copy(tmp_path / "catalog", catalog)
+    start(shop)
+
+    # This deletion waits for a round of the cleanup.
+    cluster.ogel("branch", "create", "scratch")
+    cluster.ogel("branch", "delete", "scratch", "--permanent", "--yes")
+    found = {one["timeline"]: one["branch"] for one in cluster.ogel("recover")["later_timelines"]}
+    shop.ogel("role", "password", "shop", "--new", "-b", found[timeline])
+    assert shop.sql(COUNT, branch=found[timeline]) == [(107,)]
+
+    shop.ogel("branch", "delete", found[timeline], "--permanent", "--yes")
+    wait_until(lambda: not shop.api.catalog("SELECT timeline FROM unfinished"), "the cleanup resumes")
 
 
 @pytest.mark.slow

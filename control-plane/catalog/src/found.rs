@@ -10,7 +10,7 @@ use ogel_ids::{TenantId, TimelineId};
 use rusqlite::Transaction;
 
 use crate::{
-    Branch, find,
+    Branch, Record, Unfinished, find,
     new::{new_endpoint, new_id, new_project},
     problem::Problem,
 };
@@ -27,10 +27,23 @@ pub fn known_timelines(tx: &Transaction<'_>) -> rusqlite::Result<Vec<String>> {
     texts(&queries.collect::<Vec<_>>().join(" UNION "))
 }
 
-/// Keeps a recovered timeline known after its deletion, because a rolled-back safekeeper can have it again. Few
-/// catalogs need the table, so no migration creates it.
+/// Few catalogs need this table, so no migration creates it.
+const CREATE_RECOVERED: &str = "CREATE TABLE IF NOT EXISTS recovered_timeline (timeline TEXT PRIMARY KEY)";
+
+/// The unfinished timelines that can have been branches in a lost history. It omits those that were recovered before,
+/// those of soft-deleted projects, and those of temporary computes, which can hold unverified masked data.
+pub fn recoverable_unfinished(tx: &Transaction<'_>) -> Result<Vec<Unfinished>, Problem> {
+    tx.execute_batch(CREATE_RECOVERED)?;
+    let query = "SELECT * FROM unfinished
+                 WHERE timeline NOT IN (SELECT timeline FROM recovered_timeline)
+                   AND tenant NOT IN (SELECT tenant FROM deleted_project)
+                   AND (endpoint IS NULL OR tenant NOT IN (SELECT tenant FROM project))";
+    Unfinished::all(tx, query, [])
+}
+
+/// Keeps a recovered timeline known after its deletion, because a rolled-back safekeeper can have it again.
 pub fn remember(tx: &Transaction<'_>, timeline: TimelineId) -> rusqlite::Result<()> {
-    tx.execute_batch("CREATE TABLE IF NOT EXISTS recovered_timeline (timeline TEXT PRIMARY KEY)")?;
+    tx.execute_batch(CREATE_RECOVERED)?;
     tx.execute("INSERT INTO recovered_timeline VALUES (?)", [timeline.to_string()]).map(drop)
 }
 

@@ -148,7 +148,7 @@ impl Core {
         let audit_log = Arc::new(AuditLog::new(&config, &store, &clock));
         let host_registry = part!(HostRegistry: store, hosts);
         let pending = Arc::new(PendingTimelines::new(&store, &config.catalog));
-        let later_timelines = Arc::new(LaterTimelines::new(&config, &store, &storage, &locks));
+        let later_timelines = Arc::new(LaterTimelines::new(&config, &store, &storage, &locks, &pending));
         let runs = Arc::new(ComputeRuns::new(&store, &hosts, &metrics));
         let meters = Arc::new(Meters::new(&store, &storage));
         let store_sizes = Arc::new(StoreSizes::new(&config)?);

@@ -9,7 +9,7 @@ use std::{
 use control_plane_catalog::{Record, Store, Unfinished, find, problem::Problem};
 use ogel_ids::{TenantId, TimelineId};
 
-use super::{Storage, pending::PendingTimelines};
+use super::{Storage, later_timelines::LaterTimelines, pending::PendingTimelines};
 use crate::{Core, computes::runs::ComputeRuns, direct_ports::DirectPorts, jobs::runner::BackgroundJob};
 
 /// A retired timeline is checked when its pageserver reports it as unused, when another timeline of its tenant is
@@ -24,6 +24,7 @@ pub struct TimelineCleanup {
     store: Store,
     storage: Arc<Storage>,
     pending: Arc<PendingTimelines>,
+    later_timelines: Arc<LaterTimelines>,
     runs: Arc<ComputeRuns>,
     direct_ports: Arc<DirectPorts>,
     /// Timelines that branches still read, and when each is checked next.
@@ -74,6 +75,7 @@ impl TimelineCleanup {
             store: core.store.clone(),
             storage: core.storage.clone(),
             pending: core.pending.clone(),
+            later_timelines: core.later_timelines.clone(),
             runs: core.runs.clone(),
             direct_ports: core.direct_ports.clone(),
             retired: HashMap::new(),
@@ -95,7 +97,8 @@ impl TimelineCleanup {
 
     /// Returns whether the timeline could go: not while it is being made, or read by a branch.
     async fn remove(&mut self, Unfinished { timeline, tenant, endpoint }: Unfinished) -> Result<bool, Problem> {
-        if self.pending.contains(timeline) {
+        // A catalog that was rolled back may not know that the timeline is in use (H154).
+        if self.pending.contains(timeline) || self.later_timelines.is_rolled_back().await? {
             return Ok(false);
         }
         // The timeline may have become whole while others were removed. The catalog is asked after `pending`, because a

@@ -19,12 +19,15 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use ogel_api::{
     postgres::PgMajor,
     recover::RecoverProject,
-    storage::safekeeper::{self, Status},
+    storage::{
+        pageserver,
+        safekeeper::{self, Status},
+    },
 };
 use ogel_ids::{TenantId, TimelineId};
 use parking_lot::Mutex;
 
-use super::{Storage, path};
+use super::{Storage, path, pending::PendingTimelines};
 use crate::{config::Config, direct_ports::ports, projects::locks::ProjectLocks};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,8 +45,11 @@ pub struct LaterTimelines {
     store: Store,
     storage: Arc<Storage>,
     locks: Arc<ProjectLocks>,
+    pending: Arc<PendingTimelines>,
     started: Instant,
     findings: Mutex<Findings>,
+    /// Held for the whole of a recovery.
+    recovery: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -68,14 +74,22 @@ enum Stored {
 }
 
 impl LaterTimelines {
-    pub fn new(config: &Arc<Config>, store: &Store, storage: &Arc<Storage>, locks: &Arc<ProjectLocks>) -> Self {
+    pub fn new(
+        config: &Arc<Config>,
+        store: &Store,
+        storage: &Arc<Storage>,
+        locks: &Arc<ProjectLocks>,
+        pending: &Arc<PendingTimelines>,
+    ) -> Self {
         Self {
             config: config.clone(),
             store: store.clone(),
             storage: storage.clone(),
             locks: locks.clone(),
+            pending: pending.clone(),
             started: Instant::now(),
             findings: Mutex::default(),
+            recovery: tokio::sync::Mutex::default(),
         }
     }
 
@@ -106,10 +120,26 @@ impl LaterTimelines {
         Ok(())
     }
 
+    /// Whether the catalog is known to be rolled back. Waits for a running recovery, and fails until a majority of the
+    /// safekeepers has responded.
+    pub async fn is_rolled_back(&self) -> Result<bool, Problem> {
+        let _guard = self.recovery.lock().await;
+        if !self.findings.lock().has_majority {
+            self.scan(MINORITY_WAIT).await?;
+        }
+        let findings = self.findings.lock();
+        match findings.has_majority {
+            true => Ok(!findings.later.is_empty()),
+            false => Err(Problem::not_now("no majority of the safekeepers has responded yet")),
+        }
+    }
+
     /// Enters each later timeline as a branch. Safe to repeat.
     pub async fn recover(&self, options: RecoverProject) -> Result<Vec<Outcome>, Problem> {
-        let mut all = Vec::new();
-        for (id, holder) in self.scan(RESPONSE_TIMEOUT).await? {
+        let _guard = self.recovery.lock().await;
+        let later = self.scan(RESPONSE_TIMEOUT).await?;
+        let mut all = if later.is_empty() { Vec::new() } else { self.awaiting_removal().await? };
+        for (id, holder) in later {
             all.push((id, self.inspect(id, &holder, options.force).await));
         }
         // The first timeline of a lost project becomes its default branch.
@@ -123,6 +153,34 @@ impl LaterTimelines {
             outcomes.push(Outcome { tenant, timeline, entered });
         }
         Ok(outcomes)
+    }
+
+    /// The intact timelines that the catalog wants to remove. The lost history may have completed their creation, or
+    /// postponed their expiration.
+    async fn awaiting_removal(&self) -> Result<Vec<((TenantId, TimelineId), Result<Stored, Problem>)>, Problem> {
+        let mut intact = Vec::new();
+        for Unfinished { tenant, timeline, .. } in self.store.with(found::recoverable_unfinished).await? {
+            if self.pending.contains(timeline) {
+                continue;
+            }
+            if let Some(state) = self.current_state(tenant, timeline).await?.filter(|state| state.state != "deleting")
+                && let Some(version) = state.pg_version_num
+            {
+                let live = Stored::Live { pg_version: PgMajor::of_num(version), is_root: state.ancestor.is_none() };
+                intact.push(((tenant, timeline), Ok(live)));
+            }
+        }
+        Ok(intact)
+    }
+
+    async fn current_state(
+        &self,
+        tenant: TenantId,
+        timeline: TimelineId,
+    ) -> Result<Option<pageserver::Timeline>, Problem> {
+        // This request makes the pageserver upload what the object store has lost.
+        let _the_state_shows_any_failure = self.storage.continuity(tenant, timeline).await;
+        self.storage.find(tenant, timeline).await
     }
 
     fn majority(&self) -> usize {
@@ -180,9 +238,7 @@ impl LaterTimelines {
 
     async fn inspect(&self, id: (TenantId, TimelineId), holder: &str, force: bool) -> Result<Stored, Problem> {
         let (tenant, timeline) = id;
-        // This request makes the pageserver upload what the object store has lost.
-        let _the_state_shows_any_failure = self.storage.continuity(tenant, timeline).await;
-        let state = self.storage.find(tenant, timeline).await?;
+        let state = self.current_state(tenant, timeline).await?;
         if state.as_ref().is_some_and(|state| state.state == "deleting") {
             return Ok(Stored::Deleted);
         }
@@ -208,8 +264,9 @@ impl LaterTimelines {
             None => None,
         };
         let entered = self.store.with(move |tx| {
+            Unfinished::forget(tx, timeline)?;
             if known_timelines(tx)?.contains(&timeline.to_string()) {
-                return Err(Problem::not_now("another recovery has entered it; hint: repeat the command"));
+                return Err(Problem::not_now("it has become a branch in the meantime; hint: repeat the command"));
             }
             found::remember(tx, timeline)?;
             let Stored::Live { pg_version, .. } = stored else {
