@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const RESERVED_PAUSES_MS: &[u64] = &[0, 100, 300, 1000];
 /// Both use reserved connections.
 const FULL_HINT: &str =
-    "Find and terminate leaked sessions on the console's Queries screen, or with `ogel psql --superuser`.";
+    "Terminate leaked sessions on the console's Queries screen or, on a primary, with `ogel psql --superuser`.";
 
 /// Who is logged in, and where.
 pub struct Identity {
