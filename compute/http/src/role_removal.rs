@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use compute::postgres::session;
-use ogel_pgwire::Client;
+use ogel_pgwire::{Client, WireError};
 use ogel_service::http::ApiError;
 
 use crate::{
@@ -36,8 +36,15 @@ pub async fn prepare(client: &mut Client, socket: &Path, role: &str) -> Result<(
     let Some(databases) = used_databases(client, role).await? else { return Ok(()) };
     check_members(client, role).await?;
     check_jobs(client, socket, role).await?;
-    transfer_memberships(client, role).await?;
+    let mut transfers = Vec::new();
     for (database, owner) in databases {
+        let Some(mut client) = session::connect_to(socket, &database).await.map_err(refused)? else { return Ok(()) };
+        let owner = new_owner(&mut client, role, owner).await?;
+        try_transfer(&mut client, role, &owner).await?;
+        transfers.push((database, owner));
+    }
+    transfer_memberships(client, role).await?;
+    for (database, owner) in transfers {
         let Some(mut client) = session::connect_to(socket, &database).await.map_err(refused)? else { return Ok(()) };
         column(&mut client, "BEGIN").await?;
         transfer_grants(&mut client, role).await?;
@@ -68,11 +75,49 @@ async fn used_databases(client: &mut Client, role: &str) -> Result<Option<Vec<(S
     Ok(client.simple_query(&query).await.map_err(refused)?.rows.into_iter().map(transferable).collect())
 }
 
-/// Members would lose the role's privileges. Its administrators do not count: creating a role makes them members.
+/// Who gets the role's objects in the session's database. Views, rules and `SECURITY DEFINER` functions run with the
+/// privileges of their owner, so with any of those it must be a role that has the same access to rows.
+async fn new_owner(client: &mut Client, role: &str, database_owner: String) -> Result<String, ApiError> {
+    let leaver =
+        format!("WITH leaver AS (SELECT oid AS id, rolbypassrls FROM pg_roles WHERE rolname = {})", literal(role));
+    let objects = format!(
+        "{leaver} SELECT oid::regclass::text FROM pg_class, leaver WHERE relowner = id AND relhasrules
+         UNION ALL SELECT oid::regprocedure::text FROM pg_proc, leaver WHERE proowner = id AND prosecdef LIMIT 20"
+    );
+    let objects = column(client, &objects).await?.join(", ");
+    if objects.is_empty() {
+        return Ok(database_owner);
+    }
+    let equal = format!(
+        "{leaver} SELECT rolname FROM pg_roles JOIN leaver USING (rolbypassrls)
+         WHERE oid <> id AND (rolname = {0} OR {IS_OWNER})
+             AND pg_has_role(oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(oid, 'pg_write_all_data', 'USAGE')
+         ORDER BY rolname <> {0}, oid LIMIT 1",
+        literal(&database_owner)
+    );
+    column(client, &equal).await?.pop().ok_or_else(|| {
+        let error = format!("cannot drop role {role:?}, because these objects run with its privileges: {objects}");
+        ApiError::conflict(error, "drop them, or change their owner")
+    })
+}
+
+/// Fails before anything is changed if PostgreSQL refuses to transfer an object, such as an event trigger.
+async fn try_transfer(client: &mut Client, role: &str, owner: &str) -> Result<(), ApiError> {
+    let trial = format!("BEGIN; REASSIGN OWNED BY {} TO {}; ROLLBACK", identifier(role), identifier(owner));
+    match client.simple_query(&trial).await {
+        Err(WireError::Server(refusal)) => Err(ApiError::conflict(
+            format!("cannot drop role {role:?}, because an object cannot be transferred: {}", refusal.message),
+            "drop that object first",
+        )),
+        result => result.map(drop).map_err(refused),
+    }
+}
+
+/// Members would lose the role's privileges. The membership of its creator, with neither option, gives none.
 async fn check_members(client: &mut Client, role: &str) -> Result<(), ApiError> {
     let query = format!(
         "SELECT member::regrole FROM pg_auth_members WHERE pg_get_userbyid(roleid) = {}
-         GROUP BY member HAVING NOT bool_or(admin_option) AND bool_or(inherit_option OR set_option)
+         GROUP BY member HAVING bool_or(inherit_option OR set_option)
              AND member NOT IN (SELECT oid FROM pg_roles WHERE {IS_OWNER})
          ORDER BY member LIMIT 20",
         literal(role)
