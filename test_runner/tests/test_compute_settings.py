@@ -27,7 +27,9 @@ def test_copies_get_the_settings_of_their_source(make_project: MakeProject) -> N
     copied = f"200 77 9MB s {default_buffers}"
     assert project.run("psql", "--at", "now", "--", "-XAtc", SHOW).stdout.strip() == copied
     project.ogel("branch", "create", "dev")
-    assert project.sql(SHOW, branch="dev") == [(copied,)]
+    project.ogel("snapshot", "create", "saved")
+    project.ogel("snapshot", "restore", "saved", "restored")
+    assert project.sql(SHOW, branch="dev") == project.sql(SHOW, branch="restored") == [(copied,)]
     with ExitStack() as cleanup:
         masked = Masked(project, f"{project.name}_masked", None)
         cleanup.callback(masked.remove)

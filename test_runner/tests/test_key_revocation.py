@@ -133,3 +133,24 @@ def test_revoke_lists_and_replaces_the_passwords_that_the_key_has_read(project: 
     assert [project.api.ask("GET", path) for path in unaffected] == before
     assert listed(project.cluster.ogel("key", "passwords", str(revoked["id"]))) == []
     assert project.run("key", "revoke", "999999", "--replace-passwords").returncode == 1
+
+
+def test_a_reset_and_an_undeletion_restore_no_replaced_password(project: Project, make_key: MakeKey) -> None:
+    key, roles = make_key("colleague"), f"/api/v2/projects/{project.id}/branches/main/roles"
+    url = key.ask("POST", f"/ogel/v1/projects/{project.id}/branches/-/reach", {})["connection_string"]
+    password = key.ask("POST", roles, {"role": {"name": "dropped"}})["role"]["password"]
+    login = {"user": f"dropped.{project.endpoint()}", "password": password}
+    ((before,),) = project.sql("SELECT pg_current_wal_flush_lsn()::text")
+    project.ogel("role", "delete", "dropped")
+    project.cluster.ogel("project", "delete", project.name, "--yes")
+
+    revoked = project.cluster.ogel("key", "revoke", f"{project.name}-colleague", "--replace-passwords")
+    listed = {one["role"]: (one["restorable_on"], one["replaced"]) for one in revoked["passwords"]}
+    assert listed == dict.fromkeys(["dropped", project.name], (["main"], True))
+    assert project.cluster.ogel("key", "passwords", str(revoked["id"])) == {"passwords": [], "is_incomplete": False}
+    project.cluster.ogel("project", "undelete", project.name)
+    project.ogel("branch", "reset", "main", "--to", before)
+    assert project.sql("SELECT to_regrole('dropped') IS NOT NULL") == [(True,)]
+    for connect in (lambda: psycopg.connect(url), lambda: project.connect(**login)):
+        with pytest.raises(psycopg.OperationalError):
+            connect()

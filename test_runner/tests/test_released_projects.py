@@ -85,6 +85,8 @@ def check_ae18d556(cluster: Cluster) -> None:
     assert shop(cluster, "main", originals, project="shop-dev") == [(501, 0)]
     check_snapshot_and_key(cluster, "agent")
     assert "leaver" in json.dumps(cluster.ogel("audit"))
+    revoked = cluster.run("--json", "key", "revoke", "agent", "--replace-passwords")
+    assert (revoked.returncode, json.loads(revoked.stdout).get("is_incomplete")) == (1, True), "no read was recorded"
     restored, key = Cluster(), str(cluster.dir / "passwords.key")
     try:
         restored.ogel("restore", f"file://{cluster.dir / REPOSITORY}", "--passwords-key", key, "--port", "0")

@@ -76,7 +76,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 31] = [
+const MIGRATIONS: [&str; 32] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -108,6 +108,7 @@ const MIGRATIONS: [&str; 31] = [
     include_str!("migrations/0030.sql"),
     include_str!("migrations/0031.sql"),
     include_str!("migrations/0032.sql"),
+    include_str!("migrations/0033.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;

@@ -44,6 +44,8 @@ pub fn forget_old(tx: &Transaction<'_>, now: Timestamp) -> Result<(), Problem> {
     let timelines = "SELECT timeline FROM branch UNION ALL SELECT timeline FROM deleted_branch";
     tx.execute(&format!("DELETE FROM applied_revocation WHERE to_timeline NOT IN ({timelines})"), [])?;
     password_reads::prune(tx)?;
+    let branches = "SELECT id FROM branch UNION ALL SELECT id FROM deleted_branch";
+    tx.execute(&format!("DELETE FROM restored_from WHERE branch NOT IN ({branches})"), [])?;
     let silent = "SELECT number FROM proxy WHERE heard < ?";
     let since = now.as_second().div_euclid(3600) - PROXY_KEPT_H;
     tx.execute(&format!("DELETE FROM sent WHERE proxy IN ({silent})"), [since])?;

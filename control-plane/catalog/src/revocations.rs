@@ -9,7 +9,7 @@ use ogel_ids::TimelineId;
 use rusqlite::{OptionalExtension, Transaction, params};
 
 use crate::{
-    Record, Role,
+    Record, Role, password_reads,
     problem::Problem,
     table::table,
     values::{Text, Time},
@@ -115,5 +115,6 @@ fn add(
 ) -> Result<(), Problem> {
     let add = "INSERT OR REPLACE INTO revocation (project, role, is_removal, is_superuser)
                SELECT ?1, ?2, ?3 OR coalesce(max(is_removal), 0), ?4 FROM revocation WHERE project = ?1 AND role = ?2";
-    Ok(tx.execute(add, params![project, role, is_removal, is_superuser]).map(drop)?)
+    tx.execute(add, params![project, role, is_removal, is_superuser])?;
+    password_reads::note_revocation(tx, project, role)
 }

@@ -4,9 +4,9 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use control_plane_catalog::{find, password_reads, problem::Problem};
+use control_plane_catalog::{password_reads, problem::Problem};
 use control_plane_operations::Parts;
-use ogel_api::keys::{KeyPassword, KeyPasswords};
+use ogel_api::keys::KeyPasswords;
 use ogel_service::http::described::{get, post};
 
 use super::{Routes, Server, run_to_completion};
@@ -20,31 +20,32 @@ pub fn routes() -> Routes {
         .at("/api_keys/{id}/reset_passwords", post(replaces, replace_all))
 }
 
+/// Also returns the verifier of each password.
+async fn read(parts: &Parts, key: String) -> Result<(KeyPasswords, Vec<String>), Problem> {
+    let found = parts.store.with(move |tx| {
+        let key = password_reads::issued_key(tx, &key)?;
+        let (passwords, verifiers) = password_reads::valid(tx, key)?.into_iter().unzip();
+        Ok((KeyPasswords { passwords, is_incomplete: password_reads::is_incomplete(tx, key)? }, verifiers))
+    });
+    found.await
+}
+
 async fn list(State(parts): Server, Path(id): Path<String>) -> Result<Json<KeyPasswords>, Problem> {
-    let valid = parts.store.with(move |tx| password_reads::valid(tx, &id)).await?;
-    Ok(Json(KeyPasswords { passwords: valid.into_iter().map(|(password, _)| password).collect() }))
+    Ok(Json(read(&parts, id).await?.0))
 }
 
 /// A failure does not stop the replacement of the other passwords.
 async fn replace_all(State(parts): Server, Path(id): Path<String>, _: NoBody) -> Result<Json<KeyPasswords>, Problem> {
     run_to_completion(async move {
-        let mut passwords = Vec::new();
-        for (mut password, verifier) in parts.store.with(move |tx| password_reads::valid(tx, &id)).await? {
-            (password.replaced, password.error) = match replace(&parts, &password, &verifier).await {
+        let (mut found, verifiers) = read(&parts, id).await?;
+        for (password, verifier) in found.passwords.iter_mut().zip(verifiers) {
+            let replaced = parts.roles.replace_one_password(&password.project, &password.role, &verifier).await;
+            (password.replaced, password.error) = match replaced {
                 Ok(compute_error) => (true, compute_error),
                 Err(problem) => (false, Some(problem.message)),
             };
-            passwords.push(password);
         }
-        Ok(Json(KeyPasswords { passwords }))
+        Ok(Json(found))
     })
     .await
-}
-
-/// Returns the error of a running compute that could not be changed.
-async fn replace(parts: &Parts, password: &KeyPassword, verifier: &str) -> Result<Option<String>, Problem> {
-    let (project, name) = (password.project.clone(), password.branches.first().cloned().unwrap_or_default());
-    let branch = parts.store.with(move |tx| find::branch(tx, &project, &name)).await?;
-    let report = parts.roles.replace_password_everywhere(branch, &password.role, Some(verifier)).await?;
-    Ok(report.branches.into_iter().find_map(|one| Some(format!("branch {}: {}", one.branch, one.error?))))
 }

@@ -48,7 +48,7 @@ async fn replace_password(
     let branch = parts.store.with(move |tx| find::meant(tx, &find::project(tx, &project)?.id, &named)).await?;
     let replaced = run_to_completion(async move {
         let id = branch.id.clone();
-        let report = parts.roles.replace_password_everywhere(branch, &role, None).await?;
+        let report = parts.roles.replace_password_everywhere(branch, &role).await?;
         Ok((report, parts.store.with(move |tx| find::role(tx, &id, &role)).await?))
     });
     let (report, role) = replaced.await?;

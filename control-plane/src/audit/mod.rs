@@ -84,8 +84,8 @@ struct Draft {
     kind: Kind,
     stage: Stage,
     started: Instant,
-    /// The verifiers of the passwords in the response.
-    verifiers: Vec<String>,
+    /// The roles whose passwords are in the response.
+    revealed: Vec<Role>,
 }
 
 tokio::task_local! {
@@ -124,17 +124,17 @@ impl Draft {
         if let Ok(Query(query)) = Query::<BTreeMap<String, String>>::try_from_uri(request.uri()) {
             details::add(&mut entry.details, &details::typed(query), &[]);
         }
-        Self { parts, entry, kind, stage: Stage::Unauthenticated, started: Instant::now(), verifiers: Vec::new() }
+        Self { parts, entry, kind, stage: Stage::Unauthenticated, started: Instant::now(), revealed: Vec::new() }
     }
 
     async fn finish(self, status: StatusCode) -> Result<(), Problem> {
-        let Self { parts, mut entry, kind, stage, started, verifiers } = self;
-        if let Some(key) = entry.key_id.filter(|_| status.is_success() && !verifiers.is_empty()) {
+        let Self { parts, mut entry, kind, stage, started, revealed } = self;
+        if let Some(key) = entry.key_id.filter(|_| status.is_success() && !revealed.is_empty()) {
             entry.details.insert("returned".into(), "password".into());
             let at = entry.at;
-            let recorded = parts.store.with_late_copy(move |tx| {
-                verifiers.iter().try_for_each(|one| password_reads::record(tx, key, one, at))
-            });
+            let recorded = parts
+                .store
+                .with_late_copy(move |tx| revealed.iter().try_for_each(|one| password_reads::record(tx, key, one, at)));
             recorded.await?;
         }
         entry.status = Some(status.as_u16().into());
@@ -192,7 +192,7 @@ pub fn note_object(kind: &str, name: &str) {
 /// Notes that the response to the current request contains the password of this role. Must be called in the request's
 /// own task.
 pub fn note_password(role: &Role) {
-    with_draft(|draft| draft.verifiers.extend(role.verifier.clone()));
+    with_draft(|draft| draft.revealed.extend(role.verifier.is_some().then(|| role.clone())));
 }
 
 /// Adds the fields of the current request's body.

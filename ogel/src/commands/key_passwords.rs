@@ -18,7 +18,16 @@ async fn request(api: &Api, id: &str, replaces: bool) -> anyhow::Result<Received
     parse(api.ask(method, &format!("/ogel/v1/api_keys/{id}/{route}"), None).await?)
 }
 
-fn line(KeyPassword { project_name, role, branches, replaced, error, .. }: &KeyPassword) -> String {
+fn warn_of_unrecorded(id: &str) {
+    say(&format!(
+        "warning: key {id} is older than the records of password reads, so it may have read other passwords; hint: \
+         replace those that it could read with `ogel role password ROLE --new --all-branches`"
+    ));
+}
+
+fn line(KeyPassword { project_name, role, branches, restorable_on, replaced, error, .. }: &KeyPassword) -> String {
+    let restorable = restorable_on.iter().map(|branch| format!("{branch} (after an undeletion or reset)"));
+    let branches: Vec<_> = branches.iter().cloned().chain(restorable).collect();
     let result = match (replaced, error) {
         (false, None) => String::new(),
         (true, None) => ": replaced".into(),
@@ -30,7 +39,11 @@ fn line(KeyPassword { project_name, role, branches, replaced, error, .. }: &KeyP
 
 pub async fn list(api: &Api, id: &str, json: bool) -> anyhow::Result<()> {
     let found = request(api, id, false).await?;
+    if found.is_incomplete {
+        warn_of_unrecorded(id);
+    }
     print(json, &found.raw, |_| match found.passwords.is_empty() {
+        true if found.is_incomplete => format!("no password that is still valid is recorded for key {id}"),
         true => format!("key {id} has read no password that is still valid"),
         false => found.passwords.iter().map(line).collect::<Vec<_>>().join("\n"),
     });
@@ -61,10 +74,15 @@ pub async fn revoke(api: &Api, id: &str, replaces: bool, json: bool) -> anyhow::
             Some(found.with_context(|| format!("key {id} is not valid, but could not {verb} the passwords it read"))?)
         }
     };
+    let is_incomplete = found.as_ref().is_none_or(|found| found.is_incomplete);
     if let Value::Object(fields) = &mut output {
+        fields.insert("is_incomplete".into(), is_incomplete.into());
         fields.insert("passwords".into(), found.as_ref().map_or(Value::Null, |found| found.raw["passwords"].clone()));
     }
     print(json, &output, |_| text);
+    if is_incomplete && found.is_some() {
+        warn_of_unrecorded(id);
+    }
     let passwords = found.map(|found| found.typed.passwords).unwrap_or_default();
     if !passwords.is_empty() {
         say(if replaces { "the key has read these passwords:" } else { "the key has read passwords that stay valid:" });
@@ -75,5 +93,6 @@ pub async fn revoke(api: &Api, id: &str, replaces: bool, json: bool) -> anyhow::
             say(&format!("hint: Replace them with `ogel key revoke {id} --replace-passwords`."));
         }
     }
-    Ok(if passwords.iter().any(|password| password.error.is_some()) { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    let has_failed = replaces && is_incomplete || passwords.iter().any(|password| password.error.is_some());
+    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

@@ -123,6 +123,7 @@ impl Snapshots {
                     roles::inherit(tx, &source.id, &entered.id)?;
                     replacement.apply(tx, &entered.id)?;
                     passwords::keep(tx, &entered.id)?;
+                    tx.execute("INSERT INTO restored_from VALUES (?, ?)", [&entered.id, &source.id])?;
                 }
                 // The snapshot's branch is deleted. The default branch's roles stay known where the data has the same.
                 None => roles::inherit(tx, &find::default_branch(tx, &entered.project)?.id, &entered.id)?,

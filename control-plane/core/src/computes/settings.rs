@@ -90,7 +90,7 @@ pub fn inherit(tx: &Transaction<'_>, project: &Project, mut endpoint: Endpoint) 
 }
 
 /// Some settings of a branch's primary. A branch without one uses those of the branch whose reset preserved it, or else
-/// those of its parent.
+/// those of its parent, or of the branch whose snapshot it was restored from.
 fn nearest_settings(tx: &Transaction<'_>, branch: &str, is_wanted: fn(&str) -> bool) -> Result<PgSettings, Problem> {
     // Resets have left cycles in older catalogs.
     let (mut next, mut seen) = (Some(branch.to_owned()), HashSet::new());
@@ -99,7 +99,8 @@ fn nearest_settings(tx: &Transaction<'_>, branch: &str, is_wanted: fn(&str) -> b
             settings.pg_settings.retain(|name, _| is_wanted(name.trim().to_ascii_lowercase().as_str()));
             return Ok(settings.pg_settings);
         }
-        let query = "SELECT * FROM branch WHERE id = (SELECT coalesce(kept_from, parent) FROM branch WHERE id = ?)";
+        let query = "SELECT * FROM branch WHERE id = (
+            SELECT coalesce(kept_from, parent, (SELECT source FROM restored_from WHERE branch = ?1)) FROM branch WHERE id = ?1)";
         next = Branch::one(tx, query, [&id])?.map(|branch| branch.id);
     }
     Ok(PgSettings::new())

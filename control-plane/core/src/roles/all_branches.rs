@@ -3,7 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use control_plane_catalog::{
-    Branch, Record, Role, default_roles, find,
+    Branch, Record, Role, default_roles,
+    deleted::Deletion,
+    find,
     problem::Problem,
     revocations,
     roles::{self, POSTGRES},
@@ -28,7 +30,7 @@ const IN_USE: &str = "SELECT * FROM branch WHERE project = ?
 
 /// Branches share a new password only if they shared the old one, so that a test branch never gets production's. A
 /// role without a password gets one only on the `requested` branch.
-fn with_new_passwords(vault: &Vault, copies: Vec<(Role, bool)>, requested: &str) -> Vec<Role> {
+fn with_new_passwords(vault: &Vault, copies: Vec<(Role, bool)>, requested: Option<&String>) -> Vec<Role> {
     let mut generated = HashMap::new();
     let replace = |(role, is_own): (Role, bool)| {
         let new = generated.entry((role.verifier.clone(), is_own.then(|| role.branch.clone()))).or_insert_with(|| {
@@ -37,7 +39,11 @@ fn with_new_passwords(vault: &Vault, copies: Vec<(Role, bool)>, requested: &str)
         });
         Role { verifier: Some(new.0.clone()), password: Some(new.1.clone()), ..role }
     };
-    copies.into_iter().filter(|(role, _)| role.verifier.is_some() || role.branch == requested).map(replace).collect()
+    copies
+        .into_iter()
+        .filter(|(role, _)| role.verifier.is_some() || Some(&role.branch) == requested)
+        .map(replace)
+        .collect()
 }
 
 impl Roles {
@@ -65,23 +71,13 @@ impl Roles {
         self.apply_and_report(project, name, branches, None).await
     }
 
-    /// The result has the new password of `branch`. With a verifier, branches that have another password keep it.
-    pub async fn replace_password_everywhere(
-        &self,
-        branch: Branch,
-        name: &str,
-        only_verifier: Option<&str>,
-    ) -> Result<RevokedRole, Problem> {
+    /// The result has the new password of `branch`.
+    pub async fn replace_password_everywhere(&self, branch: Branch, name: &str) -> Result<RevokedRole, Problem> {
         let _guard = self.locks.take(&branch.project).await;
-        let mut copies = self.copies_of(&branch.project, name).await?;
-        copies.retain(|(role, _)| only_verifier.is_none() || role.verifier.as_deref() == only_verifier);
-        let (vault, id) = (self.vault.clone(), branch.id.clone());
+        let copies = self.copies_of(&branch.project, name).await?;
         let (of, role) = (branch.clone(), name.to_owned());
         self.store.with(move |tx| revocations::check_not_disabled(tx, &of.project, &of.id, &role)).await?;
-        // Deriving a verifier is slow by design.
-        let copies = ogel_service::task::spawn_blocking(move || with_new_passwords(&vault, copies, &id))
-            .await
-            .map_err(Problem::internal)?;
+        let copies = self.with_new_passwords(copies, Some(branch.id.clone())).await?;
         let requested = copies.iter().find(|role| role.branch == branch.id);
         let password = requested.and_then(|role| self.vault.reveal(role.password.as_ref()?));
         let password = password.ok_or_else(|| Problem::not_found("role", name))?;
@@ -89,6 +85,45 @@ impl Roles {
         let (project, role) = (branch.project.clone(), name.to_owned());
         self.store.with(move |tx| revocations::replace_passwords(tx, &project, &role, &copies)).await?;
         self.apply_and_report(&branch.project, name, branches, Some(password)).await
+    }
+
+    /// Replaces a password on the live and deleted branches that have it, and keeps a reset from restoring it. The
+    /// project can be deleted. Returns the error of a running compute that could not be changed.
+    pub async fn replace_one_password(
+        &self,
+        project: &str,
+        name: &str,
+        verifier: &str,
+    ) -> Result<Option<String>, Problem> {
+        let _guard = self.locks.take(project).await;
+        let (id, role) = (project.to_owned(), name.to_owned());
+        let deleted = self
+            .store
+            .with(move |tx| Deletion::find(tx, &id, &id)?.map(|_| revocations::copies_of(tx, &id, &role)).transpose());
+        let mut copies = match deleted.await? {
+            Some(copies) => copies,
+            None => self.copies_of(project, name).await?,
+        };
+        copies.retain(|(role, _)| role.verifier.as_deref() == Some(verifier));
+        let copies = self.with_new_passwords(copies, None).await?;
+        let (id, role) = (project.to_owned(), name.to_owned());
+        self.store.with(move |tx| revocations::replace_passwords(tx, &id, &role, &copies)).await?;
+        let Some((id, error)) = self.synchronize_all(project).await?.into_iter().min() else { return Ok(None) };
+        let project = project.to_owned();
+        let branch = self.store.with(move |tx| find::branch(tx, &project, &id)).await?;
+        Ok(Some(format!("branch {}: {error}", branch.name)))
+    }
+
+    async fn with_new_passwords(
+        &self,
+        copies: Vec<(Role, bool)>,
+        requested: Option<String>,
+    ) -> Result<Vec<Role>, Problem> {
+        let vault = self.vault.clone();
+        // Deriving a verifier is slow by design.
+        ogel_service::task::spawn_blocking(move || with_new_passwords(&vault, copies, requested.as_ref()))
+            .await
+            .map_err(Problem::internal)
     }
 
     /// The current [`revocations::copies_of`] a role, if the caller may change them.
