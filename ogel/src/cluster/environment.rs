@@ -113,6 +113,9 @@ impl Environment {
             {
                 bail!("invalid value for {name}: {value}; hint: specify {URL_FORMS}, or {NONE}");
             }
+            if name == REMOTE && value.starts_with("memory:") {
+                bail!("invalid value for {name}: {value} keeps no data; hint: specify {URL_FORMS}");
+            }
             let value = if [REMOTE, SECOND_REMOTE].contains(&name) { in_full(name, &value)? } else { value };
             values.insert(name.to_owned(), value);
         }
@@ -305,6 +308,11 @@ mod tests {
         let named = of(&[("OGEL_DOMAIN", "db.example.com"), ("OGEL_S3_REGION", "auto")]).expect("settings");
         let kept = Environment::default().with(&named, Path::new("/")).expect("good");
         assert_eq!(kept.0.into_keys().collect::<Vec<_>>(), ["OGEL_DOMAIN"], "there is no bucket that has a region");
+    }
+
+    #[test]
+    fn a_store_that_keeps_no_data_is_refused() {
+        assert!(of(&[("OGEL_REMOTE", "memory:")]).is_err());
     }
 
     #[test]
