@@ -113,8 +113,16 @@ def test_a_host_with_a_new_disk_has_the_libraries_of_earlier_versions(own_cluste
     with psycopg.connect(shop.ogel("url")["connection_string"]) as session:
         assert session.execute("SELECT gauge()").fetchone() == (1,)
 
-    # The update must not succeed without the libraries that the lost bundle had.
     (bundle,) = own_cluster.dir.glob("remote/extensions/*/*")
+    content = bundle.read_bytes()
+    own_cluster.chaos("kill", "control-plane")
+    bundle.unlink()
+    own_cluster.chaos("resume", "control-plane")
+    wait_until(lambda: bundle.exists() and bundle.read_bytes() == content, "the lost bundle is uploaded again")
+
+    # The update must not succeed without the libraries that the lost bundle had.
+    (spare,) = own_cluster.dir.glob("control-plane/bundles/*")
+    spare.unlink()
     bundle.unlink()
     assert own_cluster.run(*ADD, gauge(tmp_path, 4)).returncode == 1
     own_cluster.ogel("extension", "remove", "gauge", "--force")

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -78,6 +78,13 @@ def recover(cluster: Cluster, *options: str, status: int = 0) -> dict[str, dict[
     assert done.returncode == status, done.stdout + done.stderr
     (result,) = (one for one in json.loads(done.stdout)["projects"] if one["project"] == "shop")
     return {one["name"]: one for one in result["branches"]}
+
+
+def has_expiry_run_since(cluster: Cluster, time: datetime) -> bool:
+    elapsed, jobs = datetime.now(UTC) - time, json.loads(cluster.run("--json", "status").stdout)["jobs"]
+    (age_s,) = (one["last_success_s"] for one in jobs if one["name"] == "expiry")
+    # The age is rounded down, and the round has begun before it ended.
+    return age_s is not None and age_s + 2 < elapsed.total_seconds()
 
 
 def assert_refused(project: Project) -> None:
@@ -449,6 +456,7 @@ def test_h154_a_rolled_back_catalog_removes_no_branch_that_was_completed_later(
 ) -> None:
     cluster, catalog = shop.cluster, shop.cluster.dir / "control-plane"
     suspend(shop)
+    shop.api.ask("POST", f"/projects/{shop.id}/branches", {"branch": {"name": "extended"}})
     with ThreadPoolExecutor() as pool:
         cluster.chaos("stop", "pageserver")
         creation = pool.submit(shop.ogel, "branch", "create", "dev")
@@ -467,15 +475,45 @@ def test_h154_a_rolled_back_catalog_removes_no_branch_that_was_completed_later(
     copy(tmp_path / "catalog", catalog)
     start(shop)
 
+    deadline = datetime.now(UTC) + timedelta(seconds=3)
+    shop.api.ask("PATCH", f"/projects/{shop.id}/branches/extended", {"branch": {"expires_at": deadline.isoformat()}})
+    wait_until(lambda: has_expiry_run_since(cluster, deadline), "the deadline has passed")
     # This deletion waits for a round of the cleanup.
     cluster.ogel("branch", "create", "scratch")
     cluster.ogel("branch", "delete", "scratch", "--permanent", "--yes")
     found = {one["timeline"]: one["branch"] for one in cluster.ogel("recover")["later_timelines"]}
     shop.ogel("role", "password", "shop", "--new", "-b", found[timeline])
     assert shop.sql(COUNT, branch=found[timeline]) == [(107,)]
+    extended = shop.api.ask("GET", f"/projects/{shop.id}/branches/extended")["branch"]
+    assert datetime.fromisoformat(extended["expires_at"]) > deadline + timedelta(days=6)
 
     shop.ogel("branch", "delete", found[timeline], "--permanent", "--yes")
     wait_until(lambda: not shop.api.catalog("SELECT timeline FROM unfinished"), "the cleanup resumes")
+
+
+@pytest.mark.slow
+def test_h154_a_branch_whose_earlier_state_was_not_kept_is_not_intact(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, catalog = shop.cluster, shop.cluster.dir / "control-plane"
+    ((earlier,),) = shop.sql("SELECT pg_current_wal_flush_lsn()::text")
+    add_rows(shop, 1)
+    replaced = shop.timeline_path()
+    cluster.ogel("down")
+    copy(store, tmp_path / "older")
+    copy(catalog, tmp_path / "catalog")
+    start(shop)
+    shop.ogel("branch", "reset", "main", "--to", earlier, "--keep", "no")
+    add_rows(shop, 7)
+    wait_until(lambda: cluster.http("pageserver", replaced)["state"] == "deleting", "the old timeline is retired")
+    cluster.ogel("down")
+    copy(tmp_path / "older", store)
+    copy(tmp_path / "catalog", catalog)
+    start(shop)
+
+    assert not recover(cluster, status=1)["main"]["is_recovered"]
+    shop.ogel("branch", "reset", "main", "--from", "found-1", "--keep", "no")
+    assert (recover(cluster), shop.sql(COUNT)) == ({}, [(107,)])
 
 
 @pytest.mark.slow

@@ -13,6 +13,7 @@ use crate::{
     Branch, Record, Unfinished, find,
     new::{new_endpoint, new_id, new_project},
     problem::Problem,
+    values::Time,
 };
 
 pub type Found = (TenantId, TimelineId, PgMajor);
@@ -39,6 +40,12 @@ pub fn recoverable_unfinished(tx: &Transaction<'_>) -> Result<Vec<Unfinished>, P
                    AND tenant NOT IN (SELECT tenant FROM deleted_project)
                    AND (endpoint IS NULL OR tenant NOT IN (SELECT tenant FROM project))";
     Unfinished::all(tx, query, [])
+}
+
+/// No branch expires, and no deleted object is purged, before `earliest`.
+pub fn postpone_deadlines(tx: &Transaction<'_>, earliest: Timestamp) -> Result<(), Problem> {
+    tx.execute("UPDATE branch SET expires_at = ?1 WHERE expires_at < ?1", [Time(earliest)])?;
+    Ok(tx.execute("UPDATE deletion SET kept_until = ?1 WHERE kept_until < ?1", [Time(earliest)]).map(drop)?)
 }
 
 /// Keeps a recovered timeline known after its deletion, because a rolled-back safekeeper can have it again.

@@ -30,7 +30,7 @@ use crate::{
     deletion::{Deletions, removals::Removals},
     direct_ports::{self, DirectPorts},
     endpoints::{Endpoints, logins::Logins, replicas::Replicas},
-    extensions::{Extensions, enable::ProjectExtensions},
+    extensions::{Extensions, enable::ProjectExtensions, spares::SpareBundles},
     hosts::{Hosts, registry::HostRegistry},
     metrics::Metrics,
     pageservers::{self, Pageservers},
@@ -185,7 +185,8 @@ impl Core {
         let snapshots = part!(Snapshots: store, vault, storage, locks, pending, known_roles, deletions);
         let replicas = part!(Replicas: store, hosts, locks, stopper, roles, superusers);
         let changing = Arc::<tokio::sync::Mutex<()>>::default();
-        let extensions = part!(Extensions: config, store, hosts, changing);
+        let spares = Arc::new(SpareBundles::new(&config));
+        let extensions = part!(Extensions: config, store, hosts, spares, changing);
         let project_extensions = part!(ProjectExtensions: store, hosts, locks, known_roles, starter, extensions);
         Ok(part!(Self: config, store, zone, prices, vault, storage, hosts, metrics, locks, state_changes, clock,
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,

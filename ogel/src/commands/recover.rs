@@ -111,8 +111,8 @@ fn report(later: &[LaterTimeline], results: &[ProjectRecovery], errors: &[String
     lines.extend(later.iter().map(describe_later));
     if later.iter().any(|one| one.branch.is_some()) {
         lines.push(
-            "warning: the rollback has undone later resets; before clients write, compare the found branches with the \
-             others; see docs/store.md#rollback-of-the-catalog"
+            "warning: the rollback has undone later resets, undeletions and changes of expiration times; before clients \
+             write, compare the found branches with the others; nothing expires in the next 7 days; see docs/store.md#rollback-of-the-catalog"
                 .to_owned(),
         );
     }

@@ -7,17 +7,23 @@ use jiff::Timestamp;
 use ogel_service::observed_time::ObservedClock;
 
 use super::Branches;
-use crate::{Core, jobs::runner::BackgroundJob, usage::hours::system_time};
+use crate::{Core, jobs::runner::BackgroundJob, storage::later_timelines::LaterTimelines, usage::hours::system_time};
 
 pub struct Expiry {
     store: Store,
     clock: Arc<ObservedClock>,
     branches: Arc<Branches>,
+    later_timelines: Arc<LaterTimelines>,
 }
 
 impl Expiry {
     pub fn new(core: &Core) -> Self {
-        Self { store: core.store.clone(), clock: core.clock.clone(), branches: core.branches.clone() }
+        Self {
+            store: core.store.clone(),
+            clock: core.clock.clone(),
+            branches: core.branches.clone(),
+            later_timelines: core.later_timelines.clone(),
+        }
     }
 }
 
@@ -38,6 +44,10 @@ impl BackgroundJob for Expiry {
             let Some(expired_at) = branch.expires_at.filter(has_passed) else {
                 continue;
             };
+            // The lost history may have postponed the expiration (H154).
+            if self.later_timelines.is_rolled_back().await? {
+                break;
+            }
             match self.branches.delete_expired(&branch.project, &branch.id, expired_at).await {
                 Ok(()) => tracing::info!(branch = branch.id, name = branch.name, "deleted expired branch"),
                 // A branch that is protected, or has got branches of its own, stays and is looked at again.

@@ -51,6 +51,16 @@ fn lost_timeline(subject: &BranchRecovery) -> Problem {
     ))
 }
 
+fn replaced_timeline(BranchRecovery { name, is_snapshot, .. }: &BranchRecovery) -> Problem {
+    let remedy = match is_snapshot {
+        true => format!("run `ogel snapshot delete {name} --permanent`"),
+        false => format!("run `ogel branch reset {name} --from found-N --keep no` with its later state, or delete it"),
+    };
+    Problem::not_now(format!(
+        "it was reset or deleted before a rollback of the catalog, and cannot be read; hint: {remedy}"
+    ))
+}
+
 impl Restorer {
     /// Safe to repeat. A subject that fails does not keep the others from being recovered.
     pub async fn recover(&self, project: &str, options: RecoverProject) -> Result<ProjectRecovery, Problem> {
@@ -86,6 +96,10 @@ impl Restorer {
             Err(problem) if problem.status == StatusCode::NOT_FOUND => return Err(lost_timeline(report)),
             found => found?,
         };
+        // The subject can have been deleted, or reset, only in a history that the catalog has lost.
+        if self.storage.state(attempt.project.tenant, timeline).await?.state == "deleting" {
+            return Err(replaced_timeline(report));
+        }
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
         match found.loss {
             None if found.has_quorum => {

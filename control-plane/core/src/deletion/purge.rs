@@ -8,7 +8,12 @@ use jiff::{SignedDuration, Timestamp};
 use ogel_service::observed_time::{ObservedClock, ObservedTime};
 
 use super::Deletions;
-use crate::{Core, jobs::runner::BackgroundJob, storage::Storage, usage::hours::system_time};
+use crate::{
+    Core,
+    jobs::runner::BackgroundJob,
+    storage::{Storage, later_timelines::LaterTimelines},
+    usage::hours::system_time,
+};
 
 /// Deletions that one round deals with.
 const AT_ONCE: usize = 16;
@@ -20,6 +25,7 @@ pub struct Purge {
     clock: Arc<ObservedClock>,
     deletions: Arc<Deletions>,
     storage: Arc<Storage>,
+    later_timelines: Arc<LaterTimelines>,
     /// Deletions, by ID and time, that are known to have later commits. The pageserver is not queried for them again.
     outdated: HashSet<(String, Timestamp)>,
 }
@@ -38,7 +44,14 @@ impl BackgroundJob for Purge {
 impl Purge {
     pub fn new(core: &Core) -> Self {
         let (deletions, storage) = (core.deletions.clone(), core.storage.clone());
-        Self { store: core.store.clone(), clock: core.clock.clone(), deletions, storage, outdated: HashSet::new() }
+        Self {
+            store: core.store.clone(),
+            clock: core.clock.clone(),
+            deletions,
+            storage,
+            later_timelines: core.later_timelines.clone(),
+            outdated: HashSet::new(),
+        }
     }
 
     /// Later commits show that the deletion was undone, and that its record comes from an outdated file.
@@ -66,6 +79,10 @@ impl Purge {
         due.truncate(AT_ONCE);
         let mut done = Ok(());
         for deletion in due {
+            // The lost history may have undeleted it (H154).
+            if self.later_timelines.is_rolled_back().await? {
+                break;
+            }
             if let Err(problem) = self.check_unused(&deletion).await {
                 done = Err(problem);
                 continue;

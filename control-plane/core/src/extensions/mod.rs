@@ -5,6 +5,7 @@
 
 pub mod enable;
 mod notices;
+pub mod spares;
 mod superseded;
 pub mod usage;
 
@@ -19,6 +20,7 @@ use ogel_api::{
 };
 use ogel_object_store::item::EXTENSIONS;
 
+use self::spares::SpareBundles;
 use crate::{
     config::Config,
     hosts::{Hosts, bundles},
@@ -29,6 +31,7 @@ pub struct Extensions {
     pub config: Arc<Config>,
     pub store: Store,
     pub hosts: Arc<Hosts>,
+    pub spares: Arc<SpareBundles>,
     /// Serializes changes with the job.
     pub changing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -71,8 +74,12 @@ impl Extensions {
     pub async fn check(&self) -> Result<(), Problem> {
         let _guard = self.changing.lock().await;
         self.load().await?;
-        let is_empty = self.hosts.bundles.wanted.lock().is_empty();
-        if is_empty { Ok(()) } else { self.synchronize().await.and(self.hosts.bundles.verify_objects().await) }
+        let wanted = self.hosts.bundles.wanted.lock().clone();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let verified = self.spares.verify(self.hosts.bundles.objects()?, &wanted).await;
+        self.synchronize().await.and(verified)
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -170,6 +177,7 @@ impl Extensions {
                 return Err(problem);
             }
         }
+        let _repeated_by_the_job = self.spares.keep(&stored.id, content).await;
         let replaced = self.store.with(move |tx| {
             let replaced = StoredBundle::delete(tx, is_replaced)?;
             stored.save(tx).map(|()| replaced)
@@ -184,7 +192,9 @@ impl Extensions {
             key.starts_with(&self.directory()) && self.hosts.bundles.wanted.lock().iter().all(|one| one.object != *key)
         };
         let keys: Vec<_> = bundles.iter().map(|stored| stored.object.clone()).filter(is_unused).collect();
-        self.hosts.bundles.objects()?.delete_all(keys).await.map_err(Problem::not_now)
+        self.hosts.bundles.objects()?.delete_all(keys).await.map_err(Problem::not_now)?;
+        let ids = self.hosts.bundles.wanted.lock().iter().map(|stored| stored.id.clone()).collect();
+        self.spares.keep_only(ids).await
     }
 
     /// Removes an extension, whether or not a database uses it.

@@ -25,11 +25,14 @@ impl Extensions {
                 bundle.name
             ))
         };
-        let Some(previous_content) = self.download(&previous).await? else {
+        let Some(previous_content) = self.spares.read(self.hosts.bundles.objects()?, &previous).await? else {
             // Adding an extension again is how a lost bundle is repaired.
             let lost = superseded::modules(&bundle, &previous.bundle).join(", ");
             if !lost.is_empty() {
-                return Err(refused(format!("the stored bundle with {lost} is missing or corrupt")));
+                return Err(refused(format!(
+                    "the stored bundle with {lost} is missing or corrupt; copy {} back from a backup repository",
+                    previous.object
+                )));
             }
             return Ok((bundle, content));
         };
@@ -42,14 +45,5 @@ impl Extensions {
             return Err(refused("the bundle would exceed 1 GiB".into()));
         }
         Ok((Bundle::of(&content).unwrap_or(bundle), content))
-    }
-
-    /// Returns none if the object is missing or corrupt.
-    async fn download(&self, stored: &StoredBundle) -> Result<Option<Bytes>, Problem> {
-        match self.hosts.bundles.objects()?.get(&stored.object, MAX_BYTES as u64).await {
-            Ok(content) => Ok(Some(content).filter(|content| StoredBundle::id_of(content) == stored.id)),
-            Err(error) if error.is_object_lost() => Ok(None),
-            Err(error) => Err(Problem::not_now(error)),
-        }
     }
 }

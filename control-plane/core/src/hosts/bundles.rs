@@ -23,7 +23,6 @@ pub const TIMEOUT: Duration = Duration::from_secs(1800);
 /// A compute then starts without the missing bundles, because most projects need none of them.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-const VERIFY_EVERY: Duration = Duration::from_secs(3600);
 
 #[derive(Default)]
 pub struct Distributor {
@@ -32,8 +31,6 @@ pub struct Distributor {
     pub wanted: Mutex<Vec<StoredBundle>>,
     /// By host and bundle ID.
     failures: Mutex<HashMap<(String, String), (Instant, String)>>,
-    /// When all objects were last found in the store.
-    verified_at: Mutex<Option<Instant>>,
     /// When a start last waited in vain.
     timed_out_at: Mutex<Option<Instant>>,
     /// One bundle is in memory at a time.
@@ -84,25 +81,6 @@ impl Distributor {
         if is_needed && tokio::time::timeout(START_TIMEOUT, self.complete(http, host)).await.is_err() {
             *self.timed_out_at.lock() = Some(Instant::now());
         }
-    }
-
-    /// Hosts that have a bundle would never notice that the store, and so the next backup, lacks it.
-    pub async fn verify_objects(&self) -> Result<(), Problem> {
-        if self.verified_at.lock().is_some_and(|at| at.elapsed() < VERIFY_EVERY) {
-            return Ok(());
-        }
-        let wanted = self.wanted.lock().clone();
-        for StoredBundle { object, bundle, .. } in wanted {
-            let lost = |error| {
-                Problem::rule(format!(
-                    "could not find extension {}: {error}; hint: run `ogel extension add` again",
-                    bundle.name
-                ))
-            };
-            self.objects()?.head(&object).await.map_err(lost)?;
-        }
-        *self.verified_at.lock() = Some(Instant::now());
-        Ok(())
     }
 
     /// Installs the bundles that a host lacks.

@@ -16,6 +16,7 @@ use control_plane_catalog::{
     stamp::History,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
+use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
     postgres::PgMajor,
     recover::RecoverProject,
@@ -35,6 +36,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const STARTUP_WAIT: Duration = Duration::from_secs(15);
 /// How long a primary's start waits for a minority, which may be the only one to have a later timeline.
 const MINORITY_WAIT: Duration = Duration::from_millis(500);
+/// After a recovery, nothing expires or is purged for this long, so that the operator can repeat the lost changes.
+const REVIEW_PERIOD: SignedDuration = SignedDuration::from_hours(7 * 24);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Timelines, each with the address of a safekeeper that has it.
@@ -139,6 +142,9 @@ impl LaterTimelines {
         let _guard = self.recovery.lock().await;
         let later = self.scan(RESPONSE_TIMEOUT).await?;
         let mut all = if later.is_empty() { Vec::new() } else { self.awaiting_removal().await? };
+        if !later.is_empty() && !options.dry_run {
+            self.store.with(|tx| found::postpone_deadlines(tx, Timestamp::now() + REVIEW_PERIOD)).await?;
+        }
         for (id, holder) in later {
             all.push((id, self.inspect(id, &holder, options.force).await));
         }
