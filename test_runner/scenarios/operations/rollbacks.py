@@ -118,6 +118,10 @@ def roll_back(s: Scenario, removes_wal: bool) -> None:
     if REPOSITORY in names:
         del s.backups[backups:]
     is_undetectable = loses_layers and set(SAFEKEEPERS) <= set(names)
+    if is_undetectable and deployment.has_proxy:
+        # Otherwise it would make replicas wait for the commits that are lost.
+        with deployment.killed(deployment.proxy):
+            s.log("restart the proxy")
     needs_force = loses_layers and removes_wal and not is_undetectable
     if needs_force:
         done = deployment.cluster.run("--json", "recover")
