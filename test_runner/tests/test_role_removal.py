@@ -40,23 +40,28 @@ def test_the_grants_of_a_removed_role_remain(project: Project, options: list[str
     project.ogel("role", "delete", "writers")
 
 
-def test_the_views_of_a_removed_role_keep_their_privileges(project: Project) -> None:
+def leaver_in_imported_database(project: Project) -> psycopg.Connection:
+    """The owner of the database is an ordinary role, as after an import."""
     project.sql("CREATE ROLE app; CREATE ROLE ordinary; GRANT app, ordinary TO CURRENT_USER")
     project.sql("CREATE DATABASE imported OWNER ordinary")
     password = project.ogel("role", "create", "leaver")["password"]
     with project.connect(dbname="imported") as owner:
         owner.execute("CREATE TABLE orders AS SELECT 1 AS id; GRANT CREATE ON SCHEMA public TO leaver")
-        with project.connect(dbname="imported", user=f"leaver.{project.endpoint()}", password=password) as leaver:
-            leaver.execute("CREATE VIEW report AS TABLE orders; GRANT SELECT ON report TO app")
-        project.ogel("role", "delete", "leaver")
+    return project.connect(dbname="imported", user=f"leaver.{project.endpoint()}", password=password)
+
+
+def test_the_views_of_a_removed_role_keep_their_privileges(project: Project) -> None:
+    with leaver_in_imported_database(project) as leaver:
+        leaver.execute("CREATE VIEW report AS TABLE orders; GRANT SELECT ON report TO app")
+    project.ogel("role", "delete", "leaver")
+    with project.connect(dbname="imported") as owner:
         owner.execute("SET ROLE app")
         assert owner.execute("TABLE report").fetchall() == [(1,)]
 
 
 def test_a_refused_removal_changes_no_membership(project: Project) -> None:
     members = "SELECT roleid, member, grantor FROM pg_auth_members ORDER BY oid"
-    with connect_as(project, "leaver") as leaver:
-        project.sql("CREATE ROLE app; GRANT CREATE ON SCHEMA public TO leaver")
+    with leaver_in_imported_database(project) as leaver:
         leaver.execute("""CREATE ROLE readers; GRANT readers TO app WITH ADMIN OPTION;
             CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';
             CREATE EVENT TRIGGER audit ON ddl_command_end EXECUTE FUNCTION nothing()""")

@@ -81,8 +81,8 @@ def recover(cluster: Cluster, *options: str, status: int = 0) -> dict[str, dict[
 
 
 def has_expiry_run_since(cluster: Cluster, time: datetime) -> bool:
-    elapsed, jobs = datetime.now(UTC) - time, json.loads(cluster.run("--json", "status").stdout)["jobs"]
-    (age_s,) = (one["last_success_s"] for one in jobs if one["name"] == "expiry")
+    elapsed, services = datetime.now(UTC) - time, json.loads(cluster.run("--json", "status").stdout)["jobs"]
+    (age_s,) = (one["last_success_s"] for service in services for one in service["jobs"] if one["name"] == "expiry")
     # The age is rounded down, and the round has begun before it ended.
     return age_s is not None and age_s + 2 < elapsed.total_seconds()
 
@@ -512,6 +512,7 @@ def test_h154_a_branch_whose_earlier_state_was_not_kept_is_not_intact(
     start(shop)
 
     assert not recover(cluster, status=1)["main"]["is_recovered"]
+    shop.ogel("role", "password", "shop", "--new", "-b", "found-1")
     shop.ogel("branch", "reset", "main", "--from", "found-1", "--keep", "no")
     assert (recover(cluster), shop.sql(COUNT)) == ({}, [(107,)])
 
