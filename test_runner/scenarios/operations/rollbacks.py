@@ -94,6 +94,10 @@ def roll_back(s: Scenario, removes_wal: bool) -> None:
         names = sorted({*names, *deployment.pageservers})
     saved, branch = s.dir / s.name("saved"), s.pick(model.working_branches())
     saved.mkdir()
+    if loses_layers and (subscriber := model.subscriber):
+        # The publisher would not send a row again that was applied only after the copy, and then lost.
+        s.catch_up(subscriber)
+        s.sql(subscriber, "SELECT pg_logical_emit_message(true, 'flush', '')")
     with at_rest(s), deployment.frozen(*services):
         for name in names:
             copy(directory_of(s, name), saved / name)
