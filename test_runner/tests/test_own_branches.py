@@ -139,8 +139,9 @@ def test_a_vacuum_that_has_begun_comes_to_its_end(make_cluster):
         wait_until(lambda: client.execute(begun).fetchone() == (1,), "a vacuum begins", timeout_s=30)
     wait_until(lambda: cluster.node("compute-dev")["process"]["phase"] == "stopped", "it sleeps afterwards")
     with psycopg.connect(url, autocommit=True) as client:
-        count = "SELECT autovacuum_count FROM pg_stat_user_tables WHERE relname = 'large'"
-        assert client.execute(count).fetchone() == (1,)
+        # An interrupted vacuum is not counted. A second one can follow a complete one.
+        completed = "SELECT autovacuum_count > 0 FROM pg_stat_user_tables WHERE relname = 'large'"
+        assert client.execute(completed).fetchone() == (True,)
 
 
 @pytest.mark.parametrize("delays_ms", first_in_ci((0, 6), (2, 4, 8, 10)))
