@@ -64,6 +64,7 @@ fn replaced_timeline(BranchRecovery { name, is_snapshot, .. }: &BranchRecovery) 
 impl Restorer {
     /// Safe to repeat. A subject that fails does not keep the others from being recovered.
     pub async fn recover(&self, project: &str, options: RecoverProject) -> Result<ProjectRecovery, Problem> {
+        let _announced = self.locks.announce_recovery(project);
         let (_guard, id) = (self.locks.take(project).await, project.to_owned());
         let found = self.store.with(move |tx| {
             let query = "SELECT * FROM branch WHERE project = ? ORDER BY is_default DESC, created_at";

@@ -96,6 +96,10 @@ impl StartMissing {
     async fn start_one(&self, id: &str) -> Result<(), Problem> {
         let Some((_, project)) = find::endpoint_and_project(&self.store, id).await? else { return Ok(()) };
         let mut guard = self.locks.take(&project).await;
+        // Without its safekeepers, each start would hold the lock for half a minute. A later round repeats it.
+        if self.locks.is_recovering(&project) {
+            return Ok(());
+        }
         if !find::endpoint_and_project(&self.store, id).await?.is_some_and(|(endpoint, _)| endpoint.is_awake) {
             return Ok(());
         }
@@ -104,5 +108,23 @@ impl StartMissing {
             return self.stopper.want_asleep(&project, id, Some(reason.into())).await.map(drop);
         }
         self.starter.start_in(&mut guard, &project, id, "").await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::World;
+
+    #[tokio::test]
+    async fn no_start_delays_a_recovery() {
+        let world = World::new().await;
+        let (project, job) = (world.enter("ep").await, StartMissing::new(&world.core, Arc::default()));
+        let recovery = world.core.locks.announce_recovery(&project);
+        job.start_one("ep").await.expect("postponed");
+        assert!(!world.machines.running.lock().contains_key("ep"));
+        drop(recovery);
+        job.start_one("ep").await.expect("started");
+        assert!(world.machines.running.lock().contains_key("ep"));
     }
 }

@@ -20,6 +20,8 @@ pub struct ProjectLocks {
     /// The projects in [`ProjectLocks::share_with_wakes`]. Each admitted wake has a read guard.
     shared: watch::Sender<HashMap<String, Arc<RwLock<()>>>>,
     parts: TransientLocks,
+    /// The projects whose recovery is waiting or running.
+    recoveries: TransientLocks,
 }
 
 /// What a wake holds.
@@ -64,6 +66,15 @@ pub struct Opening {
 }
 
 impl ProjectLocks {
+    /// Makes [`ProjectLocks::is_recovering`] true until the result is dropped.
+    pub fn announce_recovery(&self, project: &str) -> impl Sized + Send + use<> {
+        transient_lock(&self.recoveries, project)
+    }
+
+    pub fn is_recovering(&self, project: &str) -> bool {
+        self.recoveries.lock().get(project).is_some_and(|recovery| recovery.strong_count() > 0)
+    }
+
     /// Waits until nobody else changes the project.
     pub async fn take(self: &Arc<Self>, project: &str) -> ProjectGuard {
         let lock = self.projects.lock().entry(project.to_owned()).or_default().clone();
