@@ -64,6 +64,16 @@ def trim_to(cluster: Cluster, segment: int, holder: str) -> None:
     wait_until(lambda: floor() == (segment, holder), f"the floor is at segment {segment}, for {holder}", 60)
 
 
+def trim_until_only(cluster: Cluster, segments: list[int]) -> None:
+    """A safekeeper that has stalled can upload a segment again after its deletion. The next pass deletes it."""
+
+    def is_trimmed() -> bool:
+        ask(cluster, "trim_wal")
+        return archived(cluster) == segments
+
+    wait_until(is_trimmed, f"the archive has exactly the segments {segments}", 60)
+
+
 def shown(cluster: Cluster, project: str, branch: str) -> dict[str, Any]:
     (found,) = [one for one in cluster.ogel("store")["projects"] if one["name"] == project]
     return next(one for one in found["branches"] if one["name"] == branch)
@@ -83,11 +93,7 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     fill(cluster, 2)
 
     trim_to(cluster, slot, "slot")
-    wait_until(
-        lambda: archived(cluster) == [branched, *range(slot, head(cluster))],
-        "what is needed is there, and nothing else",
-        30,
-    )
+    trim_until_only(cluster, [branched, *range(slot, head(cluster))])
     main = shown(cluster, "main", "main")
     assert (lsn(main["wal_floor"]), main["wal_floor_holder"]) == (slot * SEGMENT_BYTES, "replication slot slow")
     assert main["bytes"]["branch_beginnings"] == (archive(cluster) / f"{segment_name(branched)}.zst").stat().st_size
@@ -104,7 +110,7 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     cluster.http("pageserver", f"{cluster.timeline_path()}/lease/reader", "DELETE")
     fill(cluster, 1)
     trim_to(cluster, head(cluster), "history")
-    assert archived(cluster) == [branched]
+    trim_until_only(cluster, [branched])
     assert cluster.ogel("store", "check", "--whole")["good"]
 
     # A branch of the old branch begins with its grandparent's WAL.
@@ -125,7 +131,7 @@ def test_wal_stays_for_whoever_needs_it_and_no_longer(forgetful: Callable[[], Cl
     for name in ("older", "old"):
         cluster.ogel("branch", "delete", name, "--for-good", "--yes")
     trim_to(cluster, head(cluster), "history")
-    assert archived(cluster) == []
+    trim_until_only(cluster, [])
 
 
 def test_an_export_keeps_the_wal_since_the_last_checkpoint(forgetful: Callable[[], Cluster]) -> None:
