@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -19,11 +20,14 @@ PROFILE, WITHOUT = "can_profile() {", "can_profile() {\n\treturn 1"
 NEWEST_SOURCE = 'fetch_source_package "$dir" "$uri" "$suite" && return'
 # By default, the last release optimizes its Rust code less than its packages do, which would favor us in benchmarks.
 AS_PACKAGED = "OPTIMISED=--config package/optimised.toml"
+UNOPTIMIZED = "-Copt-level=0 -Cdebuginfo=0 -Cdebug-assertions=off"
 
 
-def build(commit: str = RELEASED) -> Path:
-    """A checkout, with `out` beside it as `docker/collect` makes it. Takes half an hour the first time."""
+def build(commit: str = RELEASED, *, is_optimized: bool = True) -> Path:
+    """A checkout, with `out` beside it as `docker/collect` makes it. An optimized build takes half an hour."""
     checkout = cache_folder() / "released" / commit
+    if not is_optimized and not (checkout / "out").exists():
+        checkout = checkout.with_name(f"{commit}-unoptimized")
     if not (checkout / "out").exists():
         shutil.rmtree(checkout, ignore_errors=True)
         subprocess.run(["git", "clone", "-q", ROOT, checkout], check=True)
@@ -36,6 +40,10 @@ def build(commit: str = RELEASED) -> Path:
         # MAKEFLAGS would pass on the variables of our own make's command line.
         ours = ("OGEL_PROFILE", "CARGO_TARGET_DIR", "MAKEFLAGS", "MAKELEVEL", "MFLAGS")
         env = {name: value for name, value in os.environ.items() if name not in ours}
+        if not is_optimized:
+            env["RUSTFLAGS"] = UNOPTIMIZED
+            script = script.with_name("build.sh")
+            script.write_text(re.sub("-O2( -g)?", "-O0", script.read_text()))
         subprocess.run(["make", "build", AS_PACKAGED], cwd=checkout, env=env, check=True)
         subprocess.run(["docker/collect", "unfinished"], cwd=checkout, env=env, check=True)
         (checkout / "unfinished").rename(checkout / "out")

@@ -53,7 +53,7 @@ class Load:
 @pytest.fixture
 def project(release: str) -> Iterator[ComposeProject]:
     """The released version, as its compose file has it."""
-    engine, old = Engine(), build(release)
+    engine, old = Engine(), build(release, is_optimized=False)
     engine.build()
     engine.import_artifacts(f"{OLD_IMAGES}/artifacts", old / "out")
     for target in ("safekeeper", "pageserver", "compute") if release == RELEASED else TARGETS:
