@@ -33,6 +33,7 @@ mod holds;
 mod increments;
 mod inventory;
 mod keys;
+mod lost_bundles;
 mod mirror;
 mod numbers;
 mod pass;

@@ -21,7 +21,7 @@ use super::{
     inventory::{Entry, Inventory, Objects, Problem, Tenant},
     keys,
     safekeepers::{Ends, Safekeepers},
-    survey::{self, Depth, Subject, SurveyError},
+    survey::{self, Catalogs, Depth, Subject, SurveyError},
 };
 
 /// Looks at something that changes meanwhile. Those that leave less to copy than any before are not counted.
@@ -54,8 +54,9 @@ impl<S: Safekeepers> Pass<'_, S> {
     pub async fn run(&self) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::empty(self.began_at);
         let catalogs = async |_: &mut u64| {
-            let (objects, problems) = survey::catalogs(&self.carrier.from).await?;
+            let Catalogs { mut objects, mut problems, lost_bundles } = survey::catalogs(&self.carrier.from).await?;
             self.carrier.carry(&objects).await?;
+            problems.extend(lost_bundles.iter().map(|key| self.keep_lost_bundle(key, &mut objects)));
             Ok((objects, problems))
         };
         (inventory.control, inventory.problems) = again_while_it_changes(catalogs).await?;
@@ -105,10 +106,24 @@ impl<S: Safekeepers> Pass<'_, S> {
             copy.tenants.values().flat_map(|tenant| tenant.timelines.keys().copied()).collect()
         };
         let new = &timelines(inventory) - &self.before.map(timelines).unwrap_or_default();
-        if new.is_empty() || survey::catalogs(&self.carrier.from).await.is_ok_and(|(now, _)| now == inventory.control) {
+        if new.is_empty()
+            || survey::catalogs(&self.carrier.from).await.is_ok_and(|now| now.objects == inventory.control)
+        {
             return Vec::new();
         }
         new.into_iter().collect()
+    }
+
+    /// Keeps the bundle of the previous backup, if the repository still has it. Returns the problem.
+    fn keep_lost_bundle(&self, key: &str, objects: &mut Objects) -> String {
+        let size_bytes = self.before.and_then(|before| before.control.get(key));
+        let kept = size_bytes.map(|size| Objects::from([(key.to_owned(), *size)])).filter(|one| self.carrier.has(one));
+        let what = if kept.is_some() { "the previous backup's copy is kept" } else { "it is omitted from the backup" };
+        objects.extend(kept.unwrap_or_default());
+        format!(
+            "the primary object store has lost the extension bundle {key}: {what}; hint: restart the control plane, \
+             which uploads it again, or names the extension in `ogel status`"
+        )
     }
 
     /// No catalog is ever removed but with its cluster. Without it a restore brings back no project (H53).

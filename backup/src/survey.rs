@@ -6,7 +6,7 @@ use ogel_ids::{Generation, Lsn, TenantId, TimelineId};
 use ogel_object_store::{
     ObjectInfo, ObjectStore, StoreError,
     encryption::split_key_number,
-    item::{EXTENSIONS, Item, wal},
+    item::{self, EXTENSIONS, Item, wal},
 };
 use pageserver::{
     manifest::{Manifest, TimelineState},
@@ -19,7 +19,7 @@ use pageserver::{
 
 use super::{
     inventory::{Entry, Objects},
-    keys, wal_names,
+    keys, lost_bundles, wal_names,
 };
 
 /// Folder of all catalogs.
@@ -73,11 +73,21 @@ fn sizes(listed: Vec<ObjectInfo>) -> Objects {
     listed.into_iter().map(|object| (object.key, object.size_bytes)).collect()
 }
 
+/// The state of all catalogs in a store.
+pub struct Catalogs {
+    pub objects: Objects,
+    pub problems: Vec<String>,
+    /// The keys of the extension bundles that a catalog needs and the store lacks.
+    pub lost_bundles: Vec<String>,
+}
+
 /// Of each catalog the newest object that has all of it, and the changes behind that, up to the first one that is missing. Also returns the problem
 /// of each catalog that has lost one. Includes the extension bundles.
-pub async fn catalogs(store: &ObjectStore) -> Result<(Objects, Vec<String>), SurveyError> {
+pub async fn catalogs(store: &ObjectStore) -> Result<Catalogs, SurveyError> {
     let mut logs = BTreeMap::<String, Vec<(u32, String, u64)>>::new();
-    for (key, size) in sizes(store.list_all(CATALOGS).await?) {
+    let listed = sizes(store.list_all(CATALOGS).await?);
+    let references: Vec<_> = listed.keys().filter(|key| item::referenced_bundle(key).is_some()).cloned().collect();
+    for (key, size) in listed {
         let Some((folder, name)) = key.rsplit_once('/').filter(|_| Item::of(&key) == Some(Item::Catalog)) else {
             continue;
         };
@@ -125,7 +135,8 @@ pub async fn catalogs(store: &ObjectStore) -> Result<(Objects, Vec<String>), Sur
     objects.extend(
         sizes(store.list_all(EXTENSIONS).await?).into_iter().filter(|(key, _)| Item::of(key) == Some(Item::Extension)),
     );
-    Ok((objects, problems))
+    let lost_bundles = lost_bundles::find(store, &references, &mut objects).await?;
+    Ok(Catalogs { objects, problems, lost_bundles })
 }
 
 /// A tenant's claims. They have no gaps and never go, so those behind the known ones are asked for by name.

@@ -8,7 +8,7 @@ import struct
 import subprocess
 import tarfile
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import psycopg
@@ -128,6 +128,28 @@ def test_a_host_with_a_new_disk_has_the_libraries_of_earlier_versions(own_cluste
     own_cluster.ogel("extension", "remove", "gauge", "--force")
     assert not list(own_cluster.dir.glob("ogel-postgresql*/**/gauge*"))
     shop.remove()
+
+
+def test_no_backup_succeeds_without_a_bundle(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("OGEL_SECOND_REMOTE", f"file://{tmp_path}/backups")
+    monkeypatch.setenv("OGEL_SECOND_ALLOW_UNLOCKED", "true")
+    cluster = make_cluster().up("--no-compute")
+    cluster.ogel(*ADD, gauge(tmp_path, 1))
+    cluster.ogel("backup", "create")
+    (bundle,) = cluster.dir.glob("remote/extensions/*/*")
+    cluster.chaos("stop", "control-plane")
+    (cluster.dir / "control-plane/bundles" / bundle.name).unlink()
+    bundle.unlink()
+    cluster.chaos("resume", "control-plane")
+
+    incomplete = cluster.run("--json", "backup", "create")
+    assert incomplete.returncode != 0
+    (problem,) = json.loads(incomplete.stdout)["problems"]
+    assert bundle.name in problem
+    cluster.ogel("extension", "remove", "gauge", "--force")
+    assert cluster.ogel("backup", "create")["problems"] == []
 
 
 def test_a_cmake_source_is_built(own_cluster: Cluster, tmp_path: Path) -> None:

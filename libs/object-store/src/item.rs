@@ -40,6 +40,7 @@ pub const EXTENSIONS: &str = "extensions";
 pub const KEYS: &str = "keys";
 /// Directory of the damage reports.
 pub const SCRUB: &str = "scrub";
+const BUNDLE_REFERENCE: &str = "bundle-";
 const PROBE: &str = "probe";
 /// The object that says which store this is.
 pub(crate) const IDENTITY: &str = "identity.json";
@@ -135,6 +136,16 @@ pub fn probe(name: &str) -> String {
 /// Folder of a control plane's catalog.
 pub fn catalog(name: &str) -> String {
     format!("{CONTROL}/{name}")
+}
+
+/// The object that records that a catalog needs the extension bundle with this ID. It contains the bundle's key.
+pub fn bundle_reference(catalog_name: &str, id: &str) -> String {
+    format!("{}/{BUNDLE_REFERENCE}{id}", catalog(catalog_name))
+}
+
+/// The bundle's ID, if `key` is a [`bundle_reference`].
+pub fn referenced_bundle(key: &str) -> Option<&str> {
+    key.rsplit('/').next()?.strip_prefix(BUNDLE_REFERENCE).filter(|_| Item::of(key) == Some(Item::Catalog))
 }
 
 /// Folder of a tenant's claims.

@@ -5,6 +5,7 @@
 
 pub mod enable;
 mod notices;
+mod references;
 pub mod spares;
 mod superseded;
 pub mod usage;
@@ -192,9 +193,11 @@ impl Extensions {
             key.starts_with(&self.directory()) && self.hosts.bundles.wanted.lock().iter().all(|one| one.object != *key)
         };
         let keys: Vec<_> = bundles.iter().map(|stored| stored.object.clone()).filter(is_unused).collect();
-        self.hosts.bundles.objects()?.delete_all(keys).await.map_err(Problem::not_now)?;
-        let ids = self.hosts.bundles.wanted.lock().iter().map(|stored| stored.id.clone()).collect();
-        self.spares.keep_only(ids).await
+        let (objects, wanted) = (self.hosts.bundles.objects()?, self.hosts.bundles.wanted.lock().clone());
+        self.spares.verify_soon();
+        references::publish(objects, &self.config.catalog, &wanted).await.map_err(Problem::not_now)?;
+        objects.delete_all(keys).await.map_err(Problem::not_now)?;
+        self.spares.keep_only(wanted.into_iter().map(|stored| stored.id).collect()).await
     }
 
     /// Removes an extension, whether or not a database uses it.

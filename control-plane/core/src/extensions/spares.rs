@@ -1,6 +1,6 @@
 //! Keeps a copy of each bundle on the control plane's disk, and uploads it again if the object store loses it.
 //!
-//! Hosts that have a bundle would never notice that the store, and so the next backup, lacks it.
+//! Hosts that have a bundle would never notice that the store lacks it.
 
 use std::{
     fs, io,
@@ -15,6 +15,7 @@ use ogel_object_store::ObjectStore;
 use ogel_service::{disk_space, durable_file, task::spawn_blocking};
 use parking_lot::Mutex;
 
+use super::references;
 use crate::config::Config;
 
 const VERIFY_EVERY: Duration = Duration::from_secs(3600);
@@ -23,6 +24,7 @@ const MIN_FREE_BYTES: u64 = 512 << 20;
 
 pub struct SpareBundles {
     data_dir: PathBuf,
+    catalog: String,
     /// A follower's store is a mirror, which only the backups may change.
     is_follower: bool,
     /// When all objects were last found in the store.
@@ -45,7 +47,12 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send 
 
 impl SpareBundles {
     pub fn new(config: &Config) -> Self {
-        Self { data_dir: config.data_dir.clone(), is_follower: config.follows_copies, verified_at: Mutex::default() }
+        Self {
+            data_dir: config.data_dir.clone(),
+            catalog: config.catalog.clone(),
+            is_follower: config.follows_copies,
+            verified_at: Mutex::default(),
+        }
     }
 
     fn directory(&self) -> PathBuf {
@@ -85,12 +92,20 @@ impl SpareBundles {
             .await
     }
 
+    /// Makes the next [`Self::verify`] check everything.
+    pub(super) fn verify_soon(&self) {
+        *self.verified_at.lock() = None;
+    }
+
     /// Completes the store from the copies, and the copies from the store.
     pub(super) async fn verify(&self, objects: &ObjectStore, wanted: &[StoredBundle]) -> Result<(), Problem> {
         if self.verified_at.lock().is_some_and(|at| at.elapsed() < VERIFY_EVERY) {
             return Ok(());
         }
         let mut outcome = Ok(());
+        if !self.is_follower {
+            outcome = references::publish(objects, &self.catalog, wanted).await.map_err(Problem::not_now);
+        }
         for stored in wanted {
             outcome = outcome.and(self.verify_one(objects, stored).await);
         }
@@ -100,7 +115,7 @@ impl SpareBundles {
     async fn verify_one(&self, objects: &ObjectStore, stored: &StoredBundle) -> Result<(), Problem> {
         let lost = || {
             Problem::rule(format!(
-                "the object store has lost extension {}, so backups lack it; hint: copy {} back from a backup \
+                "the object store has lost extension {}, so backups are incomplete; hint: copy {} back from a backup \
                  repository, or run `ogel extension add` again",
                 stored.bundle.name, stored.object
             ))
