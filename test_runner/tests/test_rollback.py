@@ -451,6 +451,31 @@ def test_h154_a_catalog_that_was_rolled_back_with_the_store_is_recovered(
         assert connection.execute(COUNT).fetchall() == [(1,)]
 
 
+@pytest.mark.parametrize("has_older_cache", [True, pytest.param(False, marks=pytest.mark.slow)])
+def test_h154_the_local_project_takes_no_write_until_its_catalog_is_recovered(
+    cluster: Cluster, tmp_path: Path, has_older_cache: bool
+) -> None:
+    cluster.sql("CREATE TABLE t AS SELECT 1 AS a")
+    ((earlier,),) = cluster.sql("SELECT pg_current_wal_flush_lsn()::text")
+    cluster.ogel("down")
+    names = ["remote", "control-plane"] + ["endpoints.json", "endpoints.generation"] * has_older_cache
+    for name in names:
+        copy(cluster.dir / name, tmp_path / name)
+    cluster.up().ogel("branch", "reset", "main", "--to", earlier)
+    cluster.sql("INSERT INTO t VALUES (2)")
+    cluster.ogel("down")
+    for name in names:
+        copy(tmp_path / name, cluster.dir / name)
+
+    refused = cluster.run("up")
+    assert refused.returncode == 1 and "ogel recover" in refused.stderr, refused.stderr
+    with pytest.raises(psycopg.OperationalError, match="ogel recover"):
+        cluster.sql("INSERT INTO t VALUES (3)")
+    (found,) = cluster.ogel("recover")["later_timelines"]
+    cluster.ogel("branch", "reset", "main", "--from", found["branch"])
+    assert cluster.up().sql("SELECT a FROM t ORDER BY a") == [(1,), (2,)]
+
+
 def test_h154_a_rolled_back_catalog_removes_no_branch_that_was_completed_later(
     shop: Project, store: Path, tmp_path: Path
 ) -> None:

@@ -158,7 +158,7 @@ impl Core {
         let slots = Arc::new(SlotWatch::new(&store, &hosts, &state_changes));
         let removals = part!(Removals: store, pending, runs);
         let state = Arc::<direct_ports::State>::default();
-        let direct_ports = part!(DirectPorts: store, hosts, runs, pending, state);
+        let direct_ports = part!(DirectPorts: store, hosts, runs, pending, later_timelines, state);
         let known_roles = Arc::new(KnownRoles::new(&store, &hosts, &direct_ports, &pauses));
         let start_failures = Arc::new(StartFailures::new(&config, &store, &hosts));
         let launcher = part!(Launcher: config, store, vault, pageservers, hosts, runs, direct_ports, pauses,

@@ -51,7 +51,14 @@ async fn recover_catalog(
     State(parts): Server,
     JsonBody(options): JsonBody<RecoverProject>,
 ) -> Result<Json<CatalogRecovery>, Problem> {
-    let outcomes = run_to_completion(async move { parts.later_timelines.recover(options).await }).await?;
+    let recovery = run_to_completion(async move {
+        let outcomes = parts.later_timelines.recover(options).await?;
+        if !outcomes.is_empty() {
+            let _repeated_by_the_job = parts.direct_ports.publish().await;
+        }
+        Ok(outcomes)
+    });
+    let outcomes = recovery.await?;
     let timelines = outcomes.into_iter().map(|Outcome { tenant, timeline, entered }| {
         let error = entered.as_ref().err().map(|problem| problem.message.clone());
         let (project, branch) = entered.ok().flatten().unzip();

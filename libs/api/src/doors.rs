@@ -51,6 +51,9 @@ pub struct WantedDoor {
     /// Nothing starts its compute, and its clients wait: the branch is being reset or upgraded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_paused: bool,
+    /// The catalog was rolled back, so the compute is stopped and its clients receive an error.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_back: bool,
 }
 
 /// All listening sockets of the host.

@@ -70,6 +70,9 @@ pub struct EndpointCache {
     /// Whether logical replication is enabled for the project.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub publishes: bool,
+    /// The catalog lacks later timelines of the project, so no primary may run (H154).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_back: bool,
     /// The enabled extensions.
     #[serde(default, skip_serializing_if = "crate::extensions::Enabled::is_empty")]
     pub extensions: crate::extensions::Enabled,
@@ -261,6 +264,7 @@ impl EndpointCache {
                 .collect(),
             sleeps_after_s: branch.sleeps_after_s,
             is_paused: branch.is_paused,
+            is_rolled_back: self.is_rolled_back,
         }
     }
 

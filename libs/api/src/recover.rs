@@ -6,6 +6,10 @@ use utoipa::ToSchema;
 
 use crate::{copies::PausedJobs, storage::continuity::WalLoss};
 
+/// Why no primary of a project starts after a rollback of the catalog.
+pub const CATALOG_ROLLED_BACK: &str = "the catalog was rolled back, so the branch may lack later commits; hint: run \
+    `ogel recover`; see docs/store.md#rollback-of-the-catalog";
+
 /// The options of a recovery.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 pub struct RecoverProject {

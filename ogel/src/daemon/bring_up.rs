@@ -155,9 +155,9 @@ impl Daemon {
         compute: bool,
         say: &impl Fn(&str),
     ) -> anyhow::Result<Branch> {
-        let (cached, because) = (cached.filter(|main| compute && !main.is_paused), "it was started with the cluster");
+        let (before, because) = (self.current().await.local, "it was started with the cluster");
+        let cached = cached.filter(|main| compute && !main.is_paused && !before.is_rolled_back);
         let early = async { Some(self.order(cached.as_ref()?, DoorAction::Start, because).await) };
-        let before = self.current().await.local;
         let (early, platform) = tokio::join!(early, self.start_platform(Needs::Proxy, say));
         if let Err(error) = &platform {
             say(&format!("could not start the control plane or the proxy: {error:#}"));
@@ -168,7 +168,8 @@ impl Daemon {
             say(&format!("warning: {CATALOG_LOST}"));
         }
         let main = after.branch(MAIN)?.clone();
-        match early.filter(|_| cached.is_some_and(|cached| cached.timeline == main.timeline)) {
+        let is_unchanged = cached.is_some_and(|cached| cached.timeline == main.timeline) && !after.local.is_rolled_back;
+        match early.filter(|_| is_unchanged) {
             Some(started) => drop(started?),
             None if main.is_paused && platform.is_err() => {
                 bail!("cannot start main without the control plane, because its timeline may have been replaced")

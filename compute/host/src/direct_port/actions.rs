@@ -10,6 +10,7 @@ use ogel_api::{
     doors::{Does, Door, DoorAction, DoorOrder, RunStates},
     endpoint_cache::MAIN,
     host::Suspend,
+    recover::CATALOG_ROLLED_BACK,
 };
 use ogel_process::node::Phase;
 
@@ -91,6 +92,7 @@ impl Host {
             "another operation on branch {} is in progress",
             port.wanted().branch
         );
+        ensure!(!port.wanted().is_rolled_back, "cannot start branch {}: {CATALOG_ROLLED_BACK}", port.wanted().branch);
         if entry.phase() == Phase::Running {
             return Ok(());
         }

@@ -47,7 +47,7 @@ impl Host {
         Ok(())
     }
 
-    /// Replaces the list. A compute that keeps its name, timeline and port is not interrupted.
+    /// Replaces the list. A compute that keeps its name, timeline and port is interrupted only by a rollback.
     pub(super) async fn set_ports(self: &Arc<Self>, wanted: BTreeMap<String, WantedDoor>) -> anyhow::Result<()> {
         check(&wanted)?;
         let _lock = self.ports.list_lock.lock().await;
@@ -56,7 +56,8 @@ impl Host {
         if let Some(other) = all.iter().find(|entry| entry.direct.is_none() && wanted.contains_key(&entry.id)) {
             anyhow::bail!("compute {} is already running without a direct port", other.id);
         }
-        let identity = |one: &WantedDoor| (one.timeline, one.pg_version, one.sql_port, one.branch.clone());
+        let identity =
+            |one: &WantedDoor| (one.timeline, one.pg_version, one.sql_port, one.branch.clone(), one.is_rolled_back);
         let (kept, removed): (Vec<_>, Vec<_>) = with_ports(&all)
             .into_iter()
             .partition(|(entry, port)| wanted.get(&entry.id).map(identity) == Some(identity(&port.wanted())));
@@ -130,7 +131,7 @@ impl Host {
         ogel_service::task::spawn(async move {
             while let Some(port) = entry.direct.as_ref().filter(|port| !port.is_closed()) {
                 let lock = host.lock(&entry.id).await;
-                let runs = port.does() == Does::Run && !port.is_paused();
+                let runs = port.does() == Does::Run && !port.is_paused() && !port.wanted().is_rolled_back;
                 let served = if runs { host.resume(&entry, port, because).await } else { host.listen(&entry, port) };
                 drop(lock);
                 let Err(error) = served else { return };
@@ -237,6 +238,7 @@ mod tests {
             settings: Vec::new(),
             sleeps_after_s: None,
             is_paused: false,
+            is_rolled_back: false,
         };
         let refusal = |doors: [(&str, WantedDoor); 2]| {
             let doors = doors.into_iter().map(|(id, door)| (id.to_owned(), door)).collect();

@@ -28,7 +28,11 @@ use ogel_api::{
 use ogel_ids::TimelineId;
 use parking_lot::Mutex;
 
-use crate::{computes::runs::ComputeRuns, hosts::Hosts, storage::pending::PendingTimelines};
+use crate::{
+    computes::runs::ComputeRuns,
+    hosts::Hosts,
+    storage::{later_timelines::LaterTimelines, pending::PendingTimelines},
+};
 
 /// Does nothing unless a project has direct ports.
 pub struct DirectPorts {
@@ -36,6 +40,7 @@ pub struct DirectPorts {
     pub hosts: Arc<Hosts>,
     pub runs: Arc<ComputeRuns>,
     pub pending: Arc<PendingTimelines>,
+    pub later_timelines: Arc<LaterTimelines>,
     pub state: Arc<State>,
 }
 
@@ -95,6 +100,7 @@ impl DirectPorts {
     /// Publishes the ports of a project for the first time.
     pub async fn open(&self, project: String, directory: &Path) -> Result<(), Problem> {
         self.state.source.get_or_init(|| (project, directory.to_owned()));
+        self.later_timelines.refresh().await?;
         self.publish().await.map(drop)
     }
 
@@ -138,7 +144,12 @@ impl DirectPorts {
 
     async fn derive(&self, project: String) -> Result<(EndpointCache, HashMap<String, String>), Problem> {
         let held = self.state.held.lock().clone();
-        self.store.with(move |tx| ports::derive(tx, &project, &held)).await
+        let derived =
+            self.store.with(move |tx| Ok((ports::derive(tx, &project, &held)?, find::project(tx, &project)?.tenant)));
+        let ((cache, names), tenant) = derived.await?;
+        let as_before = || Some(EndpointCache::read(&self.state.source.get()?.1)?.is_rolled_back);
+        let is_rolled_back = self.later_timelines.affects(tenant).or_else(as_before).unwrap_or_default();
+        Ok((EndpointCache { is_rolled_back, ..cache }, names))
     }
 
     /// Brings the cache and the host up to date, and records what the computes do. Returns that by endpoint id.

@@ -19,7 +19,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
     postgres::PgMajor,
-    recover::RecoverProject,
+    recover::{CATALOG_ROLLED_BACK, RecoverProject},
     storage::{
         pageserver,
         safekeeper::{self, Status},
@@ -101,17 +101,28 @@ impl LaterTimelines {
         Ok(self.scan(RESPONSE_TIMEOUT).await?.len())
     }
 
+    /// Asks the safekeepers once, without waiting long for a minority.
+    pub async fn refresh(&self) -> Result<(), Problem> {
+        self.scan(MINORITY_WAIT).await.map(drop)
+    }
+
+    /// Whether the last scan found a later timeline of this tenant. `None` if too few safekeepers have responded.
+    pub fn affects(&self, tenant: TenantId) -> Option<bool> {
+        let findings = self.findings.lock();
+        let is_found = findings.later.keys().any(|(other, _)| *other == tenant);
+        (is_found || findings.has_majority).then_some(is_found)
+    }
+
     /// Refuses to start a primary of an affected project. A rollback restarts the control plane, so an unaffected
     /// project causes no request after the first scan.
     pub async fn check_start(&self, project: &Project) -> Result<(), Problem> {
         let has_majority = || self.findings.lock().has_majority;
-        let is_affected = || self.findings.lock().later.keys().any(|(tenant, _)| *tenant == project.tenant);
+        let is_affected = || self.affects(project.tenant) == Some(true);
         while !has_majority() || is_affected() {
-            self.scan(MINORITY_WAIT).await?;
+            self.refresh().await?;
             if is_affected() {
                 return Err(Problem::rule(format!(
-                    "cannot start a primary of project {}: the catalog was rolled back, so the branch may lack later \
-                     commits; hint: run `ogel recover`; see docs/store.md#rollback-of-the-catalog",
+                    "cannot start a primary of project {}: {CATALOG_ROLLED_BACK}",
                     project.name
                 )));
             }
@@ -128,7 +139,7 @@ impl LaterTimelines {
     pub async fn is_rolled_back(&self) -> Result<bool, Problem> {
         let _guard = self.recovery.lock().await;
         if !self.findings.lock().has_majority {
-            self.scan(MINORITY_WAIT).await?;
+            self.refresh().await?;
         }
         let findings = self.findings.lock();
         match findings.has_majority {
