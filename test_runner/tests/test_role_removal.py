@@ -59,6 +59,44 @@ def test_the_views_of_a_removed_role_keep_their_privileges(project: Project) -> 
         assert owner.execute("TABLE report").fetchall() == [(1,)]
 
 
+def test_the_foreign_keys_of_a_removed_role_keep_working(project: Project) -> None:
+    project.sql("CREATE ROLE ordinary; GRANT ordinary TO CURRENT_USER")
+    project.sql("CREATE DATABASE imported OWNER ordinary")
+    password = project.ogel("role", "create", "leaver")["password"]
+    with project.connect(dbname="imported") as owner:
+        owner.execute("CREATE SCHEMA private; GRANT CREATE ON SCHEMA private TO leaver")
+        with project.connect(dbname="imported", user=f"leaver.{project.endpoint()}", password=password) as leaver:
+            leaver.execute("""CREATE TABLE private.parent (id int PRIMARY KEY); INSERT INTO private.parent VALUES (1);
+                CREATE TABLE private.child (id int REFERENCES private.parent)""")
+        project.ogel("role", "delete", "leaver")
+        assert owner.execute("INSERT INTO private.child VALUES (1)").rowcount == 1
+
+
+@pytest.mark.parametrize(
+    "access",
+    first_in_ci(
+        "GRANT TRUNCATE ON queue TO leaver",
+        "GRANT CREATE ON SCHEMA app TO leaver",
+        "CREATE FUNCTION f() RETURNS int RETURN 1; REVOKE ALL ON ROUTINE f FROM PUBLIC; GRANT ALL ON ROUTINE f TO leaver",
+        "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner BYPASSRLS",
+        "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner NOBYPASSRLS; CREATE POLICY p ON queue TO leaver USING (true)",
+        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w; CREATE USER MAPPING FOR leaver SERVER s",
+    ),
+)
+def test_a_role_stays_while_its_function_needs_its_privileges(project: Project, access: str) -> None:
+    def as_superuser(statements: str) -> None:
+        done = project.run("psql", "--superuser", "-c", statements.replace(":owner", project.name))
+        assert done.returncode == 0, done.stderr
+
+    project.ogel("role", "create", "leaver")
+    as_superuser(f"""CREATE ROLE app; CREATE SCHEMA AUTHORIZATION app; CREATE TABLE queue ();
+        CREATE FUNCTION clean() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'TRUNCATE public.queue';
+        ALTER TABLE queue OWNER TO app; ALTER FUNCTION clean OWNER TO leaver; {access}""")
+    assert project.run("role", "delete", "leaver").returncode == 1
+    as_superuser("DROP FUNCTION clean")
+    project.ogel("role", "delete", "leaver")
+
+
 def test_a_refused_removal_changes_no_membership(project: Project) -> None:
     members = "SELECT roleid, member, grantor FROM pg_auth_members ORDER BY oid"
     with leaver_in_imported_database(project) as leaver:

@@ -31,6 +31,20 @@ const ACLS: &str = "
     UNION ALL SELECT spcacl, spcowner, '', format('TABLESPACE %I', spcname) FROM pg_tablespace
     UNION ALL SELECT paracl, 10, '', format('PARAMETER %I', parname) FROM pg_parameter_acl";
 
+/// What the `leaver` can access and the `heir` cannot, although both can read and write all tables.
+const LOST_ACCESS: &str = "
+    SELECT FROM pg_user_mapping WHERE umuser = id
+        AND umserver NOT IN (SELECT umserver FROM pg_user_mapping WHERE umuser IN (heir.oid, 0))
+    UNION ALL SELECT FROM pg_policy, unnest(polroles) AS subject WHERE NOT leaver.rolbypassrls AND subject <> 0
+        GROUP BY pg_policy.oid
+        HAVING bool_or(pg_has_role(id, subject, 'USAGE')) AND NOT bool_or(pg_has_role(heir.oid, subject, 'USAGE'))
+    UNION ALL SELECT FROM pg_class, unnest(ARRAY['TRUNCATE', 'MAINTAIN']) AS privilege WHERE has_code AND relowner <> id
+        AND has_table_privilege(id, oid, privilege) AND NOT has_table_privilege(heir.oid, oid, privilege)
+    UNION ALL SELECT FROM pg_proc WHERE has_code AND proowner <> id
+        AND has_function_privilege(id, oid, 'EXECUTE') AND NOT has_function_privilege(heir.oid, oid, 'EXECUTE')
+    UNION ALL SELECT FROM pg_namespace WHERE has_code AND nspowner <> id
+        AND has_schema_privilege(id, oid, 'CREATE') AND NOT has_schema_privilege(heir.oid, oid, 'CREATE')";
+
 /// Changes nothing if the role's objects cannot be transferred. `DROP ROLE` then fails, and names them.
 pub async fn prepare(client: &mut Client, socket: &Path, role: &str) -> Result<(), ApiError> {
     let Some(databases) = used_databases(client, role).await? else { return Ok(()) };
@@ -75,23 +89,31 @@ async fn used_databases(client: &mut Client, role: &str) -> Result<Option<Vec<(S
     Ok(client.simple_query(&query).await.map_err(refused)?.rows.into_iter().map(transferable).collect())
 }
 
-/// Who gets the role's objects in the session's database. Views, rules and `SECURITY DEFINER` functions run with the
-/// privileges of their owner, so with any of those it must be a role that has the same access to rows.
+/// Who gets the role's objects in the session's database. Views, rules, `SECURITY DEFINER` functions and the checks of
+/// foreign keys run with the privileges of their owner, so with any of those it must be a role that has the same access.
 async fn new_owner(client: &mut Client, role: &str, database_owner: String) -> Result<String, ApiError> {
-    let leaver =
-        format!("WITH leaver AS (SELECT oid AS id, rolbypassrls FROM pg_roles WHERE rolname = {})", literal(role));
+    let leaver = format!(
+        "WITH leaver AS (
+             SELECT oid AS id, rolbypassrls, EXISTS (SELECT FROM pg_proc WHERE proowner = pg_roles.oid AND prosecdef) AS has_code
+             FROM pg_roles WHERE rolname = {})",
+        literal(role)
+    );
     let objects = format!(
-        "{leaver} SELECT oid::regclass::text FROM pg_class, leaver WHERE relowner = id AND relhasrules
-         UNION ALL SELECT oid::regprocedure::text FROM pg_proc, leaver WHERE proowner = id AND prosecdef LIMIT 20"
+        "{leaver} SELECT own.oid::regclass::text FROM pg_class AS own JOIN pg_namespace ON pg_namespace.oid = relnamespace, leaver
+         WHERE relowner = id AND (relhasrules OR nspowner <> id AND NOT has_schema_privilege({}, relnamespace, 'USAGE')
+             AND EXISTS (SELECT FROM pg_constraint WHERE contype = 'f' AND own.oid IN (conrelid, confrelid)))
+         UNION ALL SELECT oid::regprocedure::text FROM pg_proc, leaver WHERE proowner = id AND prosecdef LIMIT 20",
+        literal(&database_owner)
     );
     let objects = column(client, &objects).await?.join(", ");
     if objects.is_empty() {
         return Ok(database_owner);
     }
     let equal = format!(
-        "{leaver} SELECT rolname FROM pg_roles JOIN leaver USING (rolbypassrls)
+        "{leaver} SELECT rolname FROM pg_roles AS heir JOIN leaver USING (rolbypassrls)
          WHERE oid <> id AND (rolname = {0} OR {IS_OWNER})
              AND pg_has_role(oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(oid, 'pg_write_all_data', 'USAGE')
+             AND NOT EXISTS ({LOST_ACCESS})
          ORDER BY rolname <> {0}, oid LIMIT 1",
         literal(&database_owner)
     );
