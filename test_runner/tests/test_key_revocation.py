@@ -154,3 +154,27 @@ def test_a_reset_and_an_undeletion_restore_no_replaced_password(project: Project
     for connect in (lambda: psycopg.connect(url), lambda: project.connect(**login)):
         with pytest.raises(psycopg.OperationalError):
             connect()
+
+
+def test_earlier_data_restores_no_password_that_a_revoked_key_has_read(project: Project, make_key: MakeKey) -> None:
+    key, branches = make_key("colleague"), f"/api/v2/projects/{project.id}/branches"
+    passwords = {role: project.ogel("role", "create", role)["password"] for role in ("dropped", "rotated", "renamed")}
+    ((before,),) = project.sql("SELECT pg_current_wal_flush_lsn()::text")
+    assert project.run("psql", "--superuser", "-c", "ALTER ROLE renamed RENAME TO later").returncode == 0
+    project.api.ask("POST", f"{project.endpoint_path()}/suspend")
+    project.ogel("branch", "create", "ci")
+    key.ask("GET", f"{branches}/ci/roles/dropped/reveal_password")
+    key.ask("GET", f"{branches}/main/roles/rotated/reveal_password")
+    key.ask("POST", f"{branches}/ci/roles/later/reset_password")
+    project.ogel("branch", "delete", "ci", "--permanent", "--yes")
+    project.ogel("role", "delete", "dropped")
+    current = project.ogel("role", "password", "rotated", "--new")["password"]
+
+    project.cluster.ogel("key", "revoke", f"{project.name}-colleague", "--replace-passwords")
+    project.connect(user=f"rotated.{project.endpoint()}", password=current).close()
+    project.ogel("role", "delete", "rotated")
+    project.ogel("branch", "reset", "main", "--to", before)
+    restored = project.sql("SELECT rolname, rolpassword FROM pg_authid WHERE rolname ~ '^(dropped|rotated|renamed)$'")
+    assert dict(restored) == dict.fromkeys(passwords)
+    with pytest.raises(psycopg.OperationalError):
+        project.connect(user=f"dropped.{project.endpoint()}", password=passwords["dropped"])

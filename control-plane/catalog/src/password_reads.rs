@@ -1,8 +1,8 @@
 //! The role passwords that each API key has read.
 //!
 //! A password is identified by its verifier, which has a random salt. A record therefore also covers later branches and
-//! a renamed role, and stops matching when the password is replaced. It stays while the role is dropped, because a
-//! reset restores the role with that password.
+//! a renamed role, and stops matching when the password is replaced. The history and the snapshots of a project can
+//! still have that password, so one record for each key and role stays as long as the project.
 
 use jiff::Timestamp;
 use ogel_api::keys::KeyPassword;
@@ -18,9 +18,13 @@ const TABLES: &str = "WITH
     any_role AS (SELECT branch, name, verifier FROM role UNION ALL SELECT branch, name, verifier FROM deleted_role),
     dropped AS (SELECT rowid AS record, * FROM password_read
         WHERE branch IN (SELECT id FROM any_branch) AND (branch, role) NOT IN (SELECT branch, name FROM any_role))";
+/// Excludes the roles of superuser sessions, whose passwords no restore keeps.
+const IS_PERMANENT: &str = "role NOT GLOB 'ogel_session_*_*'";
 
 pub fn record(tx: &Transaction<'_>, key: i64, role: &Role, now: Timestamp) -> Result<(), Problem> {
-    let mut insert = tx.prepare_cached("INSERT OR IGNORE INTO password_read VALUES (?, ?, ?, ?, ?)")?;
+    let mut insert = tx.prepare_cached(
+        "INSERT OR IGNORE INTO password_read VALUES (?1, ?2, ?3, ?4, ?5, (SELECT project FROM branch WHERE id = ?4))",
+    )?;
     Ok(insert.execute(params![key, role.verifier, Time(now), role.branch, role.name]).map(drop)?)
 }
 
@@ -60,6 +64,30 @@ pub fn valid(tx: &Transaction<'_>, key: i64) -> Result<Vec<(KeyPassword, String)
     Ok(all)
 }
 
+/// The roles that have had a password of the key, under any name, and that have no revocation. Earlier data can
+/// therefore restore that password. Each has the verifier that the key read last.
+pub fn unrevoked(tx: &Transaction<'_>, key: i64) -> Result<Vec<(KeyPassword, String)>, Problem> {
+    let mut query = tx.prepare_cached(&format!(
+        "{TABLES}, named (project, role, read_at, verifier) AS (
+             SELECT project, role, read_at, verifier FROM password_read WHERE key_id = ? AND {IS_PERMANENT}
+             UNION SELECT project, alias, read_at, verifier FROM named JOIN role_alias USING (project) WHERE name = role)
+         SELECT project, name, role, max(read_at), verifier FROM named JOIN any_project ON id = project
+         WHERE (project, role) NOT IN (SELECT project, role FROM revocation) GROUP BY project, role"
+    ))?;
+    let found = query.query_map([key], |row| {
+        let (project, project_name, role, Time(read_at)) = (row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?);
+        Ok((KeyPassword { project, project_name, role, read_at, ..KeyPassword::default() }, row.get(4)?))
+    })?;
+    Ok(found.collect::<Result<_, _>>()?)
+}
+
+/// Records that a role was renamed, and has kept its password.
+pub(crate) fn note_rename(tx: &Transaction<'_>, branch: &str, old: &str, new: &str) -> Result<(), Problem> {
+    let insert = "INSERT OR IGNORE INTO role_alias SELECT project, ?2, ?3 FROM branch WHERE id = ?1";
+    tx.execute(insert, [branch, old, new])?;
+    Ok(tx.execute(insert, [branch, new, old]).map(drop)?)
+}
+
 /// Notes that a role has a revocation, after which no reset restores it with an earlier password.
 pub(crate) fn note_revocation(tx: &Transaction<'_>, project: &str, role: &str) -> Result<(), Problem> {
     let update = format!(
@@ -73,7 +101,10 @@ pub(crate) fn note_revocation(tx: &Transaction<'_>, project: &str, role: &str) -
 pub fn prune(tx: &Transaction<'_>) -> Result<(), Problem> {
     let delete = format!(
         "{TABLES} DELETE FROM password_read WHERE rowid NOT IN (SELECT record FROM dropped)
-         AND verifier NOT IN (SELECT verifier FROM any_role WHERE verifier IS NOT NULL)"
+         AND verifier NOT IN (SELECT verifier FROM any_role WHERE verifier IS NOT NULL)
+         AND rowid NOT IN (SELECT max(rowid) FROM password_read
+             WHERE project IN (SELECT id FROM any_project) AND {IS_PERMANENT} GROUP BY key_id, project, role)"
     );
+    tx.execute(&format!("{TABLES} DELETE FROM role_alias WHERE project NOT IN (SELECT id FROM any_project)"), [])?;
     Ok(tx.execute(&delete, []).map(drop)?)
 }

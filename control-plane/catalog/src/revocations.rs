@@ -103,7 +103,8 @@ pub fn replace_passwords(tx: &Transaction<'_>, project: &str, role: &str, copies
             tx.prepare_cached(&update)?.execute(params![verifier, password, Time(Timestamp::now()), branch, role])?;
         }
     }
-    add(tx, (project, role), false, copies.iter().any(Role::is_superuser))
+    let is_superuser = copies_of(tx, project, role)?.iter().any(|(copy, _)| copy.is_superuser());
+    add(tx, (project, role), false, is_superuser)
 }
 
 /// Replaces the role's earlier revocation. The new ID makes it pending on all timelines.

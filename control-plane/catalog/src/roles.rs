@@ -9,7 +9,7 @@ use ogel_api::{
 };
 use rusqlite::Transaction;
 
-use crate::{Database, Record, Role, caller::seen_projects, problem::Problem, revocations};
+use crate::{Database, Record, Role, caller::seen_projects, password_reads, problem::Problem, revocations};
 
 /// The superuser of every PostgreSQL, and its database.
 pub const POSTGRES: &str = "postgres";
@@ -56,7 +56,12 @@ pub fn enter_only(
             Role { privileges, ..before.clone() }.save(tx)?;
         }
     }
-    for name in unseen.into_keys() {
+    for (name, gone) in unseen {
+        if let Some(renamed) =
+            catalog.roles.iter().find(|role| gone.verifier.is_some() && role.verifier == gone.verifier)
+        {
+            password_reads::note_rename(tx, branch, name, &renamed.name)?;
+        }
         tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?.execute([branch, name])?;
     }
     let known = Database::all(tx, "SELECT * FROM database WHERE branch = ?", [branch])?;

@@ -6,7 +6,7 @@ use axum::{
 };
 use control_plane_catalog::{password_reads, problem::Problem};
 use control_plane_operations::Parts;
-use ogel_api::keys::KeyPasswords;
+use ogel_api::keys::{KeyPassword, KeyPasswords};
 use ogel_service::http::described::{get, post};
 
 use super::{Routes, Server, run_to_completion};
@@ -34,16 +34,28 @@ async fn list(State(parts): Server, Path(id): Path<String>) -> Result<Json<KeyPa
     Ok(Json(read(&parts, id).await?.0))
 }
 
-/// A failure does not stop the replacement of the other passwords.
+async fn replace(parts: &Parts, password: &mut KeyPassword, verifier: &str) {
+    let replaced = parts.roles.replace_one_password(&password.project, &password.role, verifier).await;
+    (password.replaced, password.error) = match replaced {
+        Ok(compute_error) => (true, compute_error),
+        Err(problem) => (false, Some(problem.message)),
+    };
+}
+
+/// A failure does not stop the replacement of the other passwords. Those that only earlier data has are listed only if
+/// their revocation fails.
 async fn replace_all(State(parts): Server, Path(id): Path<String>, _: NoBody) -> Result<Json<KeyPasswords>, Problem> {
     run_to_completion(async move {
-        let (mut found, verifiers) = read(&parts, id).await?;
+        let (mut found, verifiers) = read(&parts, id.clone()).await?;
         for (password, verifier) in found.passwords.iter_mut().zip(verifiers) {
-            let replaced = parts.roles.replace_one_password(&password.project, &password.role, &verifier).await;
-            (password.replaced, password.error) = match replaced {
-                Ok(compute_error) => (true, compute_error),
-                Err(problem) => (false, Some(problem.message)),
-            };
+            replace(&parts, password, &verifier).await;
+        }
+        let earlier = parts.store.with(move |tx| password_reads::unrevoked(tx, password_reads::issued_key(tx, &id)?));
+        for (mut password, verifier) in earlier.await? {
+            if found.passwords.iter().all(|one| (&one.project, &one.role) != (&password.project, &password.role)) {
+                replace(&parts, &mut password, &verifier).await;
+                found.passwords.extend(password.error.is_some().then_some(password));
+            }
         }
         Ok(Json(found))
     })

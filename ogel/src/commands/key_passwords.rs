@@ -34,7 +34,8 @@ fn line(KeyPassword { project_name, role, branches, restorable_on, replaced, err
         (false, Some(error)) => format!(": could not replace the password: {error}"),
         (true, Some(error)) => format!(": the proxy refuses the old password, but could not change {error}"),
     };
-    format!("role {} of project {project_name}, on {}{result}", role.escape_debug(), branches.join(", "))
+    let place = if branches.is_empty() { "in its history".to_owned() } else { format!("on {}", branches.join(", ")) };
+    format!("role {} of project {project_name}, {place}{result}", role.escape_debug())
 }
 
 pub async fn list(api: &Api, id: &str, json: bool) -> anyhow::Result<()> {
