@@ -239,7 +239,7 @@ def test_a_cluster_that_was_stopped_comes_back_without_its_key_although_restores
     assert (new.sql("SELECT count(*) FROM t"), new.sql("SELECT count(*) FROM t", branch="dev")) == ([(1000,)], [(10,)])
     moved = shop.geturl().replace(f":{shop.port}/", f":{new.config()['platform']['proxy_sql_port']}/")
     assert rows(moved, "SELECT a FROM orders") == [(1,)]
-    assert "is not available" in new.run("url", "-p", "shop").stderr
+    assert new.ogel("url", "-p", "shop")["connection_string"] == moved.replace(f":{shop.password}@", "@")
     shutil.copy(tmp_path / "passwords.key", new.dir)
     new.ogel("restart")
     assert new.ogel("url", "-p", "shop")["connection_string"] == moved
