@@ -100,7 +100,10 @@ impl DirectPort {
     }
 
     fn describe(&self, process: node::State, http_port: u16) -> Door {
-        let (does, reason) = self.0.lock().run.clone();
+        let (does, mut reason) = self.0.lock().run.clone();
+        if let Some(reason) = reason.as_mut().filter(|_| self.0.lock().wanted.is_rolled_back) {
+            reason.text = "the catalog was rolled back, and it cannot start before `ogel recover`".into();
+        }
         let is_awake = does == Does::Run && !matches!(process.phase, Phase::Failed | Phase::Fenced);
         Door { http_port, is_awake, wakes: !matches!(does, Does::Refuse(_)), reason, process, idle_ms: self.idle_ms() }
     }
