@@ -91,6 +91,9 @@ pub struct Inventory {
     /// The objects that are not stored under their keys.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variants: Variants,
+    /// The keys of the extension bundles that the catalogs need.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub needed_bundles: BTreeSet<String>,
 }
 
 /// A tenant's part of an [`Inventory`].
@@ -142,6 +145,7 @@ impl Inventory {
             marker: None,
             rollbacks: Vec::new(),
             variants: Variants::new(),
+            needed_bundles: BTreeSet::new(),
         }
     }
 

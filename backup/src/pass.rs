@@ -19,7 +19,7 @@ use super::{
     holds::Holder,
     increments,
     inventory::{Entry, Inventory, Objects, Problem, Tenant},
-    keys,
+    keys, lost_changes,
     safekeepers::{Ends, Safekeepers},
     survey::{self, Catalogs, Depth, Subject, SurveyError},
 };
@@ -53,13 +53,9 @@ struct Outcome {
 impl<S: Safekeepers> Pass<'_, S> {
     pub async fn run(&self) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::empty(self.began_at);
-        let catalogs = async |_: &mut u64| {
-            let Catalogs { mut objects, mut problems, lost_bundles } = survey::catalogs(&self.carrier.from).await?;
-            self.carrier.carry(&objects).await?;
-            problems.extend(lost_bundles.iter().map(|key| self.keep_lost_bundle(key, &mut objects)));
-            Ok((objects, problems))
-        };
-        (inventory.control, inventory.problems) = again_while_it_changes(catalogs).await?;
+        let catalogs = again_while_it_changes(async |_: &mut u64| self.copy_catalogs().await).await?;
+        (inventory.control, inventory.problems) = (catalogs.objects, catalogs.problems);
+        inventory.needed_bundles = catalogs.needed_bundles;
         // Listed before safekeepers are asked: then the WAL at which these branches begin is stored.
         let mut known = match self.depth {
             Depth::Everything => survey::timelines(&self.carrier.from).await?,
@@ -114,16 +110,26 @@ impl<S: Safekeepers> Pass<'_, S> {
         new.into_iter().collect()
     }
 
-    /// Keeps the bundle of the previous backup, if the repository still has it. Returns the problem.
-    fn keep_lost_bundle(&self, key: &str, objects: &mut Objects) -> String {
-        let size_bytes = self.before.and_then(|before| before.control.get(key));
-        let kept = size_bytes.map(|size| Objects::from([(key.to_owned(), *size)])).filter(|one| self.carrier.has(one));
-        let what = if kept.is_some() { "the previous backup's copy is kept" } else { "it is omitted from the backup" };
-        objects.extend(kept.unwrap_or_default());
-        format!(
-            "the primary object store has lost the extension bundle {key}: {what}; hint: restart the control plane, \
-             which uploads it again, or names the extension in `ogel status`"
-        )
+    /// What the store has lost of a catalog is a problem, and stays in the backup if the repository has it.
+    async fn copy_catalogs(&self) -> Result<Catalogs, SurveyError> {
+        let Catalogs { mut objects, mut problems, mut needed_bundles } = survey::catalogs(&self.carrier.from).await?;
+        self.carrier.carry(&objects).await?;
+        let mut lost: BTreeSet<_> = needed_bundles.iter().filter(|key| !objects.contains_key(*key)).cloned().collect();
+        if let Some(before) = self.before.filter(|_| problems.is_empty()) {
+            lost.extend(lost_changes::find(&self.carrier.from, before, &objects).await?);
+            needed_bundles.extend(&lost & &before.needed_bundles);
+        }
+        for key in lost {
+            let size_bytes = self.before.and_then(|before| before.control.get(&key));
+            let kept = size_bytes.map(|size| Objects::from([(key.clone(), *size)])).filter(|one| self.carrier.has(one));
+            let what = if kept.is_some() { "the previous backup's copy is kept" } else { "the backup omits it" };
+            problems.push(format!(
+                "the primary object store has lost {key}: {what}; hint: restart the control plane, which uploads it \
+                 again; if it stays lost, run `ogel store scrub`"
+            ));
+            objects.extend(kept.unwrap_or_default());
+        }
+        Ok(Catalogs { objects, problems, needed_bundles })
     }
 
     /// No catalog is ever removed but with its cluster. Without it a restore brings back no project (H53).

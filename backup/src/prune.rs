@@ -31,7 +31,7 @@ pub struct Pruned {
     pub copies_spared: usize,
     /// Those of `copies_kept` that are old enough by the system clock, but not by observed time.
     pub copies_deferred: usize,
-    /// One entry for each corrupt inventory that was encountered.
+    /// One entry for each corrupt inventory that was encountered, and one if no complete backup would remain.
     pub problems: Vec<String>,
 }
 
@@ -43,6 +43,8 @@ struct References {
     read: BTreeMap<String, bool>,
     /// By key of an inventory: the key of the one that it extends.
     extends: BTreeMap<String, String>,
+    /// The keys of the inventories that have no problem.
+    complete: BTreeSet<String>,
     problems: Vec<String>,
 }
 
@@ -56,6 +58,7 @@ impl References {
         self.read.insert(key.to_owned(), read.is_ok());
         match read {
             Ok(copy) => {
+                self.complete.extend(copy.problems.is_empty().then(|| key.to_owned()));
                 self.named.extend(copy.objects().map(|(key, _)| copy.stored_name(key)));
                 let earlier = copy.extends.iter().map(|began_at| inventory::key(began_at));
                 self.extends.extend(std::iter::once(key.to_owned()).chain(earlier.clone()).zip(earlier));
@@ -68,6 +71,16 @@ impl References {
             Err(error) => self.problems.push(format!("{error:#}; this backup cannot be restored: delete that object")),
         }
         Ok(self.read[key])
+    }
+
+    /// The position of the newest complete backup; 0 if there is none.
+    async fn last_complete(&mut self, second: &ObjectStore, all: &[(Timestamp, ObjectInfo)]) -> anyhow::Result<usize> {
+        for (position, (_, file)) in all.iter().enumerate().rev() {
+            if self.read(second, &file.key).await? && self.complete.contains(&file.key) {
+                return Ok(position);
+            }
+        }
+        Ok(0)
     }
 
     /// Afterwards each object of the `kept` backups is either named, or newer than the oldest of them.
@@ -132,6 +145,15 @@ async fn prune_at(
     // The oldest backup that stays must be restorable: it may be the only one.
     while first_kept > 0 && !references.read(second, &copies[first_kept].1.key).await? {
         first_kept -= 1;
+    }
+    let last_complete = if first_kept > 0 { references.last_complete(second, &copies).await? } else { 0 };
+    if last_complete < first_kept {
+        references.problems.push(format!(
+            "{} expired backups are kept, because all later ones are incomplete; hint: `ogel backup create` reports \
+             what they lack",
+            first_kept - last_complete
+        ));
+        first_kept = last_complete;
     }
     let (old, kept) = copies.split_at(first_kept);
     let Some((oldest_kept, oldest_file)) = kept.first() else { return Ok(Pruned::default()) };

@@ -19,7 +19,7 @@ use pageserver::{
 
 use super::{
     inventory::{Entry, Objects},
-    keys, lost_bundles, wal_names,
+    keys, needed_bundles, wal_names,
 };
 
 /// Folder of all catalogs.
@@ -77,8 +77,8 @@ fn sizes(listed: Vec<ObjectInfo>) -> Objects {
 pub struct Catalogs {
     pub objects: Objects,
     pub problems: Vec<String>,
-    /// The keys of the extension bundles that a catalog needs and the store lacks.
-    pub lost_bundles: Vec<String>,
+    /// The keys of the extension bundles that a catalog needs. Those that `objects` lacks are lost.
+    pub needed_bundles: BTreeSet<String>,
 }
 
 /// Of each catalog the newest object that has all of it, and the changes behind that, up to the first one that is missing. Also returns the problem
@@ -135,8 +135,8 @@ pub async fn catalogs(store: &ObjectStore) -> Result<Catalogs, SurveyError> {
     objects.extend(
         sizes(store.list_all(EXTENSIONS).await?).into_iter().filter(|(key, _)| Item::of(key) == Some(Item::Extension)),
     );
-    let lost_bundles = lost_bundles::find(store, &references, &mut objects).await?;
-    Ok(Catalogs { objects, problems, lost_bundles })
+    let needed_bundles = needed_bundles::find(store, &references, &mut objects).await?;
+    Ok(Catalogs { objects, problems, needed_bundles })
 }
 
 /// A tenant's claims. They have no gaps and never go, so those behind the known ones are asked for by name.

@@ -137,17 +137,37 @@ def test_no_backup_succeeds_without_a_bundle(
     monkeypatch.setenv("OGEL_SECOND_ALLOW_UNLOCKED", "true")
     cluster = make_cluster().up("--no-compute")
     cluster.ogel(*ADD, gauge(tmp_path, 1))
+    cluster.chaos("kill", "control-plane")
     cluster.ogel("backup", "create")
-    (bundle,) = cluster.dir.glob("remote/extensions/*/*")
-    cluster.chaos("stop", "control-plane")
-    (cluster.dir / "control-plane/bundles" / bundle.name).unlink()
-    bundle.unlink()
-    cluster.chaos("resume", "control-plane")
+    (bundle,), (reference,) = cluster.dir.glob("remote/extensions/*/*"), cluster.dir.glob("remote/control/*/bundle-*")
+    content = bundle.read_bytes()
 
-    incomplete = cluster.run("--json", "backup", "create")
-    assert incomplete.returncode != 0
-    (problem,) = json.loads(incomplete.stdout)["problems"]
-    assert bundle.name in problem
+    def assert_backup_reports(damaged: Path) -> None:
+        incomplete = cluster.run("--json", "backup", "create")
+        (problem,) = json.loads(incomplete.stdout)["problems"]
+        assert incomplete.returncode == 1 and damaged.name in problem
+
+    for damage in (bundle.unlink, lambda: bundle.write_bytes(content[:-9])):
+        damage()
+        assert_backup_reports(bundle)
+        assert cluster.run("backup", "prune", "--keep-days", "0", "--trust-clock").returncode == 1
+        cluster.run("store", "scrub")
+        assert bundle.read_bytes() == content
+        cluster.ogel("backup", "create")
+
+    for lost in ([bundle, reference], [max(reference.parent.glob("*.wal"))]):
+        contents = {path: path.read_bytes() for path in lost}
+        for path in lost:
+            path.unlink()
+        for _ in range(2):
+            assert_backup_reports(lost[0])
+        for path in lost:
+            path.write_bytes(contents[path])
+
+    bundle.write_bytes(content[:-9])
+    cluster.chaos("resume", "control-plane")
+    wait_until(lambda: "uploading a bundle" in cluster.log("control-plane"), "the control plane notices the damage")
+    wait_until(lambda: cluster.run("backup", "create").returncode == 0, "the bundle is uploaded again")
     cluster.ogel("extension", "remove", "gauge", "--force")
     assert cluster.ogel("backup", "create")["problems"] == []
 

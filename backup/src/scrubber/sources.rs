@@ -50,6 +50,8 @@ impl Sources {
             return Ok(vec![(key.to_owned(), body, Source::Disk)]);
         }
         let Some((repository, newest)) = self.backup(store).await? else { return Ok(Vec::new()) };
+        let earlier = before_corruption(repository, newest, key).await?;
+        let newest = earlier.as_ref().unwrap_or(newest);
         // An object that the inventory does not name may belong to another history (H56).
         let mut candidates = newest.sizes_of(|name| name == key || size_bytes.is_none() && name.starts_with(key));
         candidates.retain(|_, size| layer_bytes.is_none_or(|expected| expected == *size));
@@ -94,4 +96,28 @@ impl Sources {
         }
         Ok(self.newest.as_ref().map(|newest| (repository, newest)))
     }
+}
+
+/// A backup stores a truncated object as a variant, because its size has changed. If `newest` has a corrupt variant of
+/// `key`, returns the last backup of the same history from before that.
+async fn before_corruption(
+    repository: &ObjectStore,
+    newest: &Inventory,
+    key: &str,
+) -> anyhow::Result<Option<Inventory>> {
+    if !newest.corrupt.contains_key(key) || !newest.variants.contains_key(key) {
+        return Ok(None);
+    }
+    let all = inventory::copies(repository).await?;
+    let (mut low, mut high, mut found) = (0, all.len(), None);
+    while low < high {
+        let middle = low.midpoint(high);
+        let backup = Inventory::read(repository, &all[middle].1.key).await?;
+        if backup.corrupt.contains_key(key) {
+            high = middle;
+        } else {
+            (low, found) = (middle + 1, Some(backup));
+        }
+    }
+    Ok(found.filter(|backup| backup.rollbacks == newest.rollbacks))
 }

@@ -58,13 +58,14 @@ pub async fn of(store: &ObjectStore, scope: Scope) -> anyhow::Result<Found> {
 
 impl Found {
     async fn add_catalogs(&mut self, store: &ObjectStore) -> anyhow::Result<()> {
-        let survey::Catalogs { objects, problems, lost_bundles } = match survey::catalogs(store).await {
+        let survey::Catalogs { objects, problems, needed_bundles } = match survey::catalogs(store).await {
             // The listing was late.
             Err(SurveyError::Gone(_)) => survey::catalogs(store).await?,
             found => found?,
         };
         self.objects.extend(objects);
-        self.absent.extend(lost_bundles.into_iter().map(|key| (key, MISSING.to_owned())));
+        let lost_bundles = needed_bundles.into_iter().filter(|key| !self.objects.contains_key(key));
+        self.absent.extend(lost_bundles.map(|key| (key, MISSING.to_owned())));
         if !problems.is_empty() {
             self.absent.insert(format!("{}/catalog-log", item::CONTROL), format!("has a gap: {}", problems.join("; ")));
         }

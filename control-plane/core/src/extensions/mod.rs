@@ -179,6 +179,7 @@ impl Extensions {
             }
         }
         let _repeated_by_the_job = self.spares.keep(&stored.id, content).await;
+        self.publish_references(|other| !is_replaced(other)).await?;
         let replaced = self.store.with(move |tx| {
             let replaced = StoredBundle::delete(tx, is_replaced)?;
             stored.save(tx).map(|()| replaced)
@@ -193,16 +194,28 @@ impl Extensions {
             key.starts_with(&self.directory()) && self.hosts.bundles.wanted.lock().iter().all(|one| one.object != *key)
         };
         let keys: Vec<_> = bundles.iter().map(|stored| stored.object.clone()).filter(is_unused).collect();
-        let (objects, wanted) = (self.hosts.bundles.objects()?, self.hosts.bundles.wanted.lock().clone());
+        self.publish_references(|_| true).await?;
+        self.hosts.bundles.objects()?.delete_all(keys).await.map_err(Problem::not_now)?;
+        let ids = self.hosts.bundles.wanted.lock().iter().map(|stored| stored.id.clone()).collect();
+        self.spares.keep_only(ids).await
+    }
+
+    /// Keeps references only to the wanted bundles that stay. If the caller then fails, the job restores the others.
+    async fn publish_references(&self, stays: impl Fn(&Bundle) -> bool) -> Result<(), Problem> {
+        let mut wanted = self.hosts.bundles.wanted.lock().clone();
+        wanted.retain(|stored| stays(&stored.bundle));
         self.spares.verify_soon();
-        references::publish(objects, &self.config.catalog, &wanted).await.map_err(Problem::not_now)?;
-        objects.delete_all(keys).await.map_err(Problem::not_now)?;
-        self.spares.keep_only(wanted.into_iter().map(|stored| stored.id).collect()).await
+        references::publish(self.hosts.bundles.objects()?, &self.config.catalog, &wanted)
+            .await
+            .map_err(Problem::not_now)
     }
 
     /// Removes an extension, whether or not a database uses it.
     pub async fn remove(&self, name: String) -> Result<Bundles, Problem> {
         let (_guard, missing) = (self.changing.lock().await, Problem::not_found("extension", &name));
+        if self.hosts.bundles.objects().is_ok() {
+            self.publish_references(|bundle| bundle.name != name).await?;
+        }
         let removed = self.store.with(move |tx| StoredBundle::delete(tx, |bundle| bundle.name == name)).await?;
         if removed.is_empty() {
             return Err(missing);

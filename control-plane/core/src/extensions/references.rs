@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use control_plane_catalog::bundles::StoredBundle;
 use ogel_object_store::{ObjectStore, StoreError, item};
 
-/// Makes the references of `catalog` match `wanted`. Call it before deleting a bundle.
+/// Makes the references of `catalog` match `wanted`. A reference must be deleted before its entry in the catalog.
 pub(super) async fn publish(objects: &ObjectStore, catalog: &str, wanted: &[StoredBundle]) -> Result<(), StoreError> {
     let mut missing: BTreeMap<_, _> = wanted.iter().map(|one| (one.id.as_str(), &one.object)).collect();
     let listed = objects.list_all(&item::catalog(catalog)).await?;

@@ -120,15 +120,27 @@ impl SpareBundles {
                 stored.bundle.name, stored.object
             ))
         };
-        match objects.head(&stored.object).await {
-            Ok(found) if self.directory().join(&stored.id).exists() || !self.has_room_for(found.size_bytes) => Ok(()),
-            Ok(_) => self.keep(&stored.id, download(objects, stored).await?.ok_or_else(lost)?).await,
-            Err(error) if error.is_object_lost() && !self.is_follower => {
-                let content = self.read(objects, stored).await?.ok_or_else(lost)?;
-                tracing::warn!(extension = stored.bundle.name, "uploading a bundle that the object store has lost");
-                objects.upload_bytes(&stored.object, content).await.map(drop).map_err(Problem::not_now)
+        let stored_bytes = match objects.head(&stored.object).await {
+            Ok(found) => Some(found.size_bytes),
+            Err(error) if error.is_object_lost() => None,
+            Err(error) => {
+                return Err(Problem::not_now(format!("could not find extension {}: {error}", stored.bundle.name)));
             }
-            Err(error) => Err(Problem::not_now(format!("could not find extension {}: {error}", stored.bundle.name))),
+        };
+        if let Some(stored_bytes) = stored_bytes {
+            let copy = fs::metadata(self.directory().join(&stored.id));
+            if copy.map_or_else(|_| !self.has_room_for(stored_bytes), |copy| copy.len() == stored_bytes) {
+                return Ok(());
+            }
+            if let Some(content) = download(objects, stored).await? {
+                return self.keep(&stored.id, content).await;
+            }
         }
+        let content = self.read(objects, stored).await?.filter(|_| !self.is_follower).ok_or_else(lost)?;
+        tracing::warn!(extension = stored.bundle.name, "uploading a bundle that the object store has lost");
+        if stored_bytes.is_some() {
+            objects.delete(&stored.object).await.map_err(Problem::not_now)?;
+        }
+        objects.upload_bytes(&stored.object, content).await.map(drop).map_err(Problem::not_now)
     }
 }
