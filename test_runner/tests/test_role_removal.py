@@ -77,10 +77,12 @@ def test_the_foreign_keys_of_a_removed_role_keep_working(project: Project) -> No
     first_in_ci(
         "GRANT TRUNCATE ON queue TO leaver",
         "GRANT CREATE ON SCHEMA app TO leaver",
-        "CREATE FUNCTION f() RETURNS int RETURN 1; REVOKE ALL ON ROUTINE f FROM PUBLIC; GRANT ALL ON ROUTINE f TO leaver",
+        "CREATE FUNCTION f() RETURNS int RETURN 1; REVOKE ALL ON ROUTINE f FROM PUBLIC;"
+        "GRANT ALL ON ROUTINE f TO leaver",
         "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner BYPASSRLS",
         "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner NOBYPASSRLS; CREATE POLICY p ON queue TO leaver USING (true)",
-        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w; CREATE USER MAPPING FOR leaver SERVER s",
+        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;"
+        "CREATE USER MAPPING FOR leaver SERVER s",
     ),
 )
 def test_a_role_stays_while_its_function_needs_its_privileges(project: Project, access: str) -> None:

@@ -33,16 +33,18 @@ const ACLS: &str = "
 
 /// What the `leaver` can access and the `heir` cannot, although both can read and write all tables.
 const LOST_ACCESS: &str = "
-    SELECT FROM pg_user_mapping WHERE umuser = id
+    SELECT pg_describe_object(tableoid, oid, 0) FROM pg_user_mapping WHERE umuser = id
+        AND (has_code OR umserver IN (SELECT ftserver FROM pg_foreign_table))
         AND umserver NOT IN (SELECT umserver FROM pg_user_mapping WHERE umuser IN (heir.oid, 0))
-    UNION ALL SELECT FROM pg_policy, unnest(polroles) AS subject WHERE NOT leaver.rolbypassrls AND subject <> 0
-        GROUP BY pg_policy.oid
+    UNION ALL SELECT pg_describe_object('pg_policy'::regclass, oid, 0) FROM pg_policy, unnest(polroles) AS subject
+        WHERE NOT leaver.rolbypassrls AND subject <> 0 GROUP BY pg_policy.oid
         HAVING bool_or(pg_has_role(id, subject, 'USAGE')) AND NOT bool_or(pg_has_role(heir.oid, subject, 'USAGE'))
-    UNION ALL SELECT FROM pg_class, unnest(ARRAY['TRUNCATE', 'MAINTAIN']) AS privilege WHERE has_code AND relowner <> id
+    UNION ALL SELECT privilege || ' on ' || oid::regclass FROM pg_class, unnest(ARRAY['TRUNCATE', 'MAINTAIN']) AS privilege
+        WHERE has_code AND relowner <> id
         AND has_table_privilege(id, oid, privilege) AND NOT has_table_privilege(heir.oid, oid, privilege)
-    UNION ALL SELECT FROM pg_proc WHERE has_code AND proowner <> id
+    UNION ALL SELECT 'EXECUTE on ' || oid::regprocedure FROM pg_proc WHERE has_code AND proowner <> id
         AND has_function_privilege(id, oid, 'EXECUTE') AND NOT has_function_privilege(heir.oid, oid, 'EXECUTE')
-    UNION ALL SELECT FROM pg_namespace WHERE has_code AND nspowner <> id
+    UNION ALL SELECT 'CREATE on schema ' || oid::regnamespace FROM pg_namespace WHERE has_code AND nspowner <> id
         AND has_schema_privilege(id, oid, 'CREATE') AND NOT has_schema_privilege(heir.oid, oid, 'CREATE')";
 
 /// Changes nothing if the role's objects cannot be transferred. `DROP ROLE` then fails, and names them.
@@ -90,7 +92,7 @@ async fn used_databases(client: &mut Client, role: &str) -> Result<Option<Vec<(S
 }
 
 /// Who gets the role's objects in the session's database. Views, rules, `SECURITY DEFINER` functions and the checks of
-/// foreign keys run with the privileges of their owner, so with any of those it must be a role that has the same access.
+/// foreign keys run with the privileges of their owner, so with any of those it must have the same access.
 async fn new_owner(client: &mut Client, role: &str, database_owner: String) -> Result<String, ApiError> {
     let leaver = format!(
         "WITH leaver AS (
@@ -109,18 +111,23 @@ async fn new_owner(client: &mut Client, role: &str, database_owner: String) -> R
     if objects.is_empty() {
         return Ok(database_owner);
     }
-    let equal = format!(
-        "{leaver} SELECT rolname FROM pg_roles AS heir JOIN leaver USING (rolbypassrls)
+    let closest = format!(
+        "{leaver} SELECT rolname, lacks FROM pg_roles AS heir JOIN leaver USING (rolbypassrls),
+             LATERAL (SELECT string_agg(access, ', ') FROM ({LOST_ACCESS} LIMIT 5) AS lost (access)) AS listed (lacks)
          WHERE oid <> id AND (rolname = {0} OR {IS_OWNER})
              AND pg_has_role(oid, 'pg_read_all_data', 'USAGE') AND pg_has_role(oid, 'pg_write_all_data', 'USAGE')
-             AND NOT EXISTS ({LOST_ACCESS})
-         ORDER BY rolname <> {0}, oid LIMIT 1",
+         ORDER BY lacks IS NOT NULL, rolname <> {0}, oid LIMIT 1",
         literal(&database_owner)
     );
-    column(client, &equal).await?.pop().ok_or_else(|| {
-        let error = format!("cannot drop role {role:?}, because these objects run with its privileges: {objects}");
-        ApiError::conflict(error, "drop them, or change their owner")
-    })
+    let hint = match client.simple_query(&closest).await.map_err(refused)?.rows.pop().as_deref() {
+        Some([Some(heir), None]) => return Ok(heir.clone()),
+        Some([Some(heir), Some(lacks)]) => {
+            format!("drop them, change their owner, or give role {heir:?} the same access: {lacks}")
+        }
+        _ => "drop them, or change their owner".to_owned(),
+    };
+    let error = format!("cannot drop role {role:?}, because these objects run with its privileges: {objects}");
+    Err(ApiError::conflict(error, hint))
 }
 
 /// Fails before anything is changed if PostgreSQL refuses to transfer an object, such as an event trigger.
