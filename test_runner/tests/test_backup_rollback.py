@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from harness.cluster import Cluster, wait_until
+from harness.marks import first_in_ci
 from harness.project import Project
 from test_restore import rows
 
@@ -84,3 +86,28 @@ def test_the_backups_of_both_histories_are_restored(
     wait_until(lambda: not findings(cluster, "backup"), "the backups are healthy")
     for report in (current, cluster.ogel("status")["second_store"], cluster.ogel("backup", "list")):
         assert [rollback["last_abandoned_backup"] for rollback in report["rollbacks"]] == [last]
+
+
+@pytest.mark.parametrize("has_new_base", first_in_ci(True, False))
+def test_no_backup_succeeds_with_an_earlier_catalog(
+    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_new_base: bool
+) -> None:
+    monkeypatch.setenv("OGEL_SECOND_REMOTE", f"file://{tmp_path}/repository")
+    monkeypatch.setenv("OGEL_SECOND_ALLOW_UNLOCKED", "true")
+    cluster = make_cluster().up("--no-compute")
+    catalog = cluster.dir / "remote/control" / cluster.config()["tenant"]
+    cluster.chaos("kill" if has_new_base else "stop", "control-plane")
+    shutil.copytree(catalog, tmp_path / "earlier")
+    copied_s = int(time.time())
+    cluster.chaos("resume", "control-plane")
+    cluster.ogel("branch", "create", "later")
+    cluster.chaos("kill", "control-plane")
+    wait_until(lambda: int(time.time()) > copied_s, "the store's clock has advanced")
+    cluster.ogel("backup", "create")
+    shutil.rmtree(catalog)
+    shutil.copytree(tmp_path / "earlier", catalog)
+
+    assert [cluster.run("backup", "create").returncode for _ in range(2)] == [1, 1]
+    cluster.chaos("resume", "control-plane")
+    cluster.ogel("branch", "protect", "later")
+    assert cluster.ogel("backup", "create")["problems"] == []
