@@ -81,8 +81,8 @@ def test_the_foreign_keys_of_a_removed_role_keep_working(project: Project) -> No
         "GRANT ALL ON ROUTINE f TO leaver",
         "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner BYPASSRLS",
         "ALTER ROLE leaver NOBYPASSRLS; ALTER ROLE :owner NOBYPASSRLS; CREATE POLICY p ON queue TO leaver USING (true)",
-        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;"
-        "CREATE USER MAPPING FOR leaver SERVER s",
+        "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER remote FOREIGN DATA WRAPPER w;"
+        "CREATE USER MAPPING FOR leaver SERVER remote",
     ),
 )
 def test_a_role_stays_while_its_function_needs_its_privileges(project: Project, access: str) -> None:
