@@ -226,12 +226,17 @@ def stage_outage(shop: Project, history: History, cause: str, nodes: list[str], 
 
 
 def stage_cold_cache(shop: Project, history: History) -> list[str]:
-    """The table has more pages than a resumed compute reloads, and the suspension discards the file cache."""
-    lookup = "PERFORM note FROM archive WHERE id = n * 7919 % 60000"
+    """The table has more pages than a resumed compute reloads, and the suspension discards the file cache.
+
+    A single session can finish within two seconds, which is too short for a finding.
+    """
+    lookup, sessions = "PERFORM note FROM archive WHERE id = n * 7919 % 60000", 16
+    loops = [f"DO $$ BEGIN FOR n IN {n}..60000 BY {sessions} LOOP {lookup}; END LOOP; END $$" for n in range(sessions)]
 
     def is_found_after_lookups() -> bool:
         suspend(shop)
-        shop.sql(f"DO $$ BEGIN FOR n IN 1..60000 LOOP {lookup}; END LOOP; END $$")
+        with ThreadPoolExecutor(sessions) as pool:
+            list(pool.map(shop.sql, loops))
         return "cold_cache" in findings(history.read())
 
     wait_until(is_found_after_lookups, "the history shows the cold cache", 300)

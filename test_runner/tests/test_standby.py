@@ -305,6 +305,7 @@ def test_a_lone_control_plane_claims_no_term(make_servers: Callable[..., Servers
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(RELEASE.name == "release", reason="failpoints need OGEL_PROFILE=checked")
 @pytest.mark.parametrize(("kind", "step"), [("control-plane", "switch"), ("host", "stop"), ("host", "upgrade")])
 def test_a_major_upgrade_survives_a_handover(make_servers: Callable[..., Servers], kind: str, step: str) -> None:
     servers = paired(make_servers, hosts=2).start()
