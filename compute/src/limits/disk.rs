@@ -125,6 +125,7 @@ fn owner_of(name: &str) -> Option<i32> {
 #[derive(Debug, Default)]
 pub struct Pace {
     last: Option<(Instant, u64)>,
+    last_took: Option<Duration>,
 }
 
 impl Pace {
@@ -142,7 +143,9 @@ impl Pace {
 
     /// It was done.
     pub fn measured(&mut self, now: Instant, took: Duration, free_bytes: u64) {
-        self.last = Some((now + took * MEASURING_SHARE, free_bytes));
+        // A stall of the machine during one measurement must not suspend the limit for long.
+        let usual = self.last_took.replace(took).map_or(took, |before| before.min(took));
+        self.last = Some((now + usual * MEASURING_SHARE, free_bytes));
     }
 }
 
@@ -215,5 +218,15 @@ mod tests {
         let later = now + Duration::from_millis(200);
         assert!(!pace.is_due(now, 0, true) && !pace.is_due(later, GB, false));
         assert!(pace.is_due(later, GB / 2, false) && pace.is_due(later, GB, true));
+    }
+
+    #[test]
+    fn only_repeated_slow_measurements_postpone_the_next() {
+        let (mut pace, now) = (Pace::default(), Instant::now());
+        let is_due = [10, 3000, 3000].map(|took_ms| {
+            pace.measured(now, Duration::from_millis(took_ms), GB);
+            pace.is_due(now + Duration::from_secs(1), GB, true)
+        });
+        assert_eq!(is_due, [true, true, false]);
     }
 }
