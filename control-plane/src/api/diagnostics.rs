@@ -90,6 +90,10 @@ async fn diagnose(State(parts): Server) -> Result<Json<Diagnostics>, Problem> {
     found.push(store);
     found.extend(encryption);
     found.extend(backups);
+    // A follower sends no notifications.
+    if !parts.config.follows_copies {
+        found.extend(checks::of_destinations(&parts.notifications.list().await?));
+    }
     found.extend(checks::of_measurements(OWN_NAME, &own));
     found.extend(measured.into_iter().flatten());
     found.sort_by(|one, other| one.check.cmp(&other.check));
@@ -137,7 +141,7 @@ async fn check_backups(config: &Config, http: &Http) -> Vec<DiagnosticCheck> {
         return vec![checks::without_backups("the control plane knows no backup service")];
     };
     match http.get(address, "/v1/status").await {
-        Ok(status) => checks::of_backups(&status),
+        Ok(status) => checks::of_backups(&status, config.remote.remote.as_deref()),
         Err(error) => vec![checks::without_backups(&error.error)],
     }
 }

@@ -1,8 +1,11 @@
 //! Turns the observations of `ogel doctor` into results, with a fix for each problem.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
-use ogel_api::storage::pageserver::EncryptionProgress;
+use ogel_api::{
+    notifications::{Destination, DestinationType},
+    storage::pageserver::EncryptionProgress,
+};
 use ogel_diagnostics::{
     cluster::{
         DiagnosticCheck,
@@ -146,7 +149,20 @@ pub fn without_backups(cause: &str) -> DiagnosticCheck {
     problem(Failed, passed("backup", "cluster", cause), hint)
 }
 
-pub fn of_backups(status: &BackupStatus) -> Vec<DiagnosticCheck> {
+fn of_location(repository: &str, primary: Option<&str>) -> DiagnosticCheck {
+    let found = |detail| passed("location", repository, detail);
+    let hint = "keep the backups on another machine or with another provider, in a bucket of their own";
+    if primary.is_some_and(|primary| Path::new(repository).starts_with(primary)) {
+        problem(Warning, found("the address of the repository is inside that of the object store"), hint)
+    } else if repository.starts_with("file:") || !repository.contains("://") {
+        problem(Warning, found("the repository is a directory, so it can be lost with this machine"), hint)
+    } else {
+        found("the repository is a bucket")
+    }
+}
+
+/// `primary` is the address of the cluster's object store.
+pub fn of_backups(status: &BackupStatus, primary: Option<&str>) -> Vec<DiagnosticCheck> {
     let BackupStatus { store, age_s, is_locked, allows_unlocked, troubles } = status;
     let backup = match age_s {
         Some(age_s) if troubles.is_empty() => passed("backup", store, format!("the latest backup is {age_s} s old")),
@@ -170,7 +186,31 @@ pub fn of_backups(status: &BackupStatus) -> Vec<DiagnosticCheck> {
             "repeat the check after the first backup",
         ),
     };
-    vec![backup, lock]
+    vec![backup, lock, of_location(store, primary)]
+}
+
+/// A project's destinations do not count, because they receive no details of the cluster's failures.
+pub fn of_destinations(destinations: &[Destination]) -> [DiagnosticCheck; 2] {
+    let (heartbeats, others): (Vec<_>, Vec<_>) = destinations
+        .iter()
+        .filter(|destination| destination.enabled && destination.project.is_none())
+        .partition(|destination| destination.kind == DestinationType::Heartbeat);
+    let check = |name: &str, found: &[&Destination], without: &str, hint: &str| {
+        if found.is_empty() {
+            return problem(Warning, passed(name, "cluster", without), hint);
+        }
+        let names: Vec<_> = found.iter().map(|destination| destination.name.as_str()).collect();
+        passed(name, "cluster", format!("configured: {}", names.join(", ")))
+    };
+    [
+        check("notify", &others, "nobody is notified of a failure", "add a destination with `ogel notify add`"),
+        check(
+            "heartbeat",
+            &heartbeats,
+            "nobody is notified if the control plane is down",
+            "add a monitoring service's URL with `ogel notify add --type heartbeat`",
+        ),
+    ]
 }
 
 #[cfg(test)]
@@ -195,6 +235,13 @@ mod tests {
         assert_eq!(status(samples([500, 1, 2])), DiagnosticStatus::Ok);
         assert_eq!(status(samples([11, 1, 12])), Warning);
         assert_eq!(status(Err(std::io::ErrorKind::StorageFull.into())), Failed);
+    }
+
+    #[test]
+    fn a_repository_that_can_be_lost_with_the_cluster_is_a_warning() {
+        let status = |repository| of_location(repository, Some("s3://data/shop")).status;
+        assert_eq!(["s3://data/shop/backups", "file:///backups", "/backups"].map(status), [Warning; 3]);
+        assert_eq!(["s3://data/shop-backups", "gs://backups"].map(status), [DiagnosticStatus::Ok; 2]);
     }
 
     #[test]
