@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use ogel_api::postgres::PgMajor;
+use ogel_diagnostics::release::Release;
 use serde::Deserialize;
 
 /// What `pgxn/pg manifest` or `package/build` wrote. Paths may be relative to it.
@@ -25,14 +26,17 @@ struct Manifest {
 /// Every installation has this manifest. One with several versions has `pg-install-MAJOR.json` for each, too.
 const MANIFEST: &str = "pg-install.json";
 
-/// Where `ogel install` puts what belongs to this version.
+/// Where `ogel install` puts the package of this build. Builds between two releases differ only in their commit.
 pub fn fetched_folder() -> PathBuf {
     let named = |name: &str| std::env::var_os(name).filter(|path| !path.is_empty()).map(PathBuf::from);
     let all = named("XDG_DATA_HOME").or_else(|| match nix::unistd::geteuid().is_root() {
         true => Some("/usr/local/lib".into()), // PostgreSQL's own user must get there
         false => named("HOME").map(|home| home.join(".local/share")),
     });
-    all.unwrap_or_default().join("ogelbase").join(env!("CARGO_PKG_VERSION"))
+    let Release { version, commit } = Release::current();
+    all.unwrap_or_default()
+        .join("ogelbase")
+        .join(commit.map_or(version.clone(), |commit| format!("{version}-{commit}")))
 }
 
 /// Paths of everything that a cluster runs.

@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 import subprocess
 import threading
 import time
 import tomllib
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -61,6 +63,54 @@ def test_install_downloads_only_from_a_known_repository(tmp_path: Path):
     origin = re.search(r"github\.com[:/](.+?)(\.git)?$", git("config", "--get", "remote.origin.url"))
     assert requested() == (os.environ.get("OGEL_REPOSITORY") or (origin[1] if origin else None))
     assert requested(OGEL_REPOSITORY="acme/db") == "acme/db"
+
+
+def test_install_refuses_the_package_of_another_build(tmp_path: Path):
+    package = tmp_path / "package"
+    for name in ("pg-install.json", "bin/ogel", "bin/pageserver", "ext/ogel.so"):
+        (package / name).parent.mkdir(parents=True, exist_ok=True)
+        (package / name).touch(0o755)
+
+    def install(script: str) -> tuple[int, int]:
+        (package / "bin/ogel").write_text(f"#!/bin/sh\n{script}\n")
+        archive = shutil.make_archive(str(package), "gztar", tmp_path, "package")
+        env = {"PATH": os.environ["PATH"], "XDG_DATA_HOME": str(tmp_path)}
+        done = subprocess.run([RELEASE / "ogel", "install", archive], env=env, capture_output=True)
+        return done.returncode, len(list((tmp_path / "ogelbase").iterdir()))
+
+    own = f"echo 'ogel {VERSION} ({built_commit()})'"
+    for other in (f"echo 'ogel {VERSION} (0123abcd)'", "echo 'ogel 0.1.0'", f"{own}; exit 127"):
+        assert install(other) == (1, 0), other
+    assert install(own) == (0, 1)
+
+
+def test_packages_sort_in_the_order_of_their_commits(tmp_path: Path):
+    (tmp_path / "package").mkdir()
+    script, versions = shutil.copy(ROOT / "package/version", tmp_path / "package"), []
+
+    def run(*command: str) -> str:
+        env = {"PATH": os.environ["PATH"], "GIT_COMMITTER_DATE": f"2027-01-{len(versions) + 1:02}T00:00Z"}
+        return subprocess.check_output(command, cwd=tmp_path, env=env, text=True).strip()
+
+    def commit(version: str, heading: str) -> None:
+        (tmp_path / "Cargo.toml").write_text(f'version = "{version}"\n')
+        (tmp_path / "CHANGELOG.md").write_text(f"## {heading}\n")
+        run("git", "add", ".")
+        run("git", "-c", "user.name=test", "-c", "user.email=test@localhost", "commit", "--allow-empty", "-m", heading)
+        versions.append(run(script))
+
+    run("git", "init", "--quiet")
+    for version in ("0.4.0", "0.5.0"):
+        commit(version, version)
+        run("git", "tag", f"v{version}")
+        versions.append(run(script))
+        assert versions[-1] == version
+        (tmp_path / "CHANGELOG.md").write_text("changed, but not committed")
+        versions.append(run(script))
+        commit(version, version)
+        commit(version, "Unreleased")
+    for earlier, later in pairwise(versions):
+        run("dpkg", "--compare-versions", earlier, "lt", later)
 
 
 class BackupService(ThreadingHTTPServer):
@@ -135,9 +185,24 @@ def test_doctor_reports_each_problem(backups: BackupService, make_cluster: Calla
     status, checks = doctor(cluster)
     names = [check["check"] for check in checks]
     expected = {"backup": 1, "clock": 7, "flush": 5, "lock": 1, "network": 14, "store": 1, "version": 1}
+    expected |= {"heartbeat": 1, "location": 1, "notify": 1}
     assert (status, {name: names.count(name) for name in names}) == (0, expected), checks
 
+    def warnings() -> set[str]:
+        warned = {check["check"] for check in doctor(cluster)[1] if check["status"] == "warning"}
+        return warned & {"heartbeat", "location", "notify"}
+
+    url = f"http://127.0.0.1:{backups.server_port}/v1/status"
+    cluster.ogel("notify", "add", url, "-p", "main")
+    assert warnings() == {"heartbeat", "notify"}
+    cluster.ogel("notify", "add", url, "--type", "heartbeat")
+    assert warnings() == {"notify"}
+    cluster.ogel("notify", "add", url)
+    backups.status["store"] = "file:///backups"
+    assert warnings() == {"location"}
+
     backups.clock_offset_s = -60
+    backups.status["store"] = "s3://backups"
     backups.status |= {"age_s": 90_000, "is_locked": False, "troubles": ["the newest backup is too old"]}
     assert failures(cluster) == {("clock", "copier"), ("backup", "s3://backups"), ("lock", "s3://backups")}
     # Object Lock permits delete markers, so the hint must name the permission to deny.

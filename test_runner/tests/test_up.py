@@ -236,6 +236,6 @@ def test_an_ogel_that_came_alone_gets_what_it_lacks(tmp_path: Path):
         assert refused.returncode == 1 and reason in refused.stderr, refused.stderr
     for _ in range(2):  # again replaces it
         assert "installed PostgreSQL and the services" in ogel("install", "package.tar.gz").stdout
-    assert [path.name for path in (tmp_path / "share" / "ogelbase").iterdir()] == [ogel("--version").stdout.split()[1]]
+    assert [path.name for path in (tmp_path / "share" / "ogelbase").iterdir()] == ["-".join(word.strip("()") for word in ogel("--version").stdout.split()[1:])]
     refused = ogel("branch", "list")
     assert "could not find PostgreSQL" not in refused.stderr and "ogel up" in refused.stderr, refused.stderr

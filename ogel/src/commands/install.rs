@@ -6,7 +6,8 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
+use ogel_diagnostics::release::Release;
 use serde_json::json;
 
 use super::{print, say};
@@ -105,12 +106,30 @@ fn unpack(package: &Path, work: &Path) -> anyhow::Result<PathBuf> {
         let reason = String::from_utf8_lossy(&done.stderr).lines().next().unwrap_or_default().to_owned();
         bail!("could not extract {}: {reason}", package.display());
     }
-    for needed in ["pg-install.json", "bin/pageserver", "ext/ogel.so"] {
+    for needed in ["pg-install.json", "bin/ogel", "bin/pageserver", "ext/ogel.so"] {
         ensure!(
             new.join(needed).exists(),
             "{} is not an OgelBase package: it does not contain {needed}",
             package.display()
         );
     }
+    check_release(&new)?;
     Ok(new)
+}
+
+/// `ogel` starts the services with the options of its own build, so it refuses those of another.
+fn check_release(directory: &Path) -> anyhow::Result<()> {
+    let hint = "could not run the package's programs; hint: use the package for this machine's architecture";
+    let done = Command::new(directory.join("bin/ogel")).arg("--version").output().context(hint)?;
+    if !done.status.success() {
+        return Err(anyhow!("{}", String::from_utf8_lossy(&done.stderr).trim()).context(hint));
+    }
+    let printed = String::from_utf8_lossy(&done.stdout);
+    let (theirs, own) = (printed.trim().trim_start_matches("ogel "), Release::current().to_string());
+    ensure!(
+        theirs == own,
+        "cannot install a package of {theirs} for ogel {own}; hint: install ogel from the package's tag or commit \
+         (`cargo install --tag` or `--rev`), or run `make package` at the commit of this ogel"
+    );
+    Ok(())
 }
