@@ -86,7 +86,8 @@ def test_install_refuses_the_package_of_another_build(tmp_path: Path):
 
 def test_packages_sort_in_the_order_of_their_commits(tmp_path: Path):
     (tmp_path / "package").mkdir()
-    script, versions = shutil.copy(ROOT / "package/version", tmp_path / "package"), []
+    script = str(shutil.copy(ROOT / "package/version", tmp_path / "package"))
+    versions: list[str] = []
 
     def run(*command: str) -> str:
         env = {"PATH": os.environ["PATH"], "GIT_COMMITTER_DATE": f"2027-01-{len(versions) + 1:02}T00:00Z"}
