@@ -155,7 +155,7 @@ test-heavy: postgres-all ext build-rust ## The long cluster tests that no other 
 test-package: package ## The packages, on a minimal Debian system without a network or compiler; needs root and debootstrap
 	$(PYTHON) -m pytest test_runner/tests/test_package.py -m heavy -s $(PYTEST_ARGS)
 
-test-upgrade: postgres ext build-rust ## Rolling upgrades from 0.3 and 0.1 under pgbench; needs Docker, and builds those releases once
+test-upgrade: postgres ext build-rust ## Rolling upgrades from earlier releases under pgbench; needs Docker, and builds those releases once
 	OGEL_TEST_REQUIRE_ENGINE=1 $(PYTHON) -m pytest test_runner/tests/test_upgrade.py -m heavy -s $(PYTEST_ARGS)
 
 test-major-upgrade: postgres-all ext build-rust ## Upgrades from PostgreSQL 17 to 18, with a crash at each step

@@ -71,7 +71,11 @@ def project(release: str) -> Iterator[ComposeProject]:
         engine.stop()
 
 
-@pytest.mark.parametrize("release, runbook", [(LAST_RELEASE, "compose-upgrade"), (RELEASED, "compose-from-single-compute")], ids=["0.3", "0.1"])
+@pytest.mark.parametrize("release, runbook", [
+    pytest.param("ae18d556", "compose-upgrade", id="ae18d556"),
+    pytest.param(LAST_RELEASE, "compose-upgrade", id="0.3"),
+    pytest.param(RELEASED, "compose-from-single-compute", id="0.1"),
+])
 def test_one_service_after_the_other(project: ComposeProject, runbook: str):
     recorder, load = Recorder(project, writers=2).create().start(), Load(project).start()
     wait_until(lambda: recorder.count() > 50 and load.runs > 0, "the released version works")
