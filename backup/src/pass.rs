@@ -311,14 +311,25 @@ impl<S: Safekeepers> Pass<'_, S> {
     async fn timeline(&self, subject: &Subject<'_>, outcome: &mut Outcome) -> Result<(), StoreError> {
         let Subject { tenant: id, timeline, .. } = *subject;
         let holder = Holder::new(self.carrier.is_backup.then_some(&self.carrier.from), id, timeline);
-        match holder.during(self.copy_timeline(subject, &mut outcome.tenant.claims, &holder)).await {
+        let (claims, mut upload_problems) = (&mut outcome.tenant.claims, Vec::new());
+        let copy = async {
+            let entry = self.copy_timeline(subject, claims, &holder).await?;
+            if subject.stored_lsn.is_none() || entry.as_ref().is_none_or(|entry| entry.stored_lsn.is_some()) {
+                return Ok(entry);
+            }
+            // Safekeepers remember their uploads, and do not notice that a rollback has removed one (H143).
+            upload_problems = self.safekeepers.store_tail_again(timeline).await.problems;
+            self.copy_timeline(subject, claims, &holder).await
+        };
+        match holder.during(copy).await {
             Ok(Some(entry)) => {
                 if let (Some(told), None) = (subject.stored_lsn, entry.stored_lsn) {
                     let lack = format!(
                         "the primary object store lacks WAL of timeline {id}/{timeline} before {told}; hint: if the \
-                         store was rolled back, run `ogel recover`, then connect to the branch"
+                         store was rolled back, run `ogel recover`, then write to the branch"
                     );
                     outcome.problems.push((Some(timeline), lack));
+                    outcome.problems.extend(upload_problems.into_iter().filter(|(one, _)| *one == Some(timeline)));
                 }
                 if let (None, Some(gap)) = (subject.stored_lsn, &entry.wal_gap) {
                     outcome.problems.push((Some(timeline), format!("timeline {id}/{timeline} {gap}")));

@@ -90,6 +90,11 @@ pub trait Safekeepers {
 
     /// Returns when the first store has what was committed before.
     async fn store_tails(&self) -> Ends;
+
+    /// The same for one timeline, whose last WAL the first store has lost after an earlier upload.
+    async fn store_tail_again(&self, _timeline: TimelineId) -> Ends {
+        self.store_tails().await
+    }
 }
 
 /// For a restore, which takes a store as it is.
@@ -118,9 +123,25 @@ impl OverHttp {
         })
     }
 
-    async fn ask(&self, address: &str) -> anyhow::Result<Tails> {
-        let request = self.request(Method::POST, address, "/v1/tails", ANSWER_TIMEOUT)?;
+    async fn ask(&self, address: &str, path: &str) -> anyhow::Result<Tails> {
+        let request = self.request(Method::POST, address, path, ANSWER_TIMEOUT)?;
         Ok(request.send().await?.error_for_status()?.json().await?)
+    }
+
+    async fn ask_all(&self, path: &str) -> Ends {
+        let ask =
+            async |address| self.ask(address, path).await.map_err(|error| format!("{address}: {}", error.root_cause()));
+        let mut asks: FuturesUnordered<_> = self.addresses.iter().map(String::as_str).map(ask).collect();
+        let (asked, mut answers) = (asks.len(), Vec::<Result<Tails, String>>::new());
+        loop {
+            let is_enough = answers.iter().flatten().count() > asked / 2;
+            match tokio::time::timeout(if is_enough { LAST_PATIENCE } else { ANSWER_TIMEOUT }, asks.next()).await {
+                Ok(Some(answer)) => answers.push(answer),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        answers.resize(asked, Err("the request timed out".into()));
+        Ends::of(answers)
     }
 
     /// Whether a safekeeper takes WAL, after it was told `wanted`.
@@ -144,17 +165,10 @@ impl OverHttp {
 
 impl Safekeepers for OverHttp {
     async fn store_tails(&self) -> Ends {
-        let ask = async |address| self.ask(address).await.map_err(|error| format!("{address}: {}", error.root_cause()));
-        let mut asks: FuturesUnordered<_> = self.addresses.iter().map(String::as_str).map(ask).collect();
-        let (asked, mut answers) = (asks.len(), Vec::<Result<Tails, String>>::new());
-        loop {
-            let is_enough = answers.iter().flatten().count() > asked / 2;
-            match tokio::time::timeout(if is_enough { LAST_PATIENCE } else { ANSWER_TIMEOUT }, asks.next()).await {
-                Ok(Some(answer)) => answers.push(answer),
-                Ok(None) | Err(_) => break,
-            }
-        }
-        answers.resize(asked, Err("the request timed out".into()));
-        Ends::of(answers)
+        self.ask_all("/v1/tails").await
+    }
+
+    async fn store_tail_again(&self, timeline: TimelineId) -> Ends {
+        self.ask_all(&format!("/v1/tails?recheck={timeline}")).await
     }
 }

@@ -340,6 +340,33 @@ def test_h143_the_pageserver_repairs_a_store_that_was_rolled_back(shop: Project,
     assert [shop.sql(COUNT), shop.sql(COUNT, branch="dev"), late.sql(COUNT)] == [[(131,)], [(103,)], [(1,)]]
 
 
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_h143_a_backup_has_the_safekeepers_upload_lost_wal_again(
+    make_cluster: Callable[..., Cluster], store: Path, tmp_path: Path, is_idle: bool
+) -> None:
+    cluster = make_cluster()
+    cluster.environment = cluster.environment | {
+        "OGEL_REMOTE": f"file://{store}",
+        "OGEL_IDLE_AFTER_S": "1" if is_idle else "3600",
+    }
+    shop = Project(cluster.up("--no-compute"), "shop")
+    shop.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    suspend(shop)
+    path, tails = shop.timeline_path(), f"tenants/*/timelines/{shop.timeline()}/tails/*"
+    if is_idle:
+        wait_until(lambda: all(cluster.http(one, path)["wal_dropped"] for one in SAFEKEEPERS), "the WAL is evicted")
+    for name in SAFEKEEPERS:
+        cluster.http(name, "/v1/tails", "POST")
+    last = max(store.glob(tails))
+    for tail in store.glob(tails):
+        tail.unlink()
+
+    done = run_with_repository(tmp_path / "repository", "ogel", "--dir", str(cluster.dir), "store", "copy")
+    assert (done.returncode, json.loads(done.stdout)["problems"]) == (0, [])
+    assert (tmp_path / "repository" / last.relative_to(store)).read_bytes() == last.read_bytes()
+    assert shop.sql(COUNT) == [(100,)]
+
+
 @pytest.mark.timeout(600)
 def test_h143_commits_that_a_rollback_has_lost_are_reported_and_given_up_only_by_force(
     shop: Project, store: Path, tmp_path: Path

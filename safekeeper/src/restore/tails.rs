@@ -8,15 +8,20 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, ensure};
-use axum::{Json, extract::State};
+use axum::{
+    Json,
+    extract::{Query, State, rejection::QueryRejection},
+};
 use futures::{StreamExt, stream};
-use ogel_ids::Lsn;
+use ogel_ids::{Lsn, TimelineId};
 use ogel_service::http::{
-    ApiError,
+    ApiError, asked,
     described::{Routes, post},
 };
 use ogel_storage_api::restore::{Tail, Tails};
+use serde::Deserialize;
 use tokio::{sync::Mutex, time::timeout};
+use utoipa::ToSchema;
 
 use crate::{disk::control_file, registry::Registry, timeline::Timeline, timeline_key::TimelineKey};
 
@@ -33,6 +38,22 @@ struct Node {
     stored: Mutex<HashMap<TimelineKey, Lsn>>,
 }
 
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Selection {
+    /// Only this timeline. Its WAL is uploaded again if the object store has lost it.
+    recheck: Option<TimelineId>,
+}
+
+/// What shows that the object store has the end of a timeline.
+#[derive(Clone, Copy, PartialEq)]
+enum Evidence {
+    /// The control file, or the position in the previous response.
+    EarlierUpload(Option<Lsn>),
+    /// Only the object itself, because the store may have been rolled back (H143).
+    Object,
+}
+
 /// The route.
 pub fn routes(registry: Arc<Registry>) -> Routes {
     let says = "Upload the remaining committed WAL of each timeline to the object store, and return the end positions.";
@@ -41,24 +62,32 @@ pub fn routes(registry: Arc<Registry>) -> Routes {
         .with_state(Arc::new(Node { registry, stored: Mutex::default() }))
 }
 
-async fn store_all(State(node): State<Arc<Node>>) -> Result<Json<Tails>, ApiError> {
+async fn store_all(
+    State(node): State<Arc<Node>>,
+    query: Result<Query<Selection>, QueryRejection>,
+) -> Result<Json<Tails>, ApiError> {
+    let Selection { recheck } = asked(query, "specify recheck=TIMELINE, or no parameter")?;
+    let is_selected = |key: &TimelineKey| recheck.is_none_or(|timeline| key.timeline == timeline);
     let mut stored = node.stored.lock().await;
     let keys = node.registry.keys().await;
     let keys = keys.map_err(|error| ApiError::internal(error, "check the disk and the permissions"))?;
+    let evidence =
+        |key| recheck.map_or_else(|| Evidence::EarlierUpload(stored.get(&key).copied()), |_| Evidence::Object);
     let asks: Vec<_> =
-        keys.into_iter().map(|key| tell(node.registry.clone(), key, stored.get(&key).copied())).collect();
+        keys.into_iter().filter(is_selected).map(|key| tell(node.registry.clone(), key, evidence(key))).collect();
     let mut timelines: Vec<Tail> = stream::iter(asks).buffer_unordered(PARALLEL).collect().await;
     let key = |tail: &Tail| TimelineKey { tenant: tail.tenant, timeline: tail.timeline };
     timelines.retain(|tail| !node.registry.is_deleted(key(tail)));
-    *stored = timelines.iter().filter_map(|tail| Some((key(tail), tail.stored_lsn?))).collect();
+    stored.retain(|key, _| !is_selected(key));
+    stored.extend(timelines.iter().filter_map(|tail| Some((key(tail), tail.stored_lsn?))));
     Ok(Json(Tails { timelines }))
 }
 
-async fn tell(registry: Arc<Registry>, key: TimelineKey, before: Option<Lsn>) -> Tail {
-    let mut stored = store(&registry, key, before).await;
+async fn tell(registry: Arc<Registry>, key: TimelineKey, evidence: Evidence) -> Tail {
+    let mut stored = store(&registry, key, evidence).await;
     if stored.is_err() {
         // The segment may have been finished and removed meanwhile.
-        stored = store(&registry, key, before).await;
+        stored = store(&registry, key, evidence).await;
     }
     let error = stored.as_ref().err().map(|error| format!("{error:#}"));
     let stopped_at = stopped_at(&registry, key).await;
@@ -84,23 +113,27 @@ async fn end_at_rest(registry: &Registry, key: TimelineKey) -> Option<Lsn> {
     Some(state.archived_tail?.end)
 }
 
-async fn store(registry: &Registry, key: TimelineKey, before: Option<Lsn>) -> anyhow::Result<Lsn> {
+async fn store(registry: &Registry, key: TimelineKey, evidence: Evidence) -> anyhow::Result<Lsn> {
     let archive = registry.shared().archive.as_ref().context("this safekeeper has no object store (--remote)")?;
-    if let Some(end) = end_at_rest(registry, key).await {
+    if evidence != Evidence::Object
+        && let Some(end) = end_at_rest(registry, key).await
+    {
         return Ok(end);
     }
     let timeline = registry.get(key).await.map_err(|refused| anyhow!(refused.text))?;
     let flushed = timeline.watch().borrow().flush_lsn;
     let _never_committed = wait(&timeline, NEWS_PATIENCE, |timeline| timeline.progress().0 >= flushed).await;
     let (local, end) = (timeline.local_wal(), timeline.progress().0);
-    if before == Some(end) || end == local.identity.start_lsn {
+    if evidence == Evidence::EarlierUpload(Some(end)) || end == local.identity.start_lsn {
         return Ok(end);
     }
     // First, because a segment that contradicts the archive must also keep the tail after it out (H140).
     let segment = end.segment_start(local.folder.segment_size_bytes());
     let is_archived = wait(&timeline, SEGMENTS_PATIENCE, |timeline| timeline.state().backup_lsn >= segment).await;
     ensure!(is_archived, "the segments before {end} are not archived");
-    let term = timeline.watch().borrow().history.last_log_term(end);
+    // An idle timeline looks for its tail under the name that it has recorded.
+    let recorded = timeline.state().archived_tail.filter(|tail| tail.end == end).map(|tail| tail.term);
+    let term = recorded.unwrap_or_else(|| timeline.watch().borrow().history.last_log_term(end));
     archive.upload_tail(&local, term, end).await?;
     if registry.is_deleted(key) {
         // Its deletion may have listed the tails before this one came.
