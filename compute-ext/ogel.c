@@ -17,6 +17,7 @@
 #include "activity.h"
 #include "backpressure.h"
 #include "base_backup.h"
+#include "cache_warming.h"
 #include "counters.h"
 #include "crc_lanes.h"
 #include "cron_roles.h"
@@ -106,6 +107,7 @@ define_settings(void)
 	session_report_define();
 	unlogged_tables_define();
 	quorum_probe_define();
+	cache_warming_define();
 	MarkGUCPrefixReserved("ogel");
 }
 

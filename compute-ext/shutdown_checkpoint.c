@@ -48,3 +48,9 @@ is_after_shutdown_checkpoint(void)
 {
 	return AmCheckpointerProcess() && control_file->state == DB_SHUTDOWNED;
 }
+
+bool
+is_after_shutdown_restartpoint(void)
+{
+	return AmCheckpointerProcess() && control_file->state == DB_SHUTDOWNED_IN_RECOVERY;
+}

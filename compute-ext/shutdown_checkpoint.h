@@ -17,5 +17,6 @@ extern ControlFileData *shared_control_file(void);
 extern bool is_in_shutdown_checkpoint(void);
 
 extern bool is_after_shutdown_checkpoint(void);
+extern bool is_after_shutdown_restartpoint(void);
 
 #endif							/* OGEL_SHUTDOWN_CHECKPOINT_H */

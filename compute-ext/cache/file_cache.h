@@ -63,6 +63,9 @@ typedef void (*FileCacheVisitor) (const RelFork *key, BlockNumber blocknum, int 
 								  void *context);
 extern void file_cache_visit(FileCacheVisitor visit, void *context);
 
+/* Every page that is here.  Checks for interrupts. */
+extern void file_cache_visit_all(FileCacheVisitor visit, void *context);
+
 /* Since the start of the server; pages where nothing else is said */
 typedef struct FileCacheStats
 {

@@ -207,6 +207,31 @@ is_visited(uint32 group)
 	return state != GROUP_EMPTY && (state < GROUP_SAVED || groups_reached() <= MAX_LOADED_GROUPS);
 }
 
+/* Visits ways in the outer loop, so that consecutive blocks follow each other. */
+static void
+visit_group(uint32 group, bool with_unrequested, FileCacheVisitor visit, void *context)
+{
+	if (!group_populated(group * SETS_PER_LOCK))
+		return;
+	for (int i = 0; i < SETS_PER_LOCK * WAYS; i++)
+	{
+		CacheEntry	entry = cache_table->sets[group * SETS_PER_LOCK + i % SETS_PER_LOCK].entries[i / SETS_PER_LOCK];
+
+		if (entry.state == ENTRY_VALID && (with_unrequested || !entry.unrequested))
+			visit(&entry.key, entry.blocknum, entry.usage, context);
+	}
+}
+
+void
+file_cache_visit_all(FileCacheVisitor visit, void *context)
+{
+	for (uint32 group = 0; cache_table != NULL && group < groups_reached(); group++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		visit_group(group, true, visit, context);
+	}
+}
+
 /* Runs at every stop, so its time must not grow with the cache. */
 void
 file_cache_visit(FileCacheVisitor visit, void *context)
@@ -220,17 +245,8 @@ file_cache_visit(FileCacheVisitor visit, void *context)
 		ngroups += is_visited(group);
 	stride = Max((ngroups + MAX_VISITED_GROUPS - 1) / MAX_VISITED_GROUPS, 1);
 	for (uint32 group = 0, seen = 0; group < groups_reached(); group++)
-	{
-		if (!is_visited(group) || seen++ % stride != 0 || !group_populated(group * SETS_PER_LOCK))
-			continue;
-		for (int i = 0; i < SETS_PER_LOCK * WAYS; i++)
-		{
-			CacheEntry	entry = cache_table->sets[group * SETS_PER_LOCK + i / WAYS].entries[i % WAYS];
-
-			if (entry.state == ENTRY_VALID && !entry.unrequested)
-				visit(&entry.key, entry.blocknum, entry.usage, context);
-		}
-	}
+		if (is_visited(group) && seen++ % stride == 0)
+			visit_group(group, false, visit, context);
 }
 
 FileCacheStats

@@ -22,6 +22,7 @@
 #include "crc_lanes.h"
 #include "file_cache_io.h"
 #include "file_cache_table.h"
+#include "guc.h"
 #include "storage/fd.h"
 
 /* Raise this when CacheEntry, position_of() or the layout of a file changes. */
@@ -209,7 +210,17 @@ cache_table_load_group(uint32 number)
 	pg_atomic_write_u32(state, npages == saved->npages ? GROUP_UNCHANGED : GROUP_CHANGED);
 }
 
-/* Writes a copy of a group's entries.  Free space maps change without WAL, so they are left out. */
+/*
+ * Free space maps change without WAL.  A replica's replay also changes pages of
+ * the visibility map that no record names.
+ */
+static bool
+is_kept_fork(ForkNumber fork)
+{
+	return ogel_follows ? fork == MAIN_FORKNUM : fork != FSM_FORKNUM;
+}
+
+/* Writes a copy of a group's entries. */
 static bool
 write_group(int file, uint32 number, CacheEntry *entries)
 {
@@ -218,7 +229,7 @@ write_group(int file, uint32 number, CacheEntry *entries)
 	for (CacheEntry *entry = entries; entry < entries + GROUP_ENTRIES; entry++)
 	{
 		pg_atomic_init_u32(&entry->pins, 0);
-		if (entry->state == ENTRY_VALID && entry->key.fork != FSM_FORKNUM)
+		if (entry->state == ENTRY_VALID && is_kept_fork(entry->key.fork))
 			saved.npages++;
 		else
 			memset(entry, 0, sizeof(*entry));

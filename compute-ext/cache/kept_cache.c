@@ -9,6 +9,8 @@
  * current (compute/src/life/kept_cache.rs).  file_cache_table.c reads and
  * writes the table file.
  *
+ * A replica that prepares a move saves its cache for the primary (hazard F9).
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -110,17 +112,35 @@ add_buffers(void)
 	}
 }
 
+/* A replica skips its last restartpoint unless it has replayed a new checkpoint. */
+static void
+drop_dirty_pages(void)
+{
+	for (int i = 0; i < NBuffers; i++)
+	{
+		BufferDesc *buffer = GetBufferDescriptor(i);
+		RelFork		key = relfork_make(BufTagGetRelFileLocator(&buffer->tag), BufTagGetForkNum(&buffer->tag));
+
+		if (pg_atomic_read_u32(&buffer->state) & BM_DIRTY)
+			file_cache_drop(&key, buffer->tag.blockNum, buffer->tag.blockNum + 1);
+	}
+}
+
 static void
 save(int code, Datum arg)
 {
 	int			file;
 	pg_crc32c	checksum;
 
-	if (code != 0 || !is_after_shutdown_checkpoint() || file_cache_capacity() == 0 ||
+	if (code != 0 || !(ogel_follows ? is_after_shutdown_restartpoint() : is_after_shutdown_checkpoint()) ||
+		file_cache_capacity() == 0 ||
 		(file = BasicOpenFile(CHECKSUM_FILE, O_WRONLY | O_TRUNC | PG_BINARY)) < 0)
 		return;
 	file_cache_drop_relations_now();
-	add_buffers();
+	if (ogel_follows)
+		drop_dirty_pages();
+	else
+		add_buffers();
 	if (!cache_table_save(&checksum) || write(file, &checksum, sizeof(checksum)) != sizeof(checksum))
 		ereport(LOG, (errcode_for_file_access(), errmsg("could not save the file cache: %m")));
 	close(file);

@@ -68,6 +68,10 @@ impl Host {
         self.state == State::Answers && !self.is_leaving
     }
 
+    fn has_room(&self) -> bool {
+        self.accepts() && self.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES
+    }
+
     /// A host that has not said what it has may have anything: its own refusal says more than ours.
     fn may_have(&self, pg_version: u32) -> bool {
         self.pg_versions.is_empty() || self.pg_versions.contains(&pg_version)
@@ -321,6 +325,14 @@ impl Placement {
         best.map_or(own, |(address, _)| address)
     }
 
+    /// The hosts to which a compute on `from` can move, those with the most free memory first.
+    pub fn move_targets(&self, from: &str, pg_version: u32) -> Vec<String> {
+        let fits = |host: &Host| host.has_room() && host.may_have(pg_version) && host.may_be(self.architecture(from));
+        let mut targets: Vec<_> = self.hosts.iter().filter(|(address, host)| *address != from && fits(host)).collect();
+        targets.sort_by_key(|(_, host)| std::cmp::Reverse(host.available_bytes));
+        targets.into_iter().map(|(address, _)| address.clone()).collect()
+    }
+
     fn choose_among(&self, compute: &str, now: Duration, fits: impl Fn(&Host) -> bool) -> Option<String> {
         let is_fit = |address: &&str| self.hosts.get(*address).is_none_or(&fits);
         let own = self.place(compute).filter(|place| self.health(place, now) != Some(Health::Lost)).filter(is_fit);
@@ -328,9 +340,8 @@ impl Placement {
         let roomiest = || answering.max_by_key(|(_, host)| host.available_bytes).map(|(address, _)| address.as_str());
         // A single host is asked whatever is known of it: its own answer says more than ours.
         let only = || self.hosts.keys().next().filter(|_| self.hosts.len() == 1).map(String::as_str).filter(is_fit);
-        let has_room = |host: &Host| host.accepts() && host.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES;
         let cached = self.caches.get(compute).map(|place| place.host.as_str()).filter(is_fit);
-        let cached = cached.filter(|address| self.hosts.get(*address).is_some_and(has_room));
+        let cached = cached.filter(|address| self.hosts.get(*address).is_some_and(Host::has_room));
         own.or(cached).or_else(roomiest).or_else(only).map(str::to_owned)
     }
 
@@ -366,8 +377,13 @@ impl Placement {
     /// A compute is being suspended, so its host will have its cache.
     pub fn note_suspending(&mut self, compute: &str, now: Duration) {
         if let Some(host) = self.place(compute).map(str::to_owned) {
-            self.caches.insert(compute.to_owned(), Place { host, since: now });
+            self.note_cache(compute, &host, now);
         }
+    }
+
+    /// A host has the cache of a compute, or is about to have it.
+    pub fn note_cache(&mut self, compute: &str, host: &str, now: Duration) {
+        self.caches.insert(compute.to_owned(), Place { host: host.to_owned(), since: now });
     }
 
     /// The hosts have listed their kept caches, as pairs of compute and host.

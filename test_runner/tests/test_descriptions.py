@@ -32,6 +32,8 @@ def compared(description: dict[str, Any], ask: Callable[[str], Any], names: dict
         reads = item.get("get", {})
         answer = reads.get("responses", {}).get("200", {}).get("content", {}).get("application/json")
         needs_more = any(one["required"] for one in reads.get("parameters", []))
+        # A move exists only in a cluster with two hosts.
+        needs_more |= path.endswith("/endpoints/{endpoint}/move")
         if answer is None or needs_more or not set(re.findall(r"{(\w+)}", path)) <= names.keys():
             continue
         schema = {**answer["schema"], "components": description["components"]}

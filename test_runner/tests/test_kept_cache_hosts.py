@@ -2,15 +2,19 @@
 
 import os
 import random
+import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.error import HTTPError
 
 import pytest
 
 from harness.api import read_url
 from harness.cluster import wait_until
 from harness.servers import Servers
+from test_cache_resize import TABLE
 
 SCHEMA = """
     CREATE EXTENSION ogel; CREATE EXTENSION pageinspect;
@@ -50,12 +54,16 @@ def servers(make_servers: Callable[..., Servers]) -> Servers:
     return servers
 
 
+def endpoint_path(servers: Servers, url: str) -> str:
+    (project,) = servers.http("control-plane-1", "/api/v2/projects")["projects"]
+    return f"/projects/{project['id']}/endpoints/{read_url(url)[1]}"
+
+
 def suspend(servers: Servers, url: str) -> Path:
     """Returns the directory of the kept cache."""
     endpoint = read_url(url)[1]
     (running,) = servers.dir.glob(f"host-*/computes/{endpoint}")
-    (project,) = servers.http("control-plane-1", "/api/v2/projects")["projects"]
-    servers.http("control-plane-1", f"/api/v2/projects/{project['id']}/endpoints/{endpoint}/suspend", "POST")
+    servers.http("control-plane-1", f"/api/v2{endpoint_path(servers, url)}/suspend", "POST")
     return running.parents[1] / "caches" / endpoint
 
 
@@ -100,9 +108,7 @@ def test_adopted_pages_equal_those_of_the_pageserver(servers: Servers) -> None:
         pages = servers.sql(PAGES, url)
         ((fetched,),) = servers.sql("SELECT sum(pages) FROM ogel.request_counts()", url)
         assert (fetched < len(pages) / 2) == (event != "stopped elsewhere"), event
-        servers.ogel("branch", "create", "cold")
-        assert pages == servers.sql(PAGES, servers.ogel("url", "cold")["connection_string"])
-        servers.ogel("branch", "delete", "cold")
+        assert_pages_equal_the_pageservers(servers, url)
 
 
 def test_a_host_that_has_missed_a_deletion_deletes_the_cache(servers: Servers) -> None:
@@ -116,3 +122,100 @@ def test_a_host_that_has_missed_a_deletion_deletes_the_cache(servers: Servers) -
         assert cache.exists()
     wait_until(lambda: not cache.exists(), "the cache is deleted", 60)
     assert of_main.exists()
+
+
+def computes(servers: Servers) -> dict[str, str]:
+    """The address of the host of each running compute."""
+    return {path.name: servers.http_address(path.parents[1].name) for path in servers.dir.glob("host-*/computes/*")}
+
+
+def assert_pages_equal_the_pageservers(servers: Servers, url: str) -> None:
+    pages = servers.sql(PAGES, url)
+    servers.ogel("branch", "create", "cold")
+    assert pages == servers.sql(PAGES, servers.ogel("url", "cold")["connection_string"])
+    servers.ogel("branch", "delete", "cold")
+
+
+def test_a_planned_move_keeps_the_cache_without_the_pages_that_changed(servers: Servers) -> None:
+    url = servers.ogel("url")["connection_string"]
+    path, endpoint = f"/ogel/v1{endpoint_path(servers, url)}/move", read_url(url)[1]
+    servers.sql(TABLE.format(4000).replace("TABLE t", "TABLE unchanged"), url)
+
+    def reaches(state: str) -> None:
+        def check() -> bool:
+            move = servers.http("control-plane-1", path)
+            assert move["error"] is None
+            return bool(move["state"] == state)
+
+        wait_until(check, f"the move is {state}")
+
+    with servers.connect(url) as session:
+        # The restart waits for this transaction, so its changes follow the warming.
+        with session.transaction():
+            session.execute("SELECT count(*) FROM t")
+            begun = servers.http("control-plane-1", path, "PUT", {})
+            reaches("switching")
+            session.execute("UPDATE t SET v = 0")
+        reaches("done")
+        assert computes(servers) == {endpoint: begun["to"]} != {endpoint: begun["from"]}
+        assert session.execute("SELECT sum(v), count(*) FROM t").fetchone() == (0, 8000)
+        fetched = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+        with session.transaction():
+            ((before,),) = session.execute(fetched)
+            assert session.execute("SELECT count(*) FROM (TABLE unchanged LIMIT 1e9) scan").fetchone() == (4000,)
+            assert session.execute(fetched).fetchall()[0][0] - before < 40
+    assert_pages_equal_the_pageservers(servers, url)
+
+    moved = servers.ogel("compute", "move", "--to", begun["from"])
+    assert (moved["state"], computes(servers)) == ("done", {endpoint: begun["from"]})
+    assert min(moved["cached_bytes"], moved["source_bytes"]) > 4000 * 8192
+    assert servers.run("compute", "move", "--to", begun["from"]).returncode == 1
+
+
+@pytest.mark.slow
+def test_moves_under_writes_keep_no_outdated_page(servers: Servers) -> None:
+    seed = int(os.environ.get("SEED") or random.randrange(1 << 32))
+    print(f"seed {seed}")
+    chance, url = random.Random(seed), servers.ogel("url")["connection_string"]
+
+    def write(stop: threading.Event) -> None:
+        with servers.connect(url) as session:
+            while not stop.is_set():
+                session.execute(chance.choice(WRITES).format(n=chance.randrange(7)))
+
+    for _ in range(5):
+        stop = threading.Event()
+        with ThreadPoolExecutor() as pool:
+            writer = pool.submit(write, stop)
+            try:
+                servers.ogel("compute", "move")
+            finally:
+                stop.set()
+            writer.result()
+        assert_pages_equal_the_pageservers(servers, url)
+    logs = "".join(path.read_text() for path in servers.dir.glob(f"host-*/logs/{read_url(url)[1]}.log"))
+    assert "adopted the kept file cache" in logs and "discarding the kept file cache" not in logs
+
+
+@pytest.mark.slow
+def test_an_interrupted_move_leaves_the_compute_running_and_no_replica(servers: Servers) -> None:
+    url = servers.ogel("url")["connection_string"]
+    path, before = f"/ogel/v1{endpoint_path(servers, url)}/move", computes(servers)
+    started = servers.sql("SELECT pg_postmaster_start_time()", url)
+    for event in ("cancel", "restart"):
+        # The replica cannot start, so the move stays in its first phase.
+        servers.freeze("pageserver-1")
+        servers.http("control-plane-1", path, "PUT", {})
+        wait_until(lambda: len(computes(servers)) == 2, "the replica is starting")
+        if event == "cancel":
+            assert servers.http("control-plane-1", path, "DELETE")["state"] == "canceled"
+        else:
+            servers.kill("control-plane-1")
+        servers.thaw("pageserver-1")
+        if event == "restart":
+            servers.start("control-plane-1")
+        wait_until(lambda: computes(servers) == before, "the replica is stopped")
+        assert servers.sql("SELECT pg_postmaster_start_time()", url) == started
+    with pytest.raises(HTTPError, match="404"):
+        servers.http("control-plane-1", path)
+    assert not list(servers.dir.glob("host-*/caches/*"))

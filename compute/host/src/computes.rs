@@ -495,6 +495,9 @@ impl Host {
         let settled = if options.keep_cache { self.kept_caches.keep(&entry) } else { self.kept_caches.clear(&entry) };
         settled.context("could not delete the compute's file cache")?;
         self.forget(id);
+        if let Some(primary) = entry.spec.warms_for.as_deref().filter(|primary| self.find(primary).is_none()) {
+            self.kept_caches.pass_on(id, primary).context("could not pass the file cache to the primary")?;
+        }
         Ok(Stopped { stopped: true, used: Some(entry.counter.read()), is_lossy, ..Stopped::default() })
     }
 

@@ -92,6 +92,7 @@ pub fn routes(host: Arc<Host>) -> Routes {
         .merge(pageserver_http::routes())
         .merge(super::advice::routes())
         .merge(super::cache_budget::kept::routes())
+        .merge(super::cached_pages::routes())
         .merge(super::cron::routes())
         .merge(super::extensions::routes())
         .merge(super::imports::routes())
@@ -155,6 +156,15 @@ struct Start {
     life: Option<u64>,
 }
 
+fn check_name(id: &str) -> Result<(), ApiError> {
+    let is_usable = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
+    if id.is_empty() || id.len() > 60 || !id.bytes().all(is_usable) {
+        let next = "use up to 60 lowercase letters, digits and dashes";
+        return Err(ApiError::bad_request(format!("invalid compute name {id:?}"), next));
+    }
+    Ok(())
+}
+
 async fn want(
     State(host): Server,
     Path(id): Path<String>,
@@ -165,12 +175,17 @@ async fn want(
     let Start { life: number } = asked(query, "use ?life=NUMBER, or omit the parameter")?;
     let secret = headers.get(TICKET_SECRET).and_then(|value| value.to_str().ok());
     let life = Life { number, ticket_secret: secret.map(|secret| TicketSecret(secret.to_owned())) };
-    let is_usable = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'-';
-    if id.is_empty() || id.len() > 60 || !id.bytes().all(is_usable) {
-        let next = "use up to 60 lowercase letters, digits and dashes";
-        return Err(ApiError::bad_request(format!("invalid compute name {id:?}"), next));
-    }
+    check_name(&id)?;
     let spec = body.read(r#"send {"tenant": ID, "timeline": ID}"#)?;
+    if let Some(primary) = &spec.warms_for {
+        check_name(primary)?;
+        if !spec.follows {
+            return Err(ApiError::bad_request("only a replica can prepare a move", "omit warms_for, or set follows"));
+        }
+        if host.config.keep_cache_for.is_zero() {
+            return Err(ApiError::conflict("the target host keeps no caches", "remove OGEL_KEEP_CACHE_S=0 there"));
+        }
+    }
     if host.handover.is_leaving() && host.find(&id).is_none() {
         return Err(ApiError::unavailable("the host is shutting down", "try again").with_code(ErrorCode::HostLeaving));
     }

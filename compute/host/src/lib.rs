@@ -31,6 +31,7 @@ mod advice;
 mod architecture;
 mod bounds;
 mod cache_budget;
+mod cached_pages;
 mod clients;
 mod comparison;
 mod computes;

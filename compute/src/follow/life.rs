@@ -1,8 +1,8 @@
 //! One Postgres of a replica, from the basebackup to its end.
 
-use std::{fs, io, path::Path, time::Duration};
+use std::{fs, io, path::Path, sync::OnceLock, time::Duration};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use futures::future::join;
 use ogel_api::host::OLDER_PAGESERVER;
 use ogel_ids::Term;
@@ -19,11 +19,13 @@ use super::{
     upkeep::{STANDBY_SIGNAL, Upkeep},
 };
 use crate::{
+    basebackup::Manifest,
     config::Auth,
     life::{
         board::State,
         data_dir::{Life, SOCKET_DIR},
         first_connection::first_connection,
+        kept_cache::KeptCache,
         missing_extensions, redaction,
         start::{RETRY, explain, now_s, write_settings},
         stop::StopMode,
@@ -39,6 +41,8 @@ use crate::{
 /// Sessions get so long to hear why they end. Nothing is lost without it, and replay does not stop while it waits for a
 /// page.
 const STOP_WITHIN: Duration = Duration::from_millis(300);
+/// For replaying the primary's last WAL before the cache is kept.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 
 impl Supervisor {
     /// Runs one Postgres that follows the branch.
@@ -52,16 +56,36 @@ impl Supervisor {
         position.reset();
         let source = Source::new(&self.config, position);
         let feedback = Feedback::new(&self.config, &source)?;
+        let manifest = &OnceLock::new();
         let follower =
-            Follower { supervisor: self, life: &life, source: &source, position, lease, feedback: &feedback };
-        let mut postmaster = None;
+            Follower { supervisor: self, life: &life, source: &source, position, lease, feedback: &feedback, manifest };
+        let (mut postmaster, mut cache_directory) = (None, None);
+        let stopped = async {
+            self.stop.wait(StopMode::Fast).await;
+            let directory = self.config.kept_cache_dir.as_deref().filter(|_| self.stop.keeps_cache());
+            if directory.is_some() && self.board.shown().state == State::Running {
+                cache_directory = timeout(CATCH_UP_WITHIN, source.until_replayed()).await.ok().and(directory);
+            }
+        };
         let end = tokio::select! {
             biased;
-            () = self.stop.wait(StopMode::Fast) => LifeEnd::Stopped,
+            () = stopped => LifeEnd::Stopped,
             ((), ()) = join(source.watch(), feedback.keep()) => LifeEnd::Died("the branch has no safekeepers".into()),
             end = follower.run(&mut postmaster, ever_ran) => end.unwrap_or_else(LifeEnd::NotStarted),
         };
-        if let Some(postmaster) = &mut postmaster {
+        if let (Some(directory), Some(postmaster), Some(manifest)) = (cache_directory, &mut postmaster, manifest.get())
+        {
+            let cache = KeptCache { directory, pgdata: &life.pgdata, run_user: self.run_user };
+            let kept = async {
+                cache.request()?;
+                ensure!(self.stop_fast(postmaster).await, "PostgreSQL did not shut down cleanly");
+                cache.keep(manifest, None, position.replayed())
+            };
+            if let Err(error) = kept.await {
+                tracing::warn!(error = format!("{error:#}"), "could not keep the file cache");
+            }
+            postmaster.stop_immediately().await?;
+        } else if let Some(postmaster) = &mut postmaster {
             let why = if let LifeEnd::Died(why) = &end { Some(why.clone()) } else { None };
             self.board.leave(State::Stopping, why);
             if let Some((_, gate)) = &self.clients {
@@ -100,6 +124,7 @@ struct Follower<'a> {
     position: &'a Position,
     lease: &'a Lease,
     feedback: &'a Feedback<'a>,
+    manifest: &'a OnceLock<Manifest>,
 }
 
 impl Follower<'_> {
@@ -165,6 +190,7 @@ impl Follower<'_> {
         let prepared = prepared_xids(&self.life.pgdata).context("could not read pg_twophase of the base backup")?;
         let start = Start::plan(&manifest, &control_file, &prepared, now_s())?;
         fs::write(&path, &start.control_file).context("could not update pg_control")?;
+        self.manifest.get_or_init(|| manifest);
         Ok(start)
     }
 

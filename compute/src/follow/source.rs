@@ -22,6 +22,9 @@ use crate::{config::Config, life::local_wal};
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 /// For its answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// The same while the clients of a moving compute wait.
+const LAST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const REPLAY_CHECK: Duration = Duration::from_millis(5);
 /// The one that is read may lack for so long what another one has.
 const PATIENCE: Duration = Duration::from_millis(400);
 /// It grows to this while no safekeeper brings anything: old WAL comes from the object store.
@@ -69,6 +72,16 @@ impl<'a> Source<'a> {
     /// Keeps asking all of them how far they are. Never ends.
     pub async fn watch(&self) {
         join_all((0..self.config.safekeepers.len()).map(|node| self.watch_one(node))).await;
+    }
+
+    /// Returns when all WAL is replayed that the safekeepers now know to be committed.
+    pub async fn until_replayed(&self) {
+        let ask = async |node| timeout(LAST_ANSWER_WITHIN, self.ask(node, &mut None)).await.ok()?.ok();
+        let answers = join_all((0..self.config.safekeepers.len()).map(ask)).await;
+        let end = answers.into_iter().flatten().fold(self.position.committed(), Lsn::max);
+        while self.position.replayed() < end {
+            sleep(REPLAY_CHECK).await;
+        }
     }
 
     async fn watch_one(&self, node: usize) {

@@ -1,4 +1,5 @@
-//! Hands the file cache from a primary that stops cleanly to its next start (hazards F5 to F7).
+//! Hands the file cache from a primary that stops cleanly to its next start (hazards F5 to F7). Before a planned move,
+//! a replica on the target host takes the place of that primary (F9).
 //!
 //! In between, the files are in a private directory that the host owns and deletes. The extension writes and reads
 //! their contents (`compute-ext/cache/kept_cache.c`).
@@ -42,7 +43,7 @@ struct Marker {
     table_checksum: u32,
     tenant: TenantId,
     timeline: TimelineId,
-    /// The term that wrote the last record.
+    /// The term that wrote the last record. A replica has none, because it replays only committed WAL.
     term: Option<Term>,
     end_lsn: Lsn,
     checkpoint_lsn: Lsn,
@@ -118,7 +119,7 @@ pub fn is_cache_directory(directory: &Path) -> bool {
 }
 
 /// The two places of the files.
-pub(super) struct KeptCache<'a> {
+pub(crate) struct KeptCache<'a> {
     pub directory: &'a Path,
     pub pgdata: &'a Path,
     pub run_user: RunUser,
@@ -130,8 +131,9 @@ impl KeptCache<'_> {
         self.run_user.with_its_rights(|| RunUser::Same.write_file(&self.pgdata.join(CHECKSUM_FILE), b""))
     }
 
-    /// Takes the files from a server that has exited. `manifest` is that of its start.
-    pub fn keep(&self, manifest: &Manifest, term: Term, commit_lsn: Lsn) -> anyhow::Result<()> {
+    /// Takes the files from a server that has exited. `manifest` is that of its start. A replica passes no `term`, and
+    /// the position up to which it has replayed.
+    pub fn keep(&self, manifest: &Manifest, term: Option<Term>, commit_lsn: Lsn) -> anyhow::Result<()> {
         // The tenant could replace the directory with a link to another tenant's.
         let open = || File::options().read(true).custom_flags(libc::O_DIRECTORY).open(self.pgdata);
         let handle = self.run_user.with_its_rights(open)?;
@@ -139,11 +141,12 @@ impl KeptCache<'_> {
         // An adopted table is outdated unless this server has saved it again.
         let Ok(checksum) = tenant_file::read(&pgdata.join(CHECKSUM_FILE), 4)?.try_into() else { return Ok(()) };
         let control = ControlFile::parse(&tenant_file::read(&pgdata.join("global/pg_control"), CONTROL_FILE_BYTES)?)?;
+        let clean = if term.is_some() { DbState::Shutdowned } else { DbState::ShutdownedInRecovery };
         ensure!(
-            control.state == DbState::Shutdowned && control.checkpoint < commit_lsn,
+            control.state == clean && control.checkpoint < commit_lsn,
             "the shutdown checkpoint has not reached a quorum"
         );
-        let marker = Marker::new(manifest, (Some(term), commit_lsn), &control, u32::from_ne_bytes(checksum))?;
+        let marker = Marker::new(manifest, (term, commit_lsn), &control, u32::from_ne_bytes(checksum))?;
         privacy::create_folder(self.directory, Others::StayOut)?;
         for name in contents(&pgdata)? {
             let path = self.directory.join(&name);
@@ -169,7 +172,7 @@ impl KeptCache<'_> {
         fs::remove_file(path)?;
         let saved: Marker = serde_json::from_slice(&text)?;
         let term = victory.history.entries().iter().rfind(|entry| entry.start < victory.start_lsn).map(|e| e.term);
-        let control = ControlFile::parse(control)?;
+        let (term, control) = (saved.term.and(term), ControlFile::parse(control)?);
         let current = Marker::new(manifest, (term, victory.start_lsn), &control, saved.table_checksum)?;
         if saved != current {
             tracing::info!(?saved, ?current, "discarding the kept file cache, because it is outdated");

@@ -64,7 +64,7 @@ impl Stop {
         self.keeps_cache.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn keeps_cache(&self) -> bool {
+    pub(crate) fn keeps_cache(&self) -> bool {
         self.keeps_cache.load(Ordering::Relaxed)
     }
 

@@ -251,7 +251,8 @@ impl Supervisor {
             {
                 self.data_dir.mark_clean_stop();
             }
-            let kept = cache.map(|cache| cache?.keep(&manifest, self.progress.term(), self.progress.commit_lsn()));
+            let kept =
+                cache.map(|cache| cache?.keep(&manifest, Some(self.progress.term()), self.progress.commit_lsn()));
             if let Some(Err(error)) = kept {
                 tracing::warn!(error = format!("{error:#}"), "could not keep the file cache");
             }
@@ -298,7 +299,7 @@ impl Supervisor {
     /// a quorum that would be for ever, as with a session that waits for a program or for the pageserver.
     ///
     /// Returns whether PostgreSQL has shut down cleanly.
-    async fn stop_fast(&self, postmaster: &mut Postmaster) -> bool {
+    pub(crate) async fn stop_fast(&self, postmaster: &mut Postmaster) -> bool {
         self.board.leave(State::Stopping, None);
         if let Some((_, gate)) = &self.clients {
             gate.close_for_stop().await;

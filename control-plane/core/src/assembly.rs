@@ -14,6 +14,7 @@ use crate::{
     computes::{
         followers::Followers,
         launch::Launcher,
+        moves::{ComputeMoves, MoveRegistry},
         pauses::Pauses,
         runs::ComputeRuns,
         start::Starter,
@@ -83,6 +84,7 @@ pub struct Core {
     pub start_failures: Arc<StartFailures>,
     pub followers: Arc<Followers>,
     pub starter: Arc<Starter>,
+    pub compute_moves: Arc<ComputeMoves>,
     pub stopper: Arc<Stopper>,
     pub waker: Arc<Waker>,
     pub states: Arc<StateFeed>,
@@ -165,6 +167,8 @@ impl Core {
             start_failures, later_timelines);
         let followers = part!(Followers: store, hosts, pending, runs, known_roles, launcher);
         let starter = part!(Starter: store, storage, hosts, locks, pending, budgets, known_roles, launcher, followers);
+        let move_registry = Arc::<MoveRegistry>::default();
+        let compute_moves = part!(ComputeMoves: store, hosts, locks, launcher, starter, move_registry);
         let stopper = part!(Stopper: store, hosts, runs, activity, slots, direct_ports, known_roles);
         let waker = part!(Waker: store, locks, temporary, state_changes, pauses, activity, direct_ports, start_failures,
             launcher, starter);
@@ -192,6 +196,6 @@ impl Core {
             main_database, keys, host_registry, pending, runs, meters, budgets, activity, maintenance, slots,
             direct_ports, known_roles, start_failures, followers, starter, stopper, waker, states, logins, tiers, roles,
             endpoints, deletions, branches, restorer, projects, publishing, point_in_time, snapshots, replicas, pauses,
-            pageservers, extensions, project_extensions, audit_log, store_sizes, later_timelines))
+            pageservers, extensions, project_extensions, audit_log, store_sizes, later_timelines, compute_moves))
     }
 }

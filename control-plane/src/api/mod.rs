@@ -11,6 +11,7 @@ mod account;
 mod activity;
 mod advice;
 mod branches;
+mod compute_moves;
 mod csv;
 mod deleted;
 mod diagnostics;
@@ -103,6 +104,7 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         .merge(notifications::routes())
         .merge(overview::routes())
         .merge(pageservers::routes())
+        .merge(compute_moves::routes())
         .merge(project_roles::routes())
         .merge(recover::routes())
         .merge(replicas::routes())

@@ -68,6 +68,9 @@ pub struct ComputeSpec {
     /// Whether it is a read replica, which replays the primary's WAL. A branch can have any number of them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows: bool,
+    /// For a replica that prepares a move: the primary compute that gets its file cache when it stops.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warms_for: Option<String>,
     /// Where it reads pages: HOST:PORT. A compute that runs or starts switches to it, without a restart. When it is
     /// omitted, a new compute gets the host's own setting, and one that is there keeps what it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]

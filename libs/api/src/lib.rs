@@ -4,6 +4,7 @@
 //! - [`audit`]: the audit log.
 //! - [`branches`]: branches as `ogel` works with them.
 //! - [`busy`]: what keeps a compute from falling asleep.
+//! - [`compute_moves`]: planned moves of a compute to another host.
 //! - [`copies`]: how copies of a branch are isolated from other systems.
 //! - [`deleted`]: what can still be taken back.
 //! - [`history`]: diff, undo and merge of rows.
@@ -43,6 +44,7 @@ pub mod busy;
 pub mod catalog;
 #[cfg(feature = "client")]
 pub mod client;
+pub mod compute_moves;
 pub mod copies;
 pub mod deleted;
 pub mod doors;

@@ -1,5 +1,7 @@
 //! `ogel compute …`: the PostgreSQL of a branch.
 
+mod moves;
+
 use std::process::ExitCode;
 
 use anyhow::bail;
@@ -59,6 +61,15 @@ enum Verb {
         #[arg(long = "pg-setting", value_name = "NAME=VALUE")]
         pg_settings: Vec<String>,
     },
+    /// Move the running compute to another host, which fills its file cache first. Ctrl-C cancels the move
+    Move {
+        /// Branch [default: the project's default branch]
+        branch: Option<String>,
+        /// Address of the target host, as listed by `ogel api /ogel/v1/hosts` [default: the one with the most free
+        /// memory]
+        #[arg(long, value_name = "HOST:PORT")]
+        to: Option<String>,
+    },
     /// Stop the compute cleanly, closing connections and rolling back open transactions
     Stop {
         /// Branch [default: main, or the project's default branch]
@@ -90,6 +101,9 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
         Verb::Stop { branch } => (branch, NodeAction::Stop, "stop", "is stopped"),
         Verb::Kill { branch } => {
             (branch, NodeAction::KillAndForget, "kill", "was killed, and its data directory was deleted")
+        }
+        Verb::Move { .. } => {
+            bail!("computes of the local project cannot leave this machine; hint: name another project with -p")
         }
         Verb::Status { branch } => {
             let branch =
@@ -162,6 +176,7 @@ async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Resul
             let url = project.state(&id).await?.connection_string;
             return status(&answer, &format!(" -p {}", project.typed()), url, json);
         }
+        Verb::Move { branch, to } => return moves::run(project, branch.as_deref(), to.clone(), json).await,
         Verb::Kill { .. } => {
             let all = if project.api.is_local { ", or kill all computes with `ogel chaos kill host`" } else { "" };
             bail!(

@@ -71,7 +71,8 @@ impl CacheStore {
 
     /// `None` for a compute whose cache is never kept.
     pub fn directory(&self, entry: &Entry) -> Option<PathBuf> {
-        let is_exempt = entry.spec.follows || entry.spec.settings.contains_key(DISPOSABLE);
+        let spec = &entry.spec;
+        let is_exempt = spec.follows && spec.warms_for.is_none() || spec.settings.contains_key(DISPOSABLE);
         (!is_exempt && !self.max_age.is_zero()).then(|| self.root.join(&entry.id))
     }
 
@@ -89,6 +90,19 @@ impl CacheStore {
     /// Lists the cache of a stopped compute, if it has saved one.
     pub fn keep(&self, entry: &Entry) -> io::Result<()> {
         self.list_or_delete(&entry.id, Some(entry))
+    }
+
+    /// Gives the listed cache of a stopped replica to the primary that is about to move here.
+    pub fn pass_on(&self, replica: &str, primary: &str) -> io::Result<()> {
+        let mut caches = self.caches.lock();
+        if caches.contains_key(replica) {
+            self.ended.take(&self.root.join(primary))?;
+            caches.remove(primary);
+            std::fs::rename(self.root.join(replica), self.root.join(primary))?;
+            let kept = caches.remove(replica);
+            caches.extend(kept.map(|kept| (primary.to_owned(), kept)));
+        }
+        Ok(())
     }
 
     fn list_or_delete(&self, id: &str, entry: Option<&Entry>) -> io::Result<()> {

@@ -116,7 +116,17 @@ impl Host {
         let tenant = self.config.own.context("this host has no direct ports")?;
         let (WantedDoor { timeline, pg_version, .. }, settings) = (port.wanted(), BTreeMap::new());
         let (token, sql_port, pageserver) = (None, None, None);
-        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows: false, pageserver };
+        let spec = ComputeSpec {
+            tenant,
+            timeline,
+            pg_version,
+            token,
+            sql_port,
+            settings,
+            follows: false,
+            warms_for: None,
+            pageserver,
+        };
         let life = Life { number: None, ticket_secret: ticket_key::secret(&self.ports.directory, timeline) };
         self.add(id, spec, &life, Some(port))
     }

@@ -68,7 +68,14 @@ impl Launcher {
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
         let start = async {
             let lease = self.pageservers.lease(tenant).await?;
-            let serves = Serves { tenant, timeline, pg_version, follows, pageserver: lease.page_address.clone() };
+            let serves = Serves {
+                tenant,
+                timeline,
+                pg_version,
+                follows,
+                warms_for: None,
+                pageserver: lease.page_address.clone(),
+            };
             match self.hosts.start(&endpoint.id, serves.clone(), port, settings.clone(), life.clone()).await {
                 Err(problem) if problem.cause == ErrorCode::HostLeaving => {
                     self.hosts.start(&endpoint.id, serves, port, settings, life).await
@@ -84,6 +91,29 @@ impl Launcher {
         let (address, now) = (Some(compute.sql_address), Timestamp::now());
         let (reason, since) = if endpoint.is_awake { (endpoint.reason, endpoint.since) } else { (reason.into(), now) };
         Ok(Endpoint { is_awake: true, reason, since, address, updated_at: now, ..endpoint })
+    }
+
+    /// Runs the replica `id` that fills a cache for a move of `primary`. It has no endpoint.
+    pub async fn run_warming_replica(
+        &self,
+        project: &Project,
+        primary: &Endpoint,
+        (id, host): (&str, &str),
+        (timeline, pg_version): (TimelineId, PgMajor),
+    ) -> Result<(), Problem> {
+        let mut replica = Endpoint { id: id.to_owned(), is_read_only: true, follows: true, ..primary.clone() };
+        replica.settings.pg_settings.clear();
+        let settings = self.settings(project, &replica, timeline).await?;
+        self.hosts.prefer_host(id, host);
+        self.hosts.make_start_point(&primary.id, id).await;
+        let life = (self.runs.next_number(id).await?, self.vault.ticket_secret(id, timeline));
+        let (tenant, warms_for) = (project.tenant, Some(primary.id.clone()));
+        let lease = self.pageservers.lease(tenant).await?;
+        let serves =
+            Serves { tenant, timeline, pg_version, follows: true, warms_for, pageserver: lease.page_address.clone() };
+        // The preference can expire during the checkpoint.
+        self.hosts.prefer_host(id, host);
+        self.hosts.start(id, serves, None, settings, life).await.map(drop)
     }
 
     /// The settings with which a compute would start now.
@@ -111,15 +141,26 @@ impl Launcher {
         {
             return Ok(None);
         }
+        self.stop_for_restart(project, endpoint, StopOptions { keep_cache: !moves }).await.map(Some)
+    }
+
+    /// Stops a compute between transactions. Its clients wait until the result is dropped.
+    pub async fn stop_for_restart(
+        &self,
+        project: &Project,
+        endpoint: &Endpoint,
+        options: StopOptions,
+    ) -> Result<(Pause, Lease), Problem> {
         // Clients must not wait for a move of the pageserver as well.
         let lease = self.pageservers.lease(project.tenant).await?;
         let began = Instant::now();
         let pause = quiesce::for_restart(&self.hosts, &self.pauses, endpoint).await?;
         pause.forbid_starts();
         let drained_in = began.elapsed();
-        self.runs.end_with(&endpoint.id, StopOptions { keep_cache: !moves }).await?;
+        self.runs.end_with(&endpoint.id, options).await?;
+        let moves = !options.keep_cache;
         tracing::info!(endpoint = endpoint.id, moves, ?drained_in, stopped_in = ?began.elapsed(), "restarting a compute");
-        Ok(Some((pause, lease)))
+        Ok((pause, lease))
     }
 
     /// What a proxy needs to reach a compute.

@@ -6,6 +6,7 @@ pub mod failed_cron_jobs;
 pub(crate) mod followers;
 pub(crate) mod hand_over;
 pub(crate) mod launch;
+pub mod moves;
 pub mod pauses;
 pub mod quiesce;
 pub mod runs;

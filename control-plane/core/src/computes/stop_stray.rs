@@ -6,7 +6,7 @@ use control_plane_catalog::{Store, find, problem::Problem};
 use futures::{StreamExt, stream};
 use ogel_api::host::StopOptions;
 
-use super::runs::ComputeRuns;
+use super::{moves::MoveRegistry, runs::ComputeRuns};
 use crate::{Core, hosts::poll::HostPoll, jobs::runner::BackgroundJob, projects::locks::ProjectLocks};
 
 /// Computes that are stopped at once.
@@ -16,6 +16,7 @@ pub struct StopStray {
     store: Store,
     locks: Arc<ProjectLocks>,
     runs: Arc<ComputeRuns>,
+    moves: Arc<MoveRegistry>,
 }
 
 impl BackgroundJob for StopStray {
@@ -35,7 +36,8 @@ impl BackgroundJob for StopStray {
 
 impl StopStray {
     pub fn new(core: &Core) -> Self {
-        Self { store: core.store.clone(), locks: core.locks.clone(), runs: core.runs.clone() }
+        let moves = core.compute_moves.move_registry.clone();
+        Self { store: core.store.clone(), locks: core.locks.clone(), runs: core.runs.clone(), moves }
     }
 
     async fn stop_one(&self, id: String) -> Result<(), Problem> {
@@ -45,6 +47,7 @@ impl StopStray {
         };
         match find::endpoint_and_project(&self.store, &id).await? {
             Some((endpoint, _)) if endpoint.is_awake || self.locks.is_opening(&id) => Ok(()),
+            None if self.moves.is_warming(&id) => Ok(()),
             // The poll may have seen a compute that was being suspended.
             found => self.runs.end_with(&id, StopOptions { keep_cache: found.is_some() }).await,
         }

@@ -11,6 +11,7 @@ mod imports;
 pub(crate) mod kept_caches;
 mod listing;
 pub(crate) mod log_purge;
+mod moves;
 mod paused_jobs;
 pub mod poll;
 pub(crate) mod power;
@@ -126,6 +127,8 @@ pub struct Serves {
     pub pg_version: PgMajor,
     /// It is a replica that replays the timeline's WAL.
     pub follows: bool,
+    /// For a replica that prepares a move: the primary that gets its cache.
+    pub warms_for: Option<String>,
     /// The page address of the tenant's pageserver; none where there is only one, which hosts know.
     pub pageserver: Option<String>,
 }
@@ -297,7 +300,7 @@ impl Hosts {
     pub async fn start(
         &self,
         id: &str,
-        Serves { tenant, timeline, pg_version, follows, pageserver }: Serves,
+        Serves { tenant, timeline, pg_version, follows, warms_for, pageserver }: Serves,
         sql_port: Option<u16>,
         settings: BTreeMap<String, String>,
         (life, secret): (u64, TicketSecret),
@@ -314,7 +317,8 @@ impl Hosts {
         };
         self.bundles.before_start(&self.http, &host).await;
         let sql_port = sql_port.filter(|_| stays);
-        let spec = ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, pageserver };
+        let spec =
+            ComputeSpec { tenant, timeline, pg_version, token, sql_port, settings, follows, warms_for, pageserver };
         let path = path(id, &format!("?life={life}"));
         let mut headers = vec![(TICKET_SECRET, &*secret.0)];
         headers.extend(architecture.as_deref().map(|architecture| (ARCHITECTURE, architecture)));
@@ -582,6 +586,7 @@ fn not_started(host: &str, error: ApiError) -> Problem {
         ErrorCode::OlderPageserver => Problem { code: OLDER_HOST, ..Problem::not_now(OLDER_PAGESERVER) },
         _ if lacks("pg_version") => older("supports only PostgreSQL 17"),
         _ if lacks("pageserver") => older("supports only one pageserver"),
+        _ if lacks("warms_for") => older("cannot prepare a move"),
         _ if lacks("follows") => Problem { code: OLDER_HOST, ..older("does not support streaming replicas") },
         _ => error.into(),
     }

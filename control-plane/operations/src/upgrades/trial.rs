@@ -76,7 +76,14 @@ impl Upgrades {
         let (timeline, pg_version) = served;
         let tenant = plan.project.tenant;
         let lease = self.storage.pageservers.lease(tenant).await?;
-        let serves = Serves { tenant, timeline, pg_version, follows: false, pageserver: lease.page_address.clone() };
+        let serves = Serves {
+            tenant,
+            timeline,
+            pg_version,
+            follows: false,
+            warms_for: None,
+            pageserver: lease.page_address.clone(),
+        };
         let life = (self.runs.next_number(id).await?, self.vault.ticket_secret(id, timeline));
         self.hosts.start(id, serves, None, plan.settings(), life).await.map(drop)
     }
