@@ -56,6 +56,8 @@ class Branch:
     ticket: int = 0
     # The connection string of its read replica.
     replica: str | None = None
+    # The first points of `history` are from before the reset, and so also belong to `kept_from`.
+    shared_points: int = 0
 
 
 @dataclass
@@ -100,12 +102,15 @@ class Model:
     def points(self, branch: Branch) -> list[Point]:
         """The recovery targets of a branch, including those in the states that it had before resets."""
         states = [state for state in self.branches if branch in (state, state.kept_from)]
-        return [point for state in states for point in state.history]
+        return [
+            point for state in states for point in state.history[: None if state is branch else state.shared_points]
+        ]
 
     def replace(self, branch: Branch, contents: Contents, kept_as: str | None) -> None:
         """Gives a branch a new timeline, as a reset or an upgrade does."""
         if kept_as:
             kept = Branch(kept_as, branch.contents, branch.history, [*branch.sources], branch, deepcopy(branch.slot))
+            kept.shared_points = len(kept.history)
             self.branches.append(kept)
         branch.contents, branch.history = contents, []
 
