@@ -133,8 +133,18 @@ impl<S: Safekeepers> Copier<S> {
     }
 
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {
+        let tenants = self.newest.iter().flat_map(|newest| &newest.tenants);
+        let timelines = tenants.flat_map(|(id, tenant)| tenant.timelines.iter().map(move |timeline| (id, timeline)));
+        let holes = timelines.filter_map(|(tenant, (timeline, entry))| {
+            Some(format!(
+                "timeline {tenant}/{timeline} lacks the WAL segment at {}: the backup has all its commits, but no \
+                 branch or replication slot can start there, and a restore reports that",
+                entry.wal_hole?
+            ))
+        });
         rollback::warning(&self.rollbacks, now)
             .into_iter()
+            .chain(holes)
             .chain(self.marker_failure.clone())
             .chain(self.sweep_failure.clone())
             .collect()
@@ -190,7 +200,7 @@ impl<S: Safekeepers> Copier<S> {
             lost_in_earlier: lost.into_keys().collect(),
             is_final: numbered.is_final,
             rollbacks: copy.rollbacks.clone(),
-            warnings: self.warnings(Timestamp::now()),
+            warnings: Vec::new(),
             began_at: copy.began_at.clone(),
             tenants: copy.tenants.len(),
             timelines: copy.tenants.values().map(|tenant| tenant.timelines.len()).sum(),
@@ -199,7 +209,7 @@ impl<S: Safekeepers> Copier<S> {
             problems: copy.problems.clone(),
         };
         self.newest = Some(copy);
-        Ok(made)
+        Ok(Made { warnings: self.warnings(Timestamp::now()), ..made })
     }
 
     /// Completes the inventory of a backup that has all its objects.

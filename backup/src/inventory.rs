@@ -116,6 +116,9 @@ pub struct Entry {
     /// Describes archived WAL that is left out because it follows a gap.
     #[serde(skip)]
     pub wal_gap: Option<String>,
+    /// The first retained segment that is missing, although the pages are past it.
+    #[serde(skip)]
+    pub wal_hole: Option<Lsn>,
     /// The numbers of the keys that encrypt its objects. `None` in the backups of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_numbers: Option<BTreeSet<u32>>,

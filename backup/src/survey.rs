@@ -213,6 +213,7 @@ impl Subject<'_> {
         let wal_gap = wal_names::cut_at_gap(&mut objects, manifest.disk_consistent_lsn, size).filter(|_| needs_wal);
         let stored_lsn = self.stored_lsn.filter(|told| !needs_wal || *told <= end.unwrap_or(manifest.start_lsn));
         objects.extend(notes);
+        let wal_hole = end.and_then(|end| wal_names::holes(&objects, (manifest.start_lsn, end), size).first().copied());
         objects.extend(self.log(loaded.places()).await?);
         let layer = |name| layout::layer(tenant, timeline, name);
         objects.extend(manifest.layers.values().map(|desc| (layer(desc.name), desc.size_bytes)));
@@ -231,6 +232,7 @@ impl Subject<'_> {
             key_numbers: Some(keys::numbers_in_use(manifest, &objects)),
             objects,
             wal_gap,
+            wal_hole,
             is_encrypted,
         }))
     }

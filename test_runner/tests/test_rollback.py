@@ -339,6 +339,10 @@ def test_h143_the_pageserver_repairs_a_store_that_was_rolled_back(shop: Project,
     start(shop)
     assert [shop.sql(COUNT), shop.sql(COUNT, branch="dev"), late.sql(COUNT)] == [[(131,)], [(103,)], [(1,)]]
 
+    # The first rollback has lost a segment of main, which a restore would report.
+    done = run_with_repository(tmp_path / "repository", "ogel", "--dir", str(cluster.dir), "store", "copy")
+    assert (done.returncode, [shop.timeline() in one for one in json.loads(done.stdout)["warnings"]]) == (0, [True])
+
 
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_h143_a_backup_has_the_safekeepers_upload_lost_wal_again(
@@ -362,7 +366,7 @@ def test_h143_a_backup_has_the_safekeepers_upload_lost_wal_again(
         tail.unlink()
 
     done = run_with_repository(tmp_path / "repository", "ogel", "--dir", str(cluster.dir), "store", "copy")
-    assert (done.returncode, json.loads(done.stdout)["problems"]) == (0, [])
+    assert (done.returncode, json.loads(done.stdout)["warnings"]) == (0, [])
     assert (tmp_path / "repository" / last.relative_to(store)).read_bytes() == last.read_bytes()
     assert shop.sql(COUNT) == [(100,)]
 
