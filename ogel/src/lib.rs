@@ -127,7 +127,7 @@ enum Command {
     Advise(commands::advise::Args),
     /// Explain why the compute of a branch is running, suspended or stopped
     Why(commands::why::Args),
-    /// Start, stop or kill the compute of a branch
+    /// Start, stop, move or kill the compute of a branch
     Compute(commands::compute::Args),
     /// Create, list and delete projects, each with its own branches, databases and roles
     Project(commands::project::Args),

@@ -2,6 +2,7 @@
 
 import os
 import random
+import signal
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -136,27 +137,25 @@ def assert_pages_equal_the_pageservers(servers: Servers, url: str) -> None:
     servers.ogel("branch", "delete", "cold")
 
 
+def wait_for_move(servers: Servers, path: str, state: str) -> None:
+    wait_until(lambda: servers.http("control-plane-1", path)["state"] in (state, "failed"), f"the move is {state}")
+    move = servers.http("control-plane-1", path)
+    assert move["state"] == state, move
+
+
 def test_a_planned_move_keeps_the_cache_without_the_pages_that_changed(servers: Servers) -> None:
     url = servers.ogel("url")["connection_string"]
     path, endpoint = f"/ogel/v1{endpoint_path(servers, url)}/move", read_url(url)[1]
     servers.sql(TABLE.format(4000).replace("TABLE t", "TABLE unchanged"), url)
-
-    def reaches(state: str) -> None:
-        def check() -> bool:
-            move = servers.http("control-plane-1", path)
-            assert move["error"] is None
-            return bool(move["state"] == state)
-
-        wait_until(check, f"the move is {state}")
 
     with servers.connect(url) as session:
         # The restart waits for this transaction, so its changes follow the warming.
         with session.transaction():
             session.execute("SELECT count(*) FROM t")
             begun = servers.http("control-plane-1", path, "PUT", {})
-            reaches("switching")
+            wait_for_move(servers, path, "switching")
             session.execute("UPDATE t SET v = 0")
-        reaches("done")
+        wait_for_move(servers, path, "done")
         assert computes(servers) == {endpoint: begun["to"]} != {endpoint: begun["from"]}
         assert session.execute("SELECT sum(v), count(*) FROM t").fetchone() == (0, 8000)
         fetched = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
@@ -219,3 +218,21 @@ def test_an_interrupted_move_leaves_the_compute_running_and_no_replica(servers: 
     with pytest.raises(HTTPError, match="404"):
         servers.http("control-plane-1", path)
     assert not list(servers.dir.glob("host-*/caches/*"))
+
+
+@pytest.mark.slow
+def test_a_compute_returns_with_its_cache_if_the_target_fails_during_the_restart(servers: Servers) -> None:
+    url = servers.ogel("url")["connection_string"]
+    path, before = f"/ogel/v1{endpoint_path(servers, url)}/move", computes(servers)
+    pages = servers.sql(PAGES, url)
+    with servers.connect(url) as session, session.transaction():
+        session.execute("SELECT 1")
+        target = servers.http("control-plane-1", path, "PUT", {})["to"]
+        # Returns when the restart has begun, as it does for a proxy.
+        assert servers.http("control-plane-1", "/ogel/v1/pauses", "POST", {"life": 1, "servers": {}})["endpoints"]
+        servers.stop(
+            next(name for name in servers.of_kind("host") if servers.http_address(name) == target), how=signal.SIGINT
+        )
+    wait_for_move(servers, path, "failed")
+    assert computes(servers) == before and servers.sql(PAGES, url) == pages
+    assert servers.sql("SELECT sum(pages) FROM ogel.request_counts()", url)[0][0] < len(pages) / 2

@@ -183,7 +183,10 @@ async fn want(
             return Err(ApiError::bad_request("only a replica can prepare a move", "omit warms_for, or set follows"));
         }
         if host.config.keep_cache_for.is_zero() {
-            return Err(ApiError::conflict("the target host keeps no caches", "remove OGEL_KEEP_CACHE_S=0 there"));
+            return Err(ApiError::conflict(
+                "the target host keeps no caches",
+                "choose another host with --to, or remove OGEL_KEEP_CACHE_S=0 there",
+            ));
         }
     }
     if host.handover.is_leaving() && host.find(&id).is_none() {

@@ -158,8 +158,7 @@ impl Launcher {
         pause.forbid_starts();
         let drained_in = began.elapsed();
         self.runs.end_with(&endpoint.id, options).await?;
-        let moves = !options.keep_cache;
-        tracing::info!(endpoint = endpoint.id, moves, ?drained_in, stopped_in = ?began.elapsed(), "restarting a compute");
+        tracing::info!(endpoint = endpoint.id, options.keep_cache, ?drained_in, stopped_in = ?began.elapsed(), "restarting a compute");
         Ok((pause, lease))
     }
 

@@ -7,6 +7,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use axum::http::StatusCode;
 use control_plane_catalog::{Branch, Endpoint, Project, Store, find, problem::Problem};
 use futures::{StreamExt, stream};
 use ogel_api::{
@@ -38,6 +39,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LAG_S: f64 = 2.0;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
+const TARGET_FAILED: &str = "that host has stopped or does not respond; hint: try again";
 const REPLICA_SUFFIX: &str = "-warm";
 
 type Progress = watch::Sender<ComputeMove>;
@@ -102,7 +104,10 @@ impl ComputeMoves {
             };
         }
         let from = self.hosts.responsive_host(id).filter(|_| endpoint.is_awake).ok_or_else(|| {
-            Problem::rule(format!("the compute of {} is not running; hint: start it first", branch.name))
+            Problem::rule(format!(
+                "the compute of {} is not running; hint: start it with `ogel compute start`",
+                branch.name
+            ))
         })?;
         let to = self.hosts.move_target(&from, host, branch.pg_version)?;
         let begun = ComputeMove {
@@ -241,7 +246,10 @@ impl ComputeMoves {
                 Err(_retried) => sleep(CHECK_INTERVAL).await,
             }
         }
-        Ok((part.bytes(), self.hosts.load_pages(replica, &part).await?))
+        match self.hosts.load_pages(replica, &part).await {
+            Err(problem) if problem.status == StatusCode::NOT_FOUND => Err(Problem::not_now(TARGET_FAILED)),
+            counts => Ok((part.bytes(), counts?)),
+        }
     }
 
     async fn switch(&self, plan: &Plan, progress: &Progress) -> Result<(), Problem> {
@@ -251,20 +259,25 @@ impl ComputeMoves {
             let _compute = self.locks.take_part(id).await;
             let (current, endpoint) = self.check_unchanged(plan).await?;
             if !self.hosts.is_running(&plan.replica).await? {
-                return Err(Problem::not_now(format!("host {} has lost its cache; hint: try again", plan.to)));
+                return Err(Problem::not_now(TARGET_FAILED));
             }
-            let _pause = self.launcher.stop_for_restart(&current, &endpoint, StopOptions::default()).await?;
-            // The clients are waiting, so the compute starts even without the cache.
-            if self.hosts.stop(&plan.replica, StopOptions { keep_cache: true }).await.is_ok() {
-                self.hosts.prefer_host(id, &plan.to);
-            }
+            // Both keep their caches. If the target fails now, the compute returns to its original host.
+            let options = StopOptions { keep_cache: true };
+            let _pause = self.launcher.stop_for_restart(&current, &endpoint, options).await?;
+            let is_ready = self.hosts.stop(&plan.replica, options).await.is_ok_and(|used| used.is_some())
+                && self.hosts.move_target(&plan.from, Some(&plan.to), plan.branch.pg_version).is_ok();
+            self.hosts.prefer_host(id, if is_ready { &plan.to } else { &plan.from });
             self.starter.run_again(project, endpoint).await
         };
         self.locks.share_with_wakes(project, restart).await?;
         drop(guard);
         match self.hosts.place(id, "")?.0 {
             host if host == plan.to => {}
-            host => return Err(Problem::not_now(format!("the compute has restarted on {host}, without its cache"))),
+            host => {
+                return Err(Problem::not_now(format!(
+                    "that host became unavailable, so the compute has restarted on {host}"
+                )));
+            }
         }
         let cached_bytes = self.hosts.cached_pages(id).await.ok().map(|pages| pages.bytes());
         progress.send_modify(|one| one.cached_bytes = cached_bytes);

@@ -22,12 +22,16 @@ impl Hosts {
     pub fn move_target(&self, from: &str, wanted: Option<&str>, pg_version: PgMajor) -> Result<String, Problem> {
         let targets = self.placement.lock().move_targets(from, pg_version.0);
         let found = targets.into_iter().find(|host| wanted.is_none_or(|wanted| wanted == host));
-        let needs = format!("responds, and has free memory, PostgreSQL {pg_version} and the same CPU architecture");
+        let needs = format!(
+            "a target must respond, and have free memory, PostgreSQL {pg_version} and the same CPU architecture"
+        );
+        let is_known = |address: &str| self.known().iter().any(|host| host.address == address);
         found.ok_or_else(|| {
             let reason = match wanted {
                 Some(wanted) if wanted == from => return Problem::rule(format!("the compute already runs on {from}")),
-                Some(wanted) => format!("{wanted} is not a host that {needs}"),
-                None => format!("no other host {needs}"),
+                Some(wanted) if !is_known(wanted) => format!("no host has the address {wanted:?}"),
+                Some(wanted) => format!("host {wanted} is not suitable: {needs}"),
+                None => format!("the cluster has no other suitable host: {needs}"),
             };
             Problem::rule(format!("{reason}; hint: list the hosts with `ogel api /ogel/v1/hosts`"))
         })

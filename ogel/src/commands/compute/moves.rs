@@ -29,7 +29,7 @@ pub async fn run(
     host: Option<String>,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
-    let (api, reached) = (&project.api, project.reach(branch, false).await?);
+    let (api, reached) = (&project.api, project.reach(branch, false).await.map_err(with_key_hint)?);
     let path = format!("/ogel/v1/projects/{}/endpoints/{}/move", project.id, reached.endpoint);
     let request = serde_json::to_value(NewComputeMove { host })?;
     let moving = async {
@@ -39,7 +39,7 @@ pub async fn run(
                     error.context("could not start the move, which the control plane may be too old to support")
                 );
             }
-            response => parse(response?)?,
+            response => parse(response.map_err(with_key_hint)?)?,
         };
         say(&format!("filling the cache on {}; the compute keeps running on {}", begun.to, begun.from));
         until_ended(api, &path).await
@@ -66,11 +66,15 @@ pub async fn run(
     }
     print(json, &serde_json::to_value(&ended)?, |_| {
         let cached = ended.cached_bytes.map(|bytes| {
-            format!(", with {} of cached pages ({} before the move)", size(bytes), size(ended.source_bytes))
+            format!(", with {} in its caches ({} before the move)", size(bytes), size(ended.source_bytes))
         });
         format!("the compute of {} runs on {}{}", reached.branch, ended.to, cached.unwrap_or_default())
     });
     Ok(ExitCode::SUCCESS)
+}
+
+fn with_key_hint(error: anyhow::Error) -> anyhow::Error {
+    Refused::with_hint(error, StatusCode::FORBIDDEN, "use an unrestricted key")
 }
 
 async fn until_ended(api: &Api, path: &str) -> anyhow::Result<Received<ComputeMove>> {
@@ -80,7 +84,9 @@ async fn until_ended(api: &Api, path: &str) -> anyhow::Result<Received<ComputeMo
         let current: Received<ComputeMove> = match api.get(path).await {
             Ok(response) => parse(response)?,
             Err(error) if Refused::is(&error, StatusCode::NOT_FOUND) => {
-                return Err(error).context("the move was ended by a restart of the control plane, or by a deletion");
+                bail!(
+                    "the move has ended because the control plane was restarted or the branch was deleted; hint: repeat the command"
+                );
             }
             Err(error) if heard_at.elapsed() > UNREACHABLE_TIMEOUT => {
                 return Err(error).context("could not determine the result of the move");
