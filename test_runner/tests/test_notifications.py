@@ -407,7 +407,8 @@ class Watch:
             return [one for one in subjects if one.startswith(subject)]
 
         with fault:
-            name, since = wait_until(found, f"the check {check} fails")[0], time.monotonic()
+            # A hung compute takes longest: two samples a minute apart, each of which waits for its timeout.
+            name, since = wait_until(found, f"the check {check} fails", 180)[0], time.monotonic()
             await_states(self.webhook, ["open"], check, name)
             wait_until(lambda: self.smtp.count(f"failure: {name} ({check})") == 1, "the e-mail arrives")
             print(f"{check} of {name}: delivered after {time.monotonic() - since:.0f} s")

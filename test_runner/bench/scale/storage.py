@@ -96,7 +96,9 @@ def warm_up(system: OgelBase, _workload: Workload) -> dict[str, float]:
     (began, before), total = samples[0], samples[-1][1] - samples[0][1]
     ended, after = next(sample for sample in samples[1:] if sample[1] - before >= 0.95 * total)
     speed, reference = (after - before) / MB / (ended - began), parallel_mb_per_s(system, total)
-    return {"downloaded_mb": total / MB, "seconds": ended - began, "mb_per_s": speed, "share": speed / reference}
+    # The start of the compute has also downloaded layers: all of them, if the database is small.
+    downloaded_mb = samples[-1][1] / MB
+    return {"downloaded_mb": downloaded_mb, "seconds": ended - began, "mb_per_s": speed, "share": speed / reference}
 
 
 def small_disk(system: OgelBase, _workload: Workload) -> dict[str, float]:
