@@ -84,21 +84,41 @@ def test_the_oldest_moment_is_not_the_empty_beginning(cluster: Cluster, shop: di
     assert code == 0 and drill["dumped_bytes"] > ROWS * ROW, "a drill of an empty database has proven nothing"
 
 
-@pytest.mark.slow
-def test_the_oldest_moment_is_where_history_begins(
-    make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch
-):
+@pytest.fixture
+def without_retention(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setenv("OGEL_RETENTION_S", "0")
     monkeypatch.setenv("OGEL_WAL_MARGIN_S", "0")
-    cluster = make_cluster().up()
-    cluster.ogel("project", "create", "shop")
-    cluster.sql("SELECT pg_switch_wal()")
-    cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
+    return make_cluster().up()
+
+
+def expire_history(cluster: Cluster) -> None:
     cluster.http(
         "pageserver", f"{cluster.timeline_path()}/lease", "POST", b'{"id": "ingested", "ttl_s": 0}', "application/json"
     )
     for verb in ("checkpoint", "gc", "trim_wal"):
         cluster.http("pageserver", f"{cluster.timeline_path()}/{verb}", "POST")
+
+
+@pytest.mark.slow
+def test_a_time_before_a_reset_is_tested_in_the_preserved_state(without_retention: Cluster):
+    cluster = without_retention
+    cluster.ogel("branch", "create", "empty")
+    cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
+    ((then,),) = cluster.sql("SELECT clock_timestamp()::text")
+    cluster.ogel("branch", "reset", "main", "--from", "empty")
+    cluster.sql("CREATE TABLE later AS SELECT 1 AS n")
+    expire_history(cluster)
+    code, drill = tried(cluster, "main", "--at", then)
+    assert code == 0 and drill["dumped_bytes"] > ROWS * ROW, drill
+
+
+@pytest.mark.slow
+def test_the_oldest_moment_is_where_history_begins(without_retention: Cluster):
+    cluster = without_retention
+    cluster.ogel("project", "create", "shop")
+    cluster.sql("SELECT pg_switch_wal()")
+    cluster.sql(f"CREATE TABLE t AS SELECT i, repeat('x', {ROW}) AS pad FROM generate_series(1, {ROWS}) i")
+    expire_history(cluster)
     # History goes only as far as it is in files, which this is not for minutes. The moment is found to within a second.
     cluster.sql("SELECT pg_sleep(1.5)")
     cluster.sql("DROP TABLE t")

@@ -7,7 +7,11 @@ use std::sync::Arc;
 use control_plane_catalog::{
     Branch, Project, Store, caller::caller_name, find, problem::Problem, restore_tests, secrets,
 };
-use control_plane_core::{branches::point_in_time::PointInTime, hosts::Hosts, storage::Storage};
+use control_plane_core::{
+    branches::{lineage::state_at, point_in_time::PointInTime},
+    hosts::Hosts,
+    storage::Storage,
+};
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::platform::{Drill, Drills, NewDrill};
 use ogel_ids::Lsn;
@@ -112,9 +116,12 @@ impl RestoreTests {
         now: Timestamp,
     ) -> Result<Option<Timestamp>, Problem> {
         let moment = at.unwrap_or(now - AN_HOUR);
+        // Before a reset or an upgrade, the test reads the preserved state, which has its own history.
+        let asked = branch.clone();
+        let state = self.store.with(move |tx| state_at(tx, &asked, Some(&moment.to_string()))).await?;
         // The storage's history of a project begins before the project: with the empty database that all are made from.
         let is_kept = (at.is_some() || moment >= project.created_at)
-            && self.storage.moment(project.tenant, branch.timeline, moment).await?.is_some();
+            && self.storage.moment(project.tenant, state.timeline, moment).await?.is_some();
         if moment > now || at.is_some() && !is_kept {
             let what = if is_kept { "is in the future" } else { "is before the start of the retained history" };
             let name = format!("{}/{}", project.name, branch.name);
