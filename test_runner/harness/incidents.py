@@ -30,17 +30,17 @@ class History:
         return wait_until(lambda: condition(self.read()) or pause.wait(0.5), what)
 
     def wait_for(self, cause: str, statement: str = "") -> None:
-        """Waits for a finding whose main statement contains this text."""
-
-        def is_found(report: Any) -> bool:
-            finding = findings(report).get(cause)
-            return finding is not None and statement in finding.get("statement", {"text": ""})["text"]
-
-        self.wait_until(is_found, f"the history shows {cause}")
+        self.wait_until(lambda report: is_found(report, cause, statement), f"the history shows {cause}")
 
 
 def findings(report: Any) -> dict[str, Any]:
     return {finding["cause"]: finding for finding in report["findings"]}
+
+
+def is_found(report: Any, cause: str, statement: str) -> bool:
+    """Whether the report has this finding, and its main statement contains this text."""
+    finding = findings(report).get(cause)
+    return finding is not None and statement in finding.get("statement", {"text": ""})["text"]
 
 
 @contextmanager

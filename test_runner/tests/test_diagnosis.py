@@ -18,7 +18,7 @@ import pytest
 
 from harness.cluster import NO_CACHES, Cluster, backend_pid, freeze, row, wait_until
 from harness.console import CONSOLE, MISSING
-from harness.incidents import History, findings, repeating, running
+from harness.incidents import History, findings, is_found, repeating, running
 from harness.masking import Masked
 from harness.project import MakeProject, Project
 
@@ -237,7 +237,7 @@ def stage_cold_cache(shop: Project, history: History) -> list[str]:
         suspend(shop)
         with ThreadPoolExecutor(sessions) as pool:
             list(pool.map(shop.sql, loops))
-        return "cold_cache" in findings(history.read())
+        return is_found(history.read(), "cold_cache", "DO")
 
     wait_until(is_found_after_lookups, "the history shows the cold cache", 300)
     assert "pageserver_stalled" not in findings(history.read())
@@ -274,14 +274,16 @@ def test_eight_incidents_are_named_afterward(make_isolated_project: MakeProject,
     scan = "SELECT * FROM orders WHERE customer = 7"
     hashes = "SELECT max(md5(n::text)) FROM generate_series(1, 20000) n"
     safekeepers = ["safekeeper-1", "safekeeper-2"]
+    # A stage ends as soon as its statement has most of its cause's time, so no later stage may add to that cause. The
+    # backpressure stage can also stall page reads and commits.
     expected = {
         "lock_queue": stage_lock_queue(shop, history),
         "connections": stage_leak(shop, history),
         "missing_index": ["CPU", stage_load(shop, history, "missing_index", scan, "WHERE customer = $1")],
         "cold_cache": stage_cold_cache(shop, history),
+        "backpressure": stage_backpressure(shop, history),
         "pageserver_stalled": ["Pageserver", stage_outage(shop, history, "pageserver_stalled", ["pageserver"], *read)],
         "quorum_lost": ["Quorum", stage_outage(shop, history, "quorum_lost", safekeepers, *write)],
-        "backpressure": stage_backpressure(shop, history),
         "cpu": ["CPU", stage_load(shop, history, "cpu", hashes, "md5")],
     }
     suspend(shop)
