@@ -22,7 +22,7 @@ from pathlib import Path
 import psycopg
 
 from harness.api import Api, read_url
-from harness.cluster import Cluster, pg_manifest
+from harness.cluster import Cluster, pg_manifest, row, wait_until
 from harness.levels import DEEP_TREE, check_levels
 from harness.postgres_user import run_user, unprivileged
 from suites import regress_variant
@@ -95,6 +95,14 @@ class Server:
         return ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}", "--clear-groups"]
 
 
+def await_extension_check(connection: psycopg.Connection) -> None:
+    """Soon after its start, a compute reads `pg_extension` in each existing database. In a suite's database, that
+    snapshot would keep a concurrent VACUUM from marking pages all-visible, which changes the expected plans."""
+    query = """SELECT greatest(last_seq_scan, last_idx_scan) > pg_postmaster_start_time()
+        FROM pg_stat_sys_tables WHERE relname = 'pg_extension'"""
+    wait_until(lambda: row(connection, query)[0], "the compute has checked the extensions")
+
+
 def direct(cluster: Cluster) -> Server:
     """The compute of main, without a password."""
     return Server(cluster.config()["branches"][0]["sql_port"], "postgres", {})
@@ -111,6 +119,7 @@ def project(cluster: Cluster, proxy: bool, settings: dict[str, str]) -> Server:
     (socket,) = cluster.dir.glob("host/computes/*/lives/*/socket/.s.PGSQL.*[0-9]")
     with psycopg.connect(host=str(socket.parent), port=socket.suffix[1:], user="ogel supervisor", dbname="postgres", autocommit=True) as supervisor:
         supervisor.execute("CREATE ROLE boss SUPERUSER LOGIN PASSWORD 'boss'")
+        await_extension_check(supervisor)
     environment = {"PGPASSWORD": "boss", "PGOPTIONS": f"endpoint={endpoint}"}
     port = platform["proxy_sql_port"] if proxy else int(socket.suffix[1:])
     return Server(port, "boss", environment if proxy else {"PGPASSWORD": "boss"}, socket.stat().st_uid if os.geteuid() == 0 else None)
@@ -186,7 +195,8 @@ def run_all(suites: list[Suite], caches: str, keep: bool, accept: tuple[str, str
         cluster = Cluster({**CACHES[caches], **dict(settings)}, DEEP_TREE)
         link: Path | None = None
         try:
-            cluster.up()
+            with cluster.up().connect() as connection:
+                await_extension_check(connection)
             link = local_socket(cluster, cluster.config()["branches"][0]["sql_port"])
             for suite in group:
                 reports.append(run(suite, cluster, direct(cluster), accept))
