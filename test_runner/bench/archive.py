@@ -107,7 +107,8 @@ def download(servers: Servers, backlog: range, scratch: Path) -> Figures:
     """Reads the archived WAL through a safekeeper that no longer has it."""
     for path in (servers.dir / "safekeeper-1" / TIMELINE).glob("0" * 7 + "1" + "?" * 16):
         if (int(path.name[8:16], 16) << 32) + int(path.name[16:], 16) * SEGMENT < backlog.stop:
-            path.unlink()
+            # The safekeeper is deleting archived segments too.
+            path.unlink(missing_ok=True)
     host, port = servers.wire_address("safekeeper-1").split(":")
     environment = os.environ | {
         "PGOPTIONS": f"-c ogel.tenant={MAIN} -c ogel.timeline={MAIN}",
