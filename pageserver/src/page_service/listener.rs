@@ -52,7 +52,7 @@ impl Client {
         match self {
             Self::Tcp(stream, name) => Ok((Connection::accept(stream, Limits::default()).await?, name)),
             Self::Unix(stream) => {
-                let (read, write) = stream.into_split();
+                let (read, write) = super::unix_stream::split(stream)?;
                 Ok((Connection::accept_halves(read, write, Limits::default()).await?, None))
             }
         }

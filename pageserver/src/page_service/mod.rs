@@ -3,6 +3,7 @@
 //! - [`protocol`]: requests and answers as bytes. Pure.
 //! - [`command`]: the simple queries that start a stream.
 //! - `listener`: TCP, and a Unix socket for computes on the same host.
+//! - `unix_stream`: that socket's halves, without needless wakeups.
 //! - `session`: one connection.
 //! - `answer`: tar archives and refusals.
 //! - `follow`: the start and the lease of a replica.
@@ -24,6 +25,7 @@ pub mod protocol;
 mod rare_event;
 mod read_pool;
 mod session;
+mod unix_stream;
 mod upgrade;
 
 use std::{sync::Arc, time::Duration};

@@ -4,12 +4,13 @@
 //! In a database that is larger than memory, that would be the usual path.
 
 use std::{
+    cell::Cell,
     future::poll_fn,
     ops::ControlFlow,
     pin::pin,
     sync::atomic::{AtomicBool, AtomicU32, Ordering},
     task::Poll,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tokio::{runtime::Handle, task::block_in_place, time::timeout};
@@ -20,6 +21,32 @@ use super::ReadPool;
 const MIN_WAITS: u32 = 8;
 /// Then it returns to the network threads. Only there does its session notice that its token was revoked (hazard H150).
 const TURN: Duration = Duration::from_millis(250);
+
+thread_local! {
+    /// Set while this thread runs a stream.
+    static END_OF_TURN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Whether the calling thread belongs to one stream, whose turn has not ended.
+pub fn may_block() -> bool {
+    END_OF_TURN.get().is_some_and(|end| Instant::now() < end)
+}
+
+/// Marks this thread as a stream's own. The runtime reuses the thread, also after a panic.
+struct Turn;
+
+impl Turn {
+    fn begin() -> Self {
+        END_OF_TURN.set(Some(Instant::now() + TURN));
+        Self
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        END_OF_TURN.set(None);
+    }
+}
 
 #[derive(Default)]
 pub struct OwnThread {
@@ -56,7 +83,10 @@ impl OwnThread {
                 ControlFlow::Continue(permit) => permit,
             };
             self.is_active.store(true, Ordering::Relaxed);
-            let ended = block_in_place(|| Handle::current().block_on(timeout(TURN, stream.as_mut())));
+            let ended = block_in_place(|| {
+                let _turn = Turn::begin();
+                Handle::current().block_on(timeout(TURN, stream.as_mut()))
+            });
             self.is_active.store(false, Ordering::Relaxed);
             drop(permit);
             if let Ok(result) = ended {

@@ -144,8 +144,12 @@ impl<'a> Unread<'a> {
         entry.lsn = Lsn(self.moved(entry.lsn.0)?);
         if flags & NEW_KEY != 0 {
             let mut key = *entry.key.as_bytes();
-            let own = key.get_mut(usize::from(self.byte()?)..)?;
-            own.copy_from_slice(self.0.split_off(..own.len())?);
+            // Neighbors usually differ only in their last two bytes, which then need no call of `memcpy`.
+            match (KEY_SIZE.checked_sub(self.byte()?.into())?, &mut key) {
+                (1, [.., last]) => *last = self.byte()?,
+                (2, [.., next, last]) => (*next, *last) = (self.byte()?, self.byte()?),
+                (own, key) => key[KEY_SIZE - own..].copy_from_slice(self.bytes(own)?),
+            }
             entry.key = Key::from_bytes(key);
         }
         entry.offset = entry.offset.wrapping_add(entry.len);

@@ -22,6 +22,7 @@ mod examine_input;
 mod fetch;
 mod format;
 mod key_set;
+mod local_read;
 mod locate;
 mod locate_chunked;
 mod locator;

@@ -2,9 +2,8 @@
 
 use std::{
     fs::File,
-    io::{self, IoSliceMut},
+    io,
     ops::Range,
-    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{
         Arc, Weak,
@@ -18,10 +17,9 @@ use futures::{StreamExt, stream};
 use ogel_object_store::{ObjectStore, StoreError, encryption::envelope::Cipher};
 use ogel_service::large_file;
 use parking_lot::RwLock;
-use rustix::io::ReadWriteFlags;
 use tokio::sync::Semaphore;
 
-use super::{LayerError, descriptor::Descriptor};
+use super::{LayerError, descriptor::Descriptor, local_read};
 use crate::layer::Io;
 
 /// A layer is downloaded whole once this share of it (or this many ranges) has been read piecemeal.
@@ -208,12 +206,16 @@ impl Source {
         }
     }
 
-    /// Reads several ranges concurrently. A first pass without waiting makes the kernel start all local reads.
+    /// Reads several ranges concurrently. A first pass starts all local reads, and waits only for the last one.
     pub fn read_all(requests: &[(&Arc<Source>, Range<u64>)], io: Io) -> Vec<Result<(Bytes, Origin), LayerError>> {
-        let first_io = if requests.len() == 1 { io } else { Io::MemoryOnly };
+        let first_io = |number: usize| match io {
+            Io::LocalOnly | Io::MayBlock if number + 1 == requests.len() => Io::LocalOnly,
+            _ => Io::MemoryOnly,
+        };
+        let numbered = requests.iter().enumerate();
         let mut results: Vec<_> =
-            requests.iter().map(|(source, range)| source.read(range.start, range.end, first_io)).collect();
-        if io == first_io {
+            numbered.map(|(number, (source, range))| source.read(range.start, range.end, first_io(number))).collect();
+        if io == Io::MemoryOnly {
             return results;
         }
         let (mut gets, mut runtime) = (Vec::new(), None);
@@ -263,18 +265,11 @@ impl Source {
         let local = self.local_file()?;
         match (local, &self.remote) {
             (Some(file), _) => {
-                // For zeros the allocator would give used pages back to the system, to be faulted in again.
-                let mut bytes = vec![u8::MAX; (end - start) as usize];
-                match io {
-                    Io::MemoryOnly if !read_without_waiting(&file, &mut bytes, start) => {
-                        return Err(LayerError::WouldBlock);
-                    }
-                    Io::MemoryOnly => {}
-                    Io::LocalOnly | Io::MayBlock => {
-                        let read = file.read_exact_at(&mut bytes, start);
-                        read.map_err(|source| LayerError::Io { path: self.path.clone(), source })?;
-                    }
-                }
+                let bytes = match io {
+                    Io::MemoryOnly => local_read::without_waiting(&file, start..end).ok_or(LayerError::WouldBlock)?,
+                    Io::LocalOnly | Io::MayBlock => local_read::exact(&file, start..end)
+                        .map_err(|source| LayerError::Io { path: self.path.clone(), source })?,
+                };
                 Ok((bytes.into(), Origin::Local))
             }
             (None, Some(_)) if io != Io::MayBlock => Err(LayerError::WouldBlock),
@@ -416,12 +411,6 @@ impl Source {
     pub fn is_local(&self) -> bool {
         !matches!(*self.local.read(), Local::Missing)
     }
-}
-
-/// Fills `bytes` from the system's page cache. `false` when they are not all there; then the system begins to read them.
-fn read_without_waiting(file: &File, bytes: &mut [u8], at: u64) -> bool {
-    let wanted = bytes.len();
-    rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], at, ReadWriteFlags::NOWAIT) == Ok(wanted)
 }
 
 /// First pages come before whole layers, unless a layer is read all the time. It may be closed or replaced meanwhile.
