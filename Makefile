@@ -390,10 +390,12 @@ bench-ddl: postgres-all ext build-rust ## CPU time of DDL statements, compared w
 bench-archive: postgres-all ext build-rust ## The rate at which the WAL archive drains a backlog into a distant object store (BENCH_ARGS=--help)
 bench-backup: postgres-all ext build-rust ## Rates of backup, restore, scrub and export with a distant object store (BENCH_ARGS=--help)
 bench-misses: postgres-all ext build-rust ## CPU time per page miss, in the compute and the pageserver (BENCH_ARGS=--help)
+bench-updates: postgres-all ext build-rust ## The pageserver's CPU time and uploads per MB of WAL from random updates (BENCH_ARGS=--help)
+bench-wal-stream: postgres-all ext build-rust ## The highest WAL rate of the proposer and the safekeepers (BENCH_ARGS=--help)
 bench-restart: postgres-all ext build-rust ## Throughput and fetched pages after a compute restart (BENCH_ARGS=--help)
 bench-sparse: postgres-all ext build-rust ## Operations on a sparse database of up to 1 TB, with a check of its rows (BENCH_ARGS=--help)
 bench-endurance: postgres-all ext build-rust ## Random writes and bulk bursts during backups, a restart, a move and a failover (BENCH_ARGS=--help)
-$(addprefix bench-,archive backup misses restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking diagnosis failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+$(addprefix bench-,archive backup misses updates wal-stream restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking diagnosis failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.

@@ -46,6 +46,15 @@ def stages(text: str, prefix: str) -> Figures:
     return figures
 
 
+def write_stages(servers: Servers) -> Figures:
+    """The stages of the only compute and of the first safekeeper."""
+    (target,) = (
+        one for one in servers.http("control-plane-1", "/metrics/targets") if one["labels"]["job"] == "postgres"
+    )
+    figures = stages(servers.http("host-1", target["labels"]["__metrics_path__"]), "ogel_compute")
+    return figures | stages(servers.http("safekeeper-1", "/metrics"), "safekeeper")
+
+
 def cpu_s(servers: Servers) -> float:
     stats = (Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2] for process in servers.processes.values())
     return sum(int(ticks) for stat in stats for ticks in stat.split()[11:13]) / os.sysconf("SC_CLK_TCK")
@@ -74,11 +83,7 @@ def build_backlog(servers: Servers, options: argparse.Namespace, scratch: Path) 
         workload.load(connection)
         end = lsn(row(connection, "SELECT pg_current_wal_flush_lsn()")[0])
     workload.data.unlink()
-    (target,) = (
-        one for one in servers.http("control-plane-1", "/metrics/targets") if one["labels"]["job"] == "postgres"
-    )
-    figures = stages(servers.http("host-1", target["labels"]["__metrics_path__"]), "ogel_compute")
-    figures |= stages(servers.http("safekeeper-1", "/metrics"), "safekeeper")
+    figures = write_stages(servers)
     servers.stop("host-1")
     servers.kill("proxy-1", "control-plane-1", "pageserver-1")
     servers.stop()

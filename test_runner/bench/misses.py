@@ -132,7 +132,8 @@ def measure(cluster: Cluster, clients: int, is_cached: bool) -> dict[str, float]
     cluster.settings = NO_CACHES | {"autovacuum": "off", "ogel.hot_pages": "0"}
     pages = cluster.up().sql("SELECT relpages FROM pg_class WHERE relname = 'accounts'")[0][0]
     for path in (cluster.dir / "pageserver").rglob("*.layer"):
-        path.read_bytes()
+        with suppress(FileNotFoundError):
+            path.read_bytes()
     reads = pages if is_cached else pages // 4
     hits = read(cluster, clients, reads, 1)
     with nullcontext() if is_cached else evicting_layers(cluster):

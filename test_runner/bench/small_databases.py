@@ -1,7 +1,7 @@
 """Small databases, compared with the last release in turns (`make bench-small-databases`).
 
 It measures pgbench TPC-B with its WAL and CPU time per transaction, a cold start and the creation of a branch, each
-to the first row, and the pageserver's memory with idle projects. The last release is built once for that.
+to the first row, and each service's memory with idle projects. The last release is built once for that.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ import re
 import statistics
 import subprocess
 import time
+from collections import Counter
 from contextlib import ExitStack
+from pathlib import Path
 
 import psycopg
 
@@ -57,7 +59,7 @@ def starts(cluster: Cluster, number: int) -> dict[str, float]:
     return {"cold start, ms": statistics.median(cold), "branch creation, ms": statistics.median(branched)}
 
 
-def idle_pageserver_mb(cluster: Cluster, count: int) -> float:
+def idle_mb(cluster: Cluster, count: int) -> dict[str, float]:
     """The total varies by more than these projects add; `make bench-density` measures the memory per project."""
     api = Api(cluster)
     for number in range(count):
@@ -66,17 +68,24 @@ def idle_pageserver_mb(cluster: Cluster, count: int) -> float:
     # The allocator keeps much of what the creation of projects has used.
     cluster.ogel("down")
     cluster.up("--no-compute")
-    return int(process_status(cluster.node("pageserver")["process"]["pid"])["RssAnon"].split()[0]) / 1024
+    used_kb: Counter[str] = Counter()
+    for node in cluster.ogel("status")["nodes"]:
+        if pid := (node["process"] or {}).get("pid"):
+            status = process_status(pid)
+            used_kb[status["Name"]] += int(status["RssAnon"].split()[0])
+    return {name: kb / 1024 for name, kb in [*used_kb.items(), ("total", used_kb.total())]}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=8, help="turns of each version")
     parser.add_argument("--projects", type=int, default=200, help="idle projects; 0 skips them")
+    parser.add_argument("--baseline", type=Path, help=f"directory of another build to compare with than {LAST_RELEASE}")
     options = parser.parse_args()
+    baseline = options.baseline or LAST_RELEASE
     with ExitStack() as stack:
         rounds: dict[Cluster, list[dict[str, float]]] = {}
-        for directory in (RELEASE, programs()):
+        for directory in (RELEASE, options.baseline or programs()):
             cluster = Cluster(SETTINGS)
             stack.callback(cluster.remove)
             cluster.programs, rounds[cluster] = directory, []
@@ -89,11 +98,12 @@ def main() -> None:
         for name in now[0]:
             ours, theirs = [one[name] for one in now], [one[name] for one in before]
             ratio, low, high = mean_ratio(ours, theirs)
-            medians = f"{statistics.median(ours):.0f}; {LAST_RELEASE}: {statistics.median(theirs):.0f}"
+            medians = f"{statistics.median(ours):.0f}; {baseline}: {statistics.median(theirs):.0f}"
             print(f"{name}: {medians}; ratio {ratio:.2f} ({low:.2f} to {high:.2f})", flush=True)
         if options.projects:
-            ours_mb, theirs_mb = (idle_pageserver_mb(cluster, options.projects) for cluster in rounds)
-            print(f"pageserver memory with idle projects, MB: {ours_mb:.1f}; {LAST_RELEASE}: {theirs_mb:.1f}")
+            ours_mb, theirs_mb = (idle_mb(cluster, options.projects) for cluster in rounds)
+            for name, used_mb in ours_mb.items():
+                print(f"{name} memory with idle projects, MB: {used_mb:.1f}; {baseline}: {theirs_mb.get(name, 0):.1f}")
 
 
 if __name__ == "__main__":
