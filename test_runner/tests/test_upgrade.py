@@ -73,6 +73,7 @@ def project(release: str) -> Iterator[ComposeProject]:
 
 @pytest.mark.parametrize("release, runbook", [
     pytest.param("ae18d556", "compose-upgrade", id="ae18d556"),
+    pytest.param("e36cc6d6", "compose-upgrade", id="0.4"),
     pytest.param(LAST_RELEASE, "compose-upgrade", id="0.3"),
     pytest.param(RELEASED, "compose-from-single-compute", id="0.1"),
 ])
