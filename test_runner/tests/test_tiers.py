@@ -7,6 +7,7 @@ import re
 import sqlite3
 import time
 from pathlib import Path
+from urllib.error import HTTPError
 
 import psycopg
 import pytest
@@ -14,6 +15,7 @@ import pytest
 from harness import metrics
 from harness.api import Api
 from harness.cluster import Cluster, row, wait_until
+from harness.project import Project
 from test_habits import daily, teach
 
 
@@ -52,6 +54,33 @@ def test_a_tier_is_set_explained_and_given_back(cluster: Cluster):
     assert (tier["level"], tier["is_set"]) == ("warm", False)
     wait_until(lambda: not cluster.ogel("project", "why", "shop")[0]["is_awake"], "it may sleep again")
     assert "suspend the compute" in api.refusal("PUT", f"/ogel/v1/projects/{project}/tier", {"level": "cold"})
+
+
+def test_an_explicit_cache_size_overrides_the_tier_from_the_restart_that_sets_it(cluster: Cluster):
+    project, api = Project(cluster, "shop"), Api(cluster)
+
+    def restart_with(size: str | None) -> None:
+        changes = {"pg_settings_changes": {"ogel.file_cache_size": size}}
+        api.ask("PATCH", project.endpoint_path(), {"endpoint": changes})
+        project.restart_compute()
+
+    def size_mb() -> int:
+        return int(project.sql("SELECT setting FROM pg_settings WHERE name = 'ogel.file_cache_size'")[0][0])
+
+    cluster.ogel("tier", "set", "shop", "hot")
+    wait_until(lambda: size_mb() >= 1024, "the cache follows the tier")
+    restart_with("16MB")
+    assert size_mb() == 16
+    cluster.ogel("tier", "set", "shop", "persistent")
+    metrics.wait_for_round(cluster, "tiers", count=3)
+    assert size_mb() == 16
+    # A round that began before the restart can still send a size.
+    with pytest.raises(HTTPError) as refused:
+        path = f"/v1/computes/{project.endpoint()}/file_cache?tier=true"
+        cluster.http("host", path, "PUT", b'{"size_mb": 256}', "application/json")
+    assert (refused.value.code, size_mb()) == (409, 16)
+    restart_with(None)
+    wait_until(lambda: size_mb() >= 2048, "the cache follows the tier again")
 
 
 def may_raise_priorities() -> bool:

@@ -231,6 +231,10 @@ async fn resize_file_cache(
     }
     let postmaster = surface.board.shown().pid;
     let resized = if asked(query, "set tier to true or false")?.tier {
+        if surface.conf_file.has_configured_cache() {
+            let error = "the file cache has an explicit size, and does not follow a tier";
+            return Err(ApiError::conflict(error, "remove the setting ogel.file_cache_size"));
+        }
         surface.conf_file.resize_tier_cache(size.size_mb, postmaster)
     } else {
         surface.conf_file.resize_file_cache(size.size_mb, postmaster).map(|()| size.size_mb)

@@ -40,6 +40,8 @@ const PAGESERVER_RECEIPT: &str = "ogel_page_server";
 #[derive(Clone)]
 struct Inner {
     user: BTreeMap<String, String>,
+    /// Whether the settings of the start, rather than a later request, contain the file cache's size.
+    has_configured_cache: bool,
     space: DiskSpace,
     saves_disk: bool,
     accepts_clients: bool,
@@ -112,6 +114,7 @@ impl ConfFile {
         host_memory_bytes: u64,
     ) -> Self {
         let inner = Inner {
+            has_configured_cache: user.contains_key(FILE_CACHE_SIZE),
             user,
             space: DiskSpace::Enough,
             saves_disk: false,
@@ -140,11 +143,19 @@ impl ConfFile {
 
     /// Sets or removes one of the user's settings. Must be called while PostgreSQL is not running.
     pub fn set_for_next_start(&self, name: &str, value: Option<&String>) {
-        let user = &mut self.inner.lock().user;
+        let mut inner = self.inner.lock();
         match value {
-            Some(value) => user.insert(name.to_owned(), value.clone()),
-            None => user.remove(name),
+            Some(value) => inner.user.insert(name.to_owned(), value.clone()),
+            None => inner.user.remove(name),
         };
+        if name == FILE_CACHE_SIZE {
+            inner.has_configured_cache = value.is_some();
+        }
+    }
+
+    /// Whether the user has set the file cache's size, which no tier may change.
+    pub fn has_configured_cache(&self) -> bool {
+        self.inner.lock().has_configured_cache
     }
 
     /// Writes the file of a new life. So many bytes of the disk are about to be free.

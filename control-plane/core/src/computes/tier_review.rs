@@ -1,6 +1,6 @@
 //! Has the tiers of computes follow their use, and their caches and shares of processors follow the tiers.
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use control_plane_catalog::{Branch, Endpoint, Record, Store, problem::Problem, usage};
 use fleet::tier::{by_use::Load, rules::Rules};
@@ -27,6 +27,8 @@ pub struct TierReviews {
     hosts: Arc<Hosts>,
     activity: Arc<Activity>,
     tiers: Arc<Tiers>,
+    /// The settings with which each compute ran in the previous round.
+    settings_digests: HashMap<String, Option<String>>,
 }
 
 /// What a round has to do, each by endpoint.
@@ -93,18 +95,23 @@ impl TierReviews {
             hosts: core.hosts.clone(),
             activity: core.activity.clone(),
             tiers: core.tiers.clone(),
+            settings_digests: HashMap::new(),
         }
     }
 
-    fn find_work(&self, poll: &HostPoll, now: Timestamp) -> Work {
-        let serving: Vec<(&Endpoint, u32)> = poll
+    fn find_work(&mut self, poll: &HostPoll, now: Timestamp) -> Work {
+        let serving: Vec<_> = poll
             .serving()
             .filter(|(endpoint, _)| !self.hosts.is_door(&endpoint.id))
-            .map(|(endpoint, _)| (endpoint, self.activity.recent_statements(&endpoint.id, now)))
+            .map(|(endpoint, compute)| (endpoint, compute, self.activity.recent_statements(&endpoint.id, now)))
             .collect();
         let (mut tiers, mut work) = (self.tiers.awake(), Work::default());
-        tiers.retain(|id, _| serving.iter().any(|(endpoint, _)| endpoint.id == *id));
-        for (endpoint, statements) in serving {
+        let digests =
+            serving.iter().map(|(endpoint, compute, _)| (endpoint.id.clone(), compute.settings_digest.clone()));
+        let previous = std::mem::replace(&mut self.settings_digests, digests.collect());
+        // A restart with other settings can set or remove an explicit cache size, so the tier is read again.
+        tiers.retain(|id, _| self.settings_digests.get(id).is_some_and(|digest| previous.get(id) == Some(digest)));
+        for (endpoint, _, statements) in serving {
             let Some(awake) = tiers.get_mut(&endpoint.id) else {
                 work.unread.push(endpoint.clone());
                 continue;
