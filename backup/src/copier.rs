@@ -240,6 +240,21 @@ impl<S: Safekeepers> Copier<S> {
         due
     }
 
+    /// The newest backup, if another process has completed one since this copier's last. `seen` is the highest number
+    /// that earlier calls have found.
+    pub async fn backup_by_others(&self, seen: &mut u64) -> anyhow::Result<Option<Inventory>> {
+        let next = self.number.max(*seen) + 1;
+        if self.number == 0 || !numbers::exists(&self.second, next).await? {
+            return Ok(None);
+        }
+        let newest = match self.read_newest().await? {
+            Some(newest) if rollback::is_abandoned(&self.first, &newest).await? => None,
+            newest => newest,
+        };
+        *seen = next;
+        Ok(newest)
+    }
+
     /// Only the newest copy is safe from `prune`, so only that can be built upon.
     async fn knows_newest(&self) -> Result<bool, StoreError> {
         let Some(newest) = &self.newest else { return Ok(false) };

@@ -39,6 +39,8 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Between two looks for the marker of a takeover, unless copies are made more often.
 const MARKER_INTERVAL: Duration = Duration::from_secs(5);
+/// Between two checks for a backup that another process has taken.
+const MANUAL_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// The copier is ready after its first look for the marker, or after this time.
 const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(5);
 /// Stopped safekeepers hear their proposers out, so the last copy comes a moment later, and may have to be repeated.
@@ -50,6 +52,7 @@ const PROBLEMS_TOLD: usize = 3;
 
 // These are not critical, because `Status::troubles` reports a backup that is too old or incomplete.
 const BACKUP: Job = Job::routine("backup", "could not make a backup");
+const BACKUP_WATCH: Job = Job::routine("backup_watch", "could not check for manual backups");
 const PRUNING: Job = Job::routine("pruning", "could not prune old backups");
 const REPAIR: Job = Job::routine("store_repair", "could not repair the object store from the backups");
 const SIZES: Job = Job::routine("backup_sizes", "could not measure the size of the backup repository");
@@ -379,6 +382,8 @@ async fn copy_for_ever(
         };
         let made = made.await;
         BACKUP.report("", &made);
+        // The checks may not run again before the next backup, which reports the same failures.
+        BACKUP_WATCH.succeed("");
         match &made {
             Ok(made) => {
                 made.problems.iter().for_each(|problem| tracing::warn!(problem, "the backup is incomplete"));
@@ -396,6 +401,23 @@ async fn copy_for_ever(
         status.lock().is_final = made.as_ref().is_ok_and(|made| made.is_final);
         let unknown_lock = copier.lock.clone().and_then(Result::err);
         status.lock().failure = made.err().map(|error| format!("{error:#}")).or(unknown_lock);
-        let _or_it_is_due = timeout_at(next, copy_now.notified()).await;
+        tokio::select! {
+            _ = timeout_at(next, copy_now.notified()) => {}
+            () = watch_for_manual_backups(&copier, status) => {}
+        }
+    }
+}
+
+/// Keeps the status current when `ogel backup create` runs between the scheduled backups. Never returns.
+async fn watch_for_manual_backups(copier: &Copier<OverHttp>, status: &Mutex<Status>) {
+    let mut seen = 0;
+    loop {
+        sleep(MANUAL_BACKUP_INTERVAL).await;
+        let found = copier.backup_by_others(&mut seen).await;
+        BACKUP_WATCH.report("", &found);
+        if let Ok(Some(backup)) = found {
+            let mut status = status.lock();
+            (status.newest_copy_at, status.lacks) = (Some(backup.began_at), backup.problems);
+        }
     }
 }
