@@ -191,7 +191,7 @@ class Cluster(Database):
         self.dir = Path(tempfile.mkdtemp(prefix="ogel-test-"))
         self.dir.chmod(0o755)
         self.settings = settings or {}
-        self.environment = environment or {}
+        self.environment = dict(environment or {})
         self.prefix: list[str] = []
         self.programs = RELEASE
         self._urls: dict[str, str] = {}
