@@ -1,6 +1,6 @@
 """Operations on a sparse database of growing size, in a default project with a delayed object store.
 
-Each page has one row that compresses well, so a terabyte needs about 100 GB in TMPDIR. The numbers of pages, keys and
+Each page has one row that compresses well, so a terabyte needs about 70 GB in TMPDIR. The numbers of pages, keys and
 files are those of a real database; the amount of I/O is not. Every updated row and a sample of the others are checked
 in the source, in a branch and in a restored cluster.
 """
@@ -115,11 +115,15 @@ class SparseDatabase:
             self.project.ogel("branch", "create", "copy")
             self.read_first_row("copy")
         self.check(self.project.url("copy"))
-        with self.timed("drop_s"):
-            self.project.sql("DROP TABLE t", branch="copy")
+        with psycopg.connect(self.project.url("copy")) as connection:
+            # PostgreSQL cancels an autovacuum of the table only after deadlock_timeout.
+            connection.execute("LOCK TABLE t")
+            with self.timed("drop_s"):
+                connection.execute("DROP TABLE t")
+                connection.commit()
         self.project.ogel("branch", "delete", "copy", "--permanent", "--yes")
 
-    def back_up_and_restore(self) -> None:
+    def back_up_and_restore(self, is_last: bool) -> None:
         repository, restored = self.stores / "backups", self.new_cluster("restored")
         before = self.cluster.environment
         try:
@@ -130,10 +134,19 @@ class SparseDatabase:
             with self.timed("backup_s"):
                 self.cluster.ogel("store", "copy", timeout_s=TIMEOUT_S)
             self.figures["backup_mb"] = directory_mb(repository)
-            arguments = ["--port", "0", "--no-compute", "--passwords-key", str(self.cluster.dir / "passwords.key")]
+            self.figures["store_mb"] = directory_mb(self.stores / "primary")
+            key = shutil.copy(self.cluster.dir / "passwords.key", self.stores.parent)
+            if is_last:
+                # The restored cluster needs as much disk space as the source.
+                self.cluster.remove()
+                shutil.rmtree(self.stores / "primary")
+            arguments = ["--port", "0", "--no-compute", "--passwords-key", str(key)]
             with self.timed("restore_s"):
                 assert not restored.ogel("restore", repository.as_uri(), *arguments, timeout_s=TIMEOUT_S)["problems"]
             self.check(restored.ogel("url", "-p", self.project.name)["connection_string"])
+        except BaseException:
+            print(restored.logs_tail(5), file=sys.stderr)
+            raise
         finally:
             self.cluster.environment = before
             restored.remove()
@@ -146,8 +159,8 @@ class SparseDatabase:
         self.branch_and_drop()
         self.restart()
         self.check(self.project.url())
-        self.back_up_and_restore()
-        return self.figures | {"store_mb": directory_mb(self.stores / "primary")}
+        self.back_up_and_restore(is_last=size_gb == max(self.options.sizes_gb))
+        return self.figures
 
 
 def run(database: SparseDatabase) -> dict[str, dict[str, float]]:
