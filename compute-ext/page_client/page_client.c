@@ -167,7 +167,7 @@ report_refusal(const PageRequest *request, const PageAnswer *answer, const char 
 					   answer->error_code, request->fork.fork,
 					   LSN_FORMAT_ARGS(request->not_modified_since)),
 			 answer->error_code == PAGE_ERROR_DAMAGED ?
-			 errhint("Other pages remain readable. REINDEX repairs an index; for a table, restore the branch to an earlier point in time.") : 0));
+			 errhint("Other pages remain readable. The page server repairs some layer files by itself once the object store is available. If the error persists, REINDEX repairs an index; for a table, restore the branch to an earlier point in time.") : 0));
 	pg_unreachable();
 }
 
