@@ -29,7 +29,7 @@ def wait_for_size(connection: psycopg.Connection, size_mb: int) -> None:
 
 def pages_fetched(connection: psycopg.Connection, expected_sum: int) -> int:
     """By a scan of the table. With a limit, no background worker shares the work."""
-    query = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+    query = "SELECT coalesce(max(pages), 0) FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
     (before,) = row(connection, query)
     assert row(connection, "SELECT sum(v) FROM (SELECT v FROM t LIMIT 1e9) scan") == (expected_sum,)
     return int(row(connection, query)[0] - before)

@@ -64,7 +64,8 @@ def test_a_new_project_prefetches_the_catalogs_of_its_own_database(make_project:
         # so the client must already be waiting.
         project.api.ask("POST", f"{project.endpoint_path()}/suspend")
         wait_until(project.is_suspended, "the compute is suspended")
-        return int(project.sql("SELECT prefetched FROM ogel.process_counts() WHERE pid = pg_backend_pid()")[0][0])
+        query = "SELECT coalesce(max(prefetched), 0) FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+        return int(project.sql(query)[0][0])
 
     # Ordinary readahead prefetches catalog pages too.
     baseline = prefetched(**{"ogel.hot_pages": "0"})

@@ -25,7 +25,7 @@ SHUFFLED = random.Random(1).sample(range(PAGES), PAGES)
 # Offsets in the frame of a request for pages.
 REQUEST_ID, RELATION, BLOCKS = slice(6, 14), slice(38, 42), slice(45, -4)
 FILL_RETRIES = "SELECT retries FROM ogel.page_requests WHERE kind = 'extent fill'"
-OWN_REQUESTS = "SELECT requests FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+OWN_REQUESTS = "SELECT coalesce(max(requests), 0) FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
 
 
 class Wire(PageProxy):

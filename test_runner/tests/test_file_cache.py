@@ -213,7 +213,7 @@ def test_damage_in_the_middle_of_a_run(make_project: MakeProject):
     before = stats(project)
     with project.connect() as session:
         # The session's own count: the supervisor's sessions fetch catalog pages at any time.
-        own_pages = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+        own_pages = "SELECT coalesce(max(pages), 0) FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
         fetched = -session.execute(own_pages).fetchone()[0]
         for _ in range(3):
             assert session.execute("SELECT count(*), sum(i) FROM t").fetchall() == right

@@ -158,7 +158,7 @@ def test_a_planned_move_keeps_the_cache_without_the_pages_that_changed(servers: 
         wait_for_move(servers, path, "done")
         assert computes(servers) == {endpoint: begun["to"]} != {endpoint: begun["from"]}
         assert session.execute("SELECT sum(v), count(*) FROM t").fetchone() == (0, 8000)
-        fetched = "SELECT pages FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
+        fetched = "SELECT coalesce(max(pages), 0) FROM ogel.process_counts() WHERE pid = pg_backend_pid()"
         with session.transaction():
             ((before,),) = session.execute(fetched)
             assert session.execute("SELECT count(*) FROM (TABLE unchanged LIMIT 1e9) scan").fetchone() == (4000,)
