@@ -6,19 +6,20 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.cluster import Cluster, wait_until
+from harness.project import Project
 
 
 def test_an_incomplete_manual_backup_is_reported(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     cluster = make_cluster()
     repository = {"OGEL_SECOND_REMOTE": tmp_path.as_uri(), "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
     cluster.environment = cluster.environment | repository
-    cluster.up()
+    project = Project(cluster.up(), "shop")
     wait_until(lambda: cluster.run("status").returncode == 0, "the first scheduled backup completes")
     for _ in range(3):
-        cluster.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('a', 16 << 20))")
+        project.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('a', 16 << 20))")
 
     def segments() -> list[Path]:
-        return sorted(cluster.dir.glob("remote/tenants/*/timelines/*/wal/*"))
+        return sorted(cluster.dir.glob(f"remote/tenants/*/timelines/{project.timeline()}/wal/*"))
 
     wait_until(lambda: len(segments()) >= 3, "the segments are archived")
     with segments()[1].open("r+b") as segment:

@@ -17,7 +17,8 @@ pub enum LayerError {
     },
     /// Not a layer file, or cut short. The file must be restored; reading again does not help.
     #[error(
-        "layer file {path} is corrupt: {what}; pages that need it cannot be served: restore the file from a backup"
+        "layer file {path} is corrupt: {what}; pages that need it cannot be served; if the error persists, see \
+         \"Data corruption\" in docs/troubleshooting.md"
     )]
     Damaged {
         /// The file.
