@@ -184,7 +184,7 @@ def test_m2_m3_m9_an_update_equals_a_full_copy(project: Project, mask: Mask) -> 
     masked = mask(project, SHOP_RULES)
     url, first = masked.url(), masked.sql("SELECT email FROM customers WHERE id = 100")
     joined = (
-        "SELECT count(*) FROM customers JOIN visits USING (email) JOIN buyers ON buyer = email WHERE email !~ 'real'"
+        "SELECT count(*) FROM customers JOIN visits USING (email) JOIN buyers ON buyer = email WHERE email !~ '@real'"
     )
     assert masked.sql(joined) == [(500,)]
     masked.sql("DELETE FROM orders; CREATE TABLE scribble ()")
@@ -261,7 +261,7 @@ def test_m15_an_update_follows_rows_that_enter_or_leave_a_condition(project: Pro
     assert masked.refresh()["details"]["progress"]["rows"] == 1
     project.sql("UPDATE users SET kind = (ARRAY['staff', 'other', 'gone'])[id] WHERE id <= 3")
     assert not masked.refresh()["is_full"]
-    assert masked.sql("SELECT id, buyer ~ 'real' FROM items LEFT JOIN orders USING (id) ORDER BY 1") == [
+    assert masked.sql("SELECT id, buyer ~ '@real' FROM items LEFT JOIN orders USING (id) ORDER BY 1") == [
         (1, True),
         (2, False),
     ]
@@ -411,7 +411,7 @@ def test_the_guide(make_isolated_project: MakeProject, tmp_path: Path) -> None:
     runbooks.execute("mask-create", admin, tmp_path)
     secret = runbooks.execute("mask-key", admin, tmp_path).split()[0]
     runner = plain | {"OGEL_API": urlsplit(shop.api.url).netloc, "OGEL_API_KEY": secret, "PR": "42"}
-    (tmp_path / "migrations.sql").write_text("CREATE TABLE migrated AS SELECT FROM customers WHERE email !~ 'real'")
+    (tmp_path / "migrations.sql").write_text("CREATE TABLE migrated AS SELECT FROM customers WHERE email !~ '@real'")
     assert "SELECT 500" in runbooks.execute("mask-pull-request", runner, tmp_path)
     with pytest.raises(AssertionError, match=r"public\.migrated"):
         runbooks.execute("mask-pull-request-check", runner, tmp_path)

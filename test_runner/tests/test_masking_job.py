@@ -287,7 +287,7 @@ def test_m14_a_password_in_a_definition_needs_an_approval(masking: Masking) -> N
 def test_m15_conditions_follow_references_and_need_an_approval(masking: Masking) -> None:
     masking.change(TEAM)
     masking.copy(TEAM_RULES)
-    joined = """SELECT u.id, inviter, email ~ 'real', o.id, i.id
+    joined = """SELECT u.id, inviter, email ~ '@real', o.id, i.id
         FROM users u FULL JOIN orders o ON buyer = email FULL JOIN items i ON "order" = o.id ORDER BY 1"""
     assert masking.sql(joined) == [(2, None, True, 2, 2), (3, 2, False, 3, 3)]
     users, orders = f"{DATABASE}/public.users", f"{DATABASE}/public.orders"
