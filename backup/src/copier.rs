@@ -22,6 +22,14 @@ use super::{
 /// written to only.
 const LISTED_EVERY_US: i64 = 86_400 * 1_000_000;
 
+/// What has happened to the repository since this copier last looked.
+pub enum Change {
+    /// Another process has completed this backup.
+    Added(Box<Inventory>),
+    /// The latest backup is gone.
+    Lost,
+}
+
 /// A finished copy.
 #[derive(Debug, Serialize)]
 pub struct Made {
@@ -70,6 +78,8 @@ pub struct Copier<S> {
     pub verifies_all: bool,
     /// The highest number that a copy was seen to have, or 0.
     number: u64,
+    /// When the repository was last found without backups that it had.
+    lost_at: Option<Timestamp>,
 }
 
 impl<S: Safekeepers> Copier<S> {
@@ -88,6 +98,7 @@ impl<S: Safekeepers> Copier<S> {
             verify_days: scrub::PERIOD_DAYS,
             verifies_all: false,
             number: 0,
+            lost_at: None,
         }
     }
 
@@ -120,6 +131,7 @@ impl<S: Safekeepers> Copier<S> {
         }
         if depth == Depth::Everything {
             self.listed = None;
+            self.update_number().await?;
             self.newest = match self.read_newest().await? {
                 Some(newest) if rollback::is_abandoned(&self.first, &newest).await? => {
                     tracing::warn!(last_abandoned_backup = newest.began_at, "the object store was rolled back");
@@ -142,8 +154,16 @@ impl<S: Safekeepers> Copier<S> {
                 entry.wal_hole?
             ))
         });
+        let lost = self.lost_at.filter(|at| now.0 - at.0 < rollback::REPORTED_FOR_US).map(|at| {
+            format!(
+                "the backup repository {} had lost backups at {at}; hint: check that its volume is mounted and that \
+                 nothing deletes its objects; `ogel backup list` shows what remains",
+                self.second.url()
+            )
+        });
         rollback::warning(&self.rollbacks, now)
             .into_iter()
+            .chain(lost)
             .chain(holes)
             .chain(self.marker_failure.clone())
             .chain(self.sweep_failure.clone())
@@ -240,19 +260,31 @@ impl<S: Safekeepers> Copier<S> {
         due
     }
 
-    /// The newest backup, if another process has completed one since this copier's last. `seen` is the highest number
-    /// that earlier calls have found.
-    pub async fn backup_by_others(&self, seen: &mut u64) -> anyhow::Result<Option<Inventory>> {
-        let next = self.number.max(*seen) + 1;
-        if self.number == 0 || !numbers::exists(&self.second, next).await? {
-            return Ok(None);
+    /// Checks the repository between two backups.
+    pub async fn find_change(&mut self) -> anyhow::Result<Option<Change>> {
+        let known = self.number;
+        self.update_number().await?;
+        if self.number <= known {
+            return Ok((self.number < known).then_some(Change::Lost));
         }
+        // The next call must find the backup again if it cannot be read now.
+        let found = std::mem::replace(&mut self.number, known);
         let newest = match self.read_newest().await? {
             Some(newest) if rollback::is_abandoned(&self.first, &newest).await? => None,
             newest => newest,
         };
-        *seen = next;
-        Ok(newest)
+        self.number = found;
+        Ok(newest.map(|newest| Change::Added(newest.into())))
+    }
+
+    /// Pruning keeps the highest number, so a lower one proves a loss.
+    async fn update_number(&mut self) -> Result<(), StoreError> {
+        if self.number > 0 {
+            let highest = numbers::highest(&self.second, self.number).await?;
+            self.lost_at = (highest < self.number).then(Timestamp::now).or(self.lost_at);
+            self.number = highest;
+        }
+        Ok(())
     }
 
     /// Only the newest copy is safe from `prune`, so only that can be built upon.

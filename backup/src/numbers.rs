@@ -62,11 +62,6 @@ pub async fn listed(second: &ObjectStore) -> Result<Vec<u64>, StoreError> {
     Ok(numbers)
 }
 
-/// Whether a backup has this number.
-pub async fn exists(second: &ObjectStore, number: u64) -> Result<bool, StoreError> {
-    Ok(find(second, &numbered_key(number)).await?.is_some())
-}
-
 /// The highest number, or 0. `known` is one that was seen before, or 0; while that is there, nothing is listed.
 pub async fn highest(second: &ObjectStore, known: u64) -> Result<u64, StoreError> {
     let is_there = known > 0 && find(second, &numbered_key(known)).await?.is_some();

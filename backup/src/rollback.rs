@@ -20,8 +20,8 @@ use utoipa::ToSchema;
 use crate::inventory::Inventory;
 
 const MARKERS: &str = "backup-markers";
-/// A rollback is reported for this time after its detection.
-const REPORTED_FOR_US: i64 = 7 * 86_400 * 1_000_000;
+/// A rollback or a loss of backups is reported for this time after its detection.
+pub const REPORTED_FOR_US: i64 = 7 * 86_400 * 1_000_000;
 /// An inventory lists at most this many rollbacks.
 const MAX_RECORDED: usize = 100;
 /// How many of the newest inventories are tried, if some are corrupt.

@@ -27,7 +27,7 @@ use utoipa::ToSchema;
 
 use super::{
     CopyArgs,
-    copier::Copier,
+    copier::{Change, Copier},
     prune::prune,
     rollback::Rollback,
     safekeepers::OverHttp,
@@ -39,8 +39,8 @@ use super::{
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 /// Between two looks for the marker of a takeover, unless copies are made more often.
 const MARKER_INTERVAL: Duration = Duration::from_secs(5);
-/// Between two checks for a backup that another process has taken.
-const MANUAL_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
+/// Between two checks for a manual or a lost backup.
+const WATCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The copier is ready after its first look for the marker, or after this time.
 const FIRST_LOOK_PATIENCE: Duration = Duration::from_secs(5);
 /// Stopped safekeepers hear their proposers out, so the last copy comes a moment later, and may have to be repeated.
@@ -52,7 +52,7 @@ const PROBLEMS_TOLD: usize = 3;
 
 // These are not critical, because `Status::troubles` reports a backup that is too old or incomplete.
 const BACKUP: Job = Job::routine("backup", "could not make a backup");
-const BACKUP_WATCH: Job = Job::routine("backup_watch", "could not check for manual backups");
+const BACKUP_WATCH: Job = Job::routine("backup_watch", "could not check the backup repository for changes");
 const PRUNING: Job = Job::routine("pruning", "could not prune old backups");
 const REPAIR: Job = Job::routine("store_repair", "could not repair the object store from the backups");
 const SIZES: Job = Job::routine("backup_sizes", "could not measure the size of the backup repository");
@@ -403,21 +403,28 @@ async fn copy_for_ever(
         status.lock().failure = made.err().map(|error| format!("{error:#}")).or(unknown_lock);
         tokio::select! {
             _ = timeout_at(next, copy_now.notified()) => {}
-            () = watch_for_manual_backups(&copier, status) => {}
+            () = watch_repository(&mut copier, status) => {}
         }
     }
 }
 
-/// Keeps the status current when `ogel backup create` runs between the scheduled backups. Never returns.
-async fn watch_for_manual_backups(copier: &Copier<OverHttp>, status: &Mutex<Status>) {
-    let mut seen = 0;
+/// Keeps the status current when `ogel backup create` runs between the scheduled backups. Returns if the repository
+/// has lost its latest backup, so that the next one is due.
+async fn watch_repository(copier: &mut Copier<OverHttp>, status: &Mutex<Status>) {
     loop {
-        sleep(MANUAL_BACKUP_INTERVAL).await;
-        let found = copier.backup_by_others(&mut seen).await;
+        sleep(WATCH_INTERVAL).await;
+        let found = copier.find_change().await;
         BACKUP_WATCH.report("", &found);
-        if let Ok(Some(backup)) = found {
-            let mut status = status.lock();
-            (status.newest_copy_at, status.lacks) = (Some(backup.began_at), backup.problems);
+        match found {
+            Ok(Some(Change::Added(backup))) => {
+                let mut status = status.lock();
+                (status.newest_copy_at, status.lacks) = (Some(backup.began_at), backup.problems);
+            }
+            Ok(Some(Change::Lost)) => {
+                copier.newest = None;
+                return status.lock().note(copier);
+            }
+            Ok(None) | Err(_) => {}
         }
     }
 }

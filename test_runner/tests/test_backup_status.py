@@ -5,16 +5,36 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from harness.cluster import Cluster, wait_until
 from harness.project import Project
 
 
-def test_an_incomplete_manual_backup_is_reported(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
+@pytest.fixture
+def backed_up(make_cluster: Callable[..., Cluster], tmp_path: Path) -> Cluster:
     cluster = make_cluster()
-    repository = {"OGEL_SECOND_REMOTE": tmp_path.as_uri(), "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
+    repository = {"OGEL_SECOND_REMOTE": (tmp_path / "backups").as_uri(), "OGEL_SECOND_ALLOW_UNLOCKED": "true"}
     cluster.environment = cluster.environment | repository
-    project = Project(cluster.up(), "shop")
+    cluster.up()
     wait_until(lambda: cluster.run("status").returncode == 0, "the first scheduled backup completes")
+    return cluster
+
+
+def test_lost_backups_are_reported_and_replaced(backed_up: Cluster, tmp_path: Path) -> None:
+    cluster = backed_up
+    assert cluster.ogel("status")["second_store"]["warnings"] == []
+    (tmp_path / "backups").rename(tmp_path / "unmounted")
+    (tmp_path / "backups").mkdir(exist_ok=True)
+    wait_until(lambda: cluster.ogel("status")["second_store"]["warnings"], "the status shows the loss", 40)
+    wait_until(lambda: cluster.run("status").returncode == 0, "a new backup completes")
+    assert len(cluster.ogel("backup", "list")["copies"]) == 1
+    assert len(cluster.ogel("status")["second_store"]["warnings"]) == 1
+
+
+def test_an_incomplete_manual_backup_is_reported(backed_up: Cluster) -> None:
+    cluster = backed_up
+    project = Project(cluster, "shop")
     for _ in range(3):
         project.sql("SELECT pg_logical_emit_message(true, 'filler', repeat('a', 16 << 20))")
 
