@@ -7,6 +7,7 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
+from harness.project import Project
 
 VALID = {"statement_timeout": "7min", "max_connections": "57"}
 SHOW_VALID = "SELECT current_setting('statement_timeout'), current_setting('max_connections')"
@@ -92,6 +93,19 @@ def test_the_computes_of_a_project_start_and_keep_their_safety_settings(cluster:
     expected = {(compute, name) for compute in (primary, standby["replica"], copy["replica"]) for name in failing}
     wait_until(lambda: reported() == expected, "each compute reports both settings")
     assert (cluster.run("status").returncode, len(setting_warnings(cluster))) == (0, len(expected))
+
+
+def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project) -> None:
+    def reported() -> set[str]:
+        problems = project.api.ask("GET", "/ogel/v1/troubles")["settings"]
+        return {one["setting"]["name"] for one in problems if one["project"] == project.id}
+
+    failing = {"ogel.file_cache_size": "64mb", "ogel.readahead": "-1", "ogel.file_cache_sise": "64MB"}
+    changes = [f"--pg-setting={name}={value}" for name, value in (failing | {"app.tenant": "64mb"}).items()]
+    assert project.run("compute", "restart", "main", *changes).returncode == 1
+    assert reported() == set(failing)
+    project.ogel("compute", "restart", "main", *(f"--pg-setting={name}" for name in failing))
+    assert reported() == set()
 
 
 @pytest.mark.slow

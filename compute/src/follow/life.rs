@@ -145,8 +145,8 @@ impl Follower<'_> {
         }
         let limits = Limits::new(&config.pg_settings, &start.limits);
         let listener = relay::listen(&self.life.socket_path(self.relay_port()), *run_user)?;
-        let log_start = fs::metadata(data_dir.log_path()).map_or(0, |metadata| metadata.len());
         let postmaster = postmaster.insert(self.spawn(&start, limits)?);
+        let log_start = postmaster.log_start;
         board.update(|shown| (shown.pid, shown.start_lsn) = (Some(postmaster.pid()), Some(start.lsn)));
 
         let relay = Relay { listener, start: &start, source: self.source, position, feedback: self.feedback };

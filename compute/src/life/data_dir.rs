@@ -16,7 +16,7 @@
 
 use std::{
     fs::{self, File, Permissions},
-    io,
+    io::{self, Read, Seek, SeekFrom},
     os::{
         fd::AsRawFd,
         unix::fs::{OpenOptionsExt, PermissionsExt},
@@ -185,8 +185,12 @@ impl DataDir {
 
     /// The log from the byte `since` on.
     pub fn log_since(&self, since: u64) -> String {
-        let text = fs::read(self.log_path()).unwrap_or_default();
-        String::from_utf8_lossy(text.get(since as usize..).unwrap_or_default()).into_owned()
+        let mut text = Vec::new();
+        let _may_be_missing = File::open(self.log_path()).and_then(|mut log| {
+            log.seek(SeekFrom::Start(since))?;
+            log.read_to_end(&mut text)
+        });
+        String::from_utf8_lossy(&text).into_owned()
     }
 
     /// Last lines of the log from the byte `since` on, for an error message; those from the fatal error on, if there is one.

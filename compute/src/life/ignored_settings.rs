@@ -35,8 +35,9 @@ impl Supervisor {
     }
 
     /// Must be called before the compute is shown as running.
-    pub(super) fn report_ignored_settings(&self) {
-        let ignored = self.stored_settings.ignored();
+    pub(super) fn report_ignored_settings(&self, log_start: u64) {
+        let mut ignored = self.stored_settings.ignored();
+        ignored.extend(self.stored_settings.rejected_by_libraries(&self.data_dir.log_since(log_start)));
         ignored.iter().for_each(|setting| tracing::warn!("{setting}"));
         if let Err(error) = write(&self.data_dir, &ignored) {
             tracing::warn!(%error, "could not record the ignored settings");

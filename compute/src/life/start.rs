@@ -489,7 +489,6 @@ impl Starter<'_> {
     /// Starts Postgres into `postmaster`. It loads its libraries, and waits.
     fn load(&self, postmaster: &mut Option<Postmaster>) -> anyhow::Result<Loaded> {
         let log = self.data_dir.open_log()?;
-        let log_start = log.metadata().map_or(0, |metadata| metadata.len());
         let (pipe, awaited) = StartPipe::new().context("could not create a pipe to PostgreSQL")?;
         let arguments = settings::command_line(&LifeSettings {
             tenant: self.config.tenant,
@@ -500,7 +499,7 @@ impl Starter<'_> {
             ext_dir: self.config.ext_dir.as_deref(),
             user: &self.config.pg_settings,
         })?;
-        *postmaster = Some(Postmaster::spawn(PostmasterSpec {
+        let postmaster = postmaster.insert(Postmaster::spawn(PostmasterSpec {
             pg_prefix: &self.config.pg_prefix,
             pgdata: &self.life.pgdata,
             arguments: &arguments,
@@ -512,7 +511,7 @@ impl Starter<'_> {
             start_pipe: Some(awaited),
             log,
         })?);
-        Ok(Loaded { pipe, at: Instant::now(), log_start })
+        Ok(Loaded { pipe, at: Instant::now(), log_start: postmaster.log_start })
     }
 }
 

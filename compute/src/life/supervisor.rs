@@ -262,7 +262,7 @@ impl Supervisor {
 
     /// Shows that Postgres runs, and keeps it within its limits until it ends. Says how it has.
     pub(crate) async fn watch(&self, postmaster: &mut Postmaster, pgdata: &Path) -> String {
-        self.report_ignored_settings();
+        self.report_ignored_settings(postmaster.log_start);
         self.board.running();
         let startup = self.board.startup();
         tracing::info!(total_ms = startup.total_ms, pid = postmaster.pid(), "PostgreSQL accepts connections");

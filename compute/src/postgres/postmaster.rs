@@ -74,12 +74,15 @@ pub struct Postmaster {
     pid: Pid,
     pgdata: PathBuf,
     run_user: RunUser,
+    /// The offset in the log at which its messages begin.
+    pub log_start: u64,
 }
 
 impl Postmaster {
     /// Starts it. Must be called on the main thread: the parent-death signal comes when the *thread* that forked ends.
     pub fn spawn(spec: PostmasterSpec<'_>) -> anyhow::Result<Self> {
         let (binary, secrets) = (spec.pg_prefix.join("bin/postgres"), spec.secrets());
+        let log_start = spec.log.metadata().map_or(0, |metadata| metadata.len());
         let mut command = Command::new(&binary);
         command
             .arg("-D")
@@ -141,7 +144,7 @@ impl Postmaster {
         }
         let pid =
             child.id().and_then(|id| i32::try_from(id).ok()).context("PostgreSQL exited immediately after starting")?;
-        Ok(Self { child, pid: Pid::from_raw(pid), pgdata: spec.pgdata.to_owned(), run_user: spec.run_user })
+        Ok(Self { child, pid: Pid::from_raw(pid), pgdata: spec.pgdata.to_owned(), run_user: spec.run_user, log_start })
     }
 
     /// Its process id.

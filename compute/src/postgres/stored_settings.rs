@@ -88,6 +88,19 @@ impl StoredSettings {
         self.refused.iter().chain(self.omitted()).cloned().collect()
     }
 
+    /// The settings of preloaded libraries that the log of a successful start rejects. PostgreSQL only warns about
+    /// those, and uses their defaults.
+    pub fn rejected_by_libraries(&self, log: &str) -> Vec<IgnoredSetting> {
+        let warnings: Vec<_> = log.lines().filter_map(|line| Some(line.split_once("WARNING:  ")?.1)).collect();
+        let rejected = |name: String| {
+            let phrases = [format!("parameter \"{name}\""), format!("parameter name \"{name}\"")];
+            let reason =
+                warnings.iter().find(|text| phrases.iter().any(|phrase| text.to_lowercase().contains(phrase)))?;
+            Some(IgnoredSetting { name, library: None, reason: (*reason).to_owned() })
+        };
+        self.effective().into_keys().filter(|name| name.contains('.')).filter_map(rejected).collect()
+    }
+
     /// Chooses the settings for another start after this failure. Returns false if none are left to try.
     pub fn retry_after(&mut self, failure: StartFailure) -> bool {
         let mut search = self.search.take();
