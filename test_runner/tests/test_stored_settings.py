@@ -97,7 +97,7 @@ def test_the_computes_of_a_project_start_and_keep_their_safety_settings(cluster:
 
 def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project) -> None:
     def reported() -> set[str]:
-        problems = project.api.ask("GET", "/ogel/v1/troubles")["settings"]
+        problems = project.api.ask("GET", "/ogel/v1/troubles").get("settings", [])
         return {one["setting"]["name"] for one in problems if one["project"] == project.id}
 
     failing = {"ogel.file_cache_size": "64mb", "ogel.readahead": "-1", "ogel.file_cache_sise": "64MB"}
