@@ -35,7 +35,7 @@ jobs:
       image: rust:1.95-bookworm
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - uses: ./.github/actions/setup
       - name: A release tag matches the version
         if: github.ref_type == 'tag'
@@ -51,14 +51,14 @@ jobs:
       options: --privileged --init --shm-size 4g
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - uses: ./.github/actions/setup
-      - uses: actions/cache@v5
+      - uses: actions/cache@v6.1.0
         with:
           path: /usr/local/cargo/registry
           key: crates-${{ hashFiles('Cargo.lock') }}
       # A separate cache, so that a new crate does not rebuild PostgreSQL.
-      - uses: actions/cache@v5
+      - uses: actions/cache@v6.1.0
         with:
           path: /var/cache/ogelbase
           key: postgres-${{ hashFiles('Dockerfile', 'pgxn/**') }}-${{ hashFiles('test_runner/requirements/*.txt', '.railway/package.json') }}
@@ -79,7 +79,7 @@ jobs:
       contents: read
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - name: Compile once
         run: docker build --build-arg OGEL_COMMIT --build-arg OGEL_REPOSITORY --target artifacts -t localhost/ogelbase/artifacts .
       - name: Build the images
@@ -140,7 +140,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - uses: ./.github/actions/setup
         with:
           packages: debootstrap gh
@@ -161,7 +161,7 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - env:
           GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}
         run: |
@@ -202,8 +202,8 @@ jobs:
       OGEL_REGION: ${{ vars.OGEL_REGION }}
       DATABASE_URL: ${{ secrets.DATABASE_URL }}
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
+      - uses: actions/checkout@v7.0.1
+      - uses: actions/setup-node@v7.0.0
         with:
           node-version: 22
       - name: Check the secrets before anything changes

@@ -41,11 +41,11 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - uses: actions/cache@v5
+      - uses: actions/cache@v6.1.0
         with:
           path: |
             /usr/local/cargo/registry
@@ -75,7 +75,7 @@ jobs:
     env:
       OGEL_DIR: /srv/ogel
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - name: Build and start a cluster without a cache
         run: make up && target/release/ogel psql -- -c 'SELECT version()' && make down
       - name: Compile with the oldest Rust version
@@ -97,7 +97,7 @@ jobs:
       DOCKER_HOST: unix:///var/cache/ogelbase/docker/docker.sock
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
       - uses: ./.github/actions/setup
       - run: .ci/run qualify ONLY=test-kubernetes
 
@@ -119,12 +119,14 @@ jobs:
       # Tests start their own Docker engine, because they cannot reach the containers of the runner's.
       DOCKER_HOST: unix:///var/cache/ogelbase/docker/docker.sock
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7.0.1
         with:
           fetch-depth: 0 # Compatibility tests build earlier releases.
       - uses: ./.github/actions/setup
-      - uses: azure/setup-helm@v4
-      - uses: actions/cache/restore@v5
+      - uses: azure/setup-helm@v5.0.0
+        with:
+          version: v4.2.0
+      - uses: actions/cache/restore@v6.1.0
         with:
           path: |
             /usr/local/cargo/registry

@@ -62,6 +62,14 @@ def workflow_job(workflow: str, name: str) -> str:
     return re.split(r"^  [\w-]+:$", text.partition(f"\n  {name}:\n")[2], flags=re.MULTILINE)[0]
 
 
+def test_workflows_pin_their_actions_and_tools() -> None:
+    """A tag of a major version moves, and an installer without a version takes the latest."""
+    text = "".join(path.read_text() for path in (ROOT / ".github").rglob("*.yml"))
+    actions = set(re.findall(r"uses: (\w\S+)", text))
+    assert actions and [action for action in actions if not re.search(r"@v\d+\.\d+\.\d+$", action)] == []
+    assert re.findall(r"uses: \S+/setup-\S+\n(?! +with:\n +[\w-]*version: v?\d)", text) == []
+
+
 def test_no_cached_path_has_a_parent_directory() -> None:
     """actions/cache ignores such a path."""
     text = "".join(workflow.read_text() for workflow in (ROOT / ".github/workflows").iterdir())
