@@ -429,7 +429,7 @@ postgres-all: postgres
 build-rust build-tests: check-system
 	@env -u MAKEFLAGS -u MFLAGS \
 		$(LIMITED_CARGO) build --profile $(OGEL_PROFILE) --workspace --bins $(if $(filter build-tests,$@),--lib --tests) \
-		$(if $(filter checked,$(OGEL_PROFILE)),--examples,--exclude quorum-sim --exclude quorum-model --exclude walcheck)
+		$(if $(filter checked,$(OGEL_PROFILE)),--examples,--exclude fleet-sim --exclude quorum-sim --exclude quorum-model --exclude walcheck)
 
 # pg-install.json and ext/ogel.so are for programs that know of one version only.
 ext: postgres
