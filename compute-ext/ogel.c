@@ -90,6 +90,13 @@ PG_MODULE_MAGIC;
 static shmem_request_hook_type next_shmem_request_hook = NULL;
 static shmem_startup_hook_type next_shmem_startup_hook = NULL;
 
+/*
+ * PostgreSQL only warns about an invalid setting of a preloaded library, and
+ * the supervisor reads that warning from the log.  Warnings are therefore
+ * logged until all libraries are loaded, and this level applies afterward.
+ */
+static int	configured_log_level;
+
 void		_PG_init(void);
 
 static void
@@ -191,6 +198,7 @@ begin_quorum_flush(void)
 static void
 shmem_request(void)
 {
+	log_min_messages = configured_log_level;
 	if (next_shmem_request_hook)
 		next_shmem_request_hook();
 	extension_workers_collect();
@@ -256,6 +264,11 @@ _PG_init(void)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("\"%s\" must be loaded via \"%s\"", "ogel", "shared_preload_libraries")));
 
+	configured_log_level = log_min_messages;
+	/* In the server log, LOG ranks above ERROR. */
+	if (log_min_messages > WARNING || log_min_messages == LOG)
+		log_min_messages = WARNING;
+
 	prefix_link_follow();
 	upgrade_install();
 	owner_event_triggers_install();
@@ -265,7 +278,10 @@ _PG_init(void)
 	if (ogel_remote || IsBinaryUpgrade)
 		loopback_install();
 	if (!ogel_remote)
+	{
+		log_min_messages = configured_log_level;
 		return;
+	}
 
 	quorum_commit = true;
 	quorum_slot_name = QUORUM_SLOT_NAME;

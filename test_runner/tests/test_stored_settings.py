@@ -95,17 +95,21 @@ def test_the_computes_of_a_project_start_and_keep_their_safety_settings(cluster:
     assert (cluster.run("status").returncode, len(setting_warnings(cluster))) == (0, len(expected))
 
 
-def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project) -> None:
+@pytest.mark.parametrize("log_level", ["error", "log"])
+def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project, log_level: str) -> None:
     def reported() -> set[str]:
         problems = project.api.ask("GET", "/ogel/v1/troubles").get("settings", [])
         return {one["setting"]["name"] for one in problems if one["project"] == project.id}
 
     failing = {"ogel.file_cache_size": "64mb", "ogel.readahead": "-1", "ogel.file_cache_sise": "64MB"}
-    changes = [f"--pg-setting={name}={value}" for name, value in (failing | {"app.tenant": "64mb"}).items()]
+    failing |= {"pg_stat_statements.track": "some"}
+    valid = {"app.tenant": "64mb", "log_min_messages": log_level}
+    changes = [f"--pg-setting={name}={value}" for name, value in (failing | valid).items()]
     assert project.run("compute", "restart", "main", *changes).returncode == 1
     assert reported() == set(failing)
     project.ogel("compute", "restart", "main", *(f"--pg-setting={name}" for name in failing))
     assert reported() == set()
+    assert project.sql("SHOW log_min_messages") == [(log_level,)]
 
 
 @pytest.mark.slow
