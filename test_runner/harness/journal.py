@@ -18,6 +18,13 @@ def read(journal: Path) -> list[str]:
     return journal.read_text().split("\n")[:-1] if journal.exists() else []
 
 
+def remove(journal: Path, prefix: str) -> None:
+    """Removes the entries that begin with `prefix`."""
+    replacement = journal.with_suffix(".new")
+    replacement.write_text("".join(f"{entry}\n" for entry in read(journal) if not entry.startswith(prefix)))
+    replacement.replace(journal)
+
+
 def seed_passed(seed: int) -> None:
     """Each random suite calls this. It has no effect outside `make qualify`."""
     if journal := os.environ.get(SEED_JOURNAL):

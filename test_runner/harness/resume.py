@@ -14,6 +14,8 @@ from harness.cluster import PG_MAJOR, RELEASE
 # A test counts as another one if any of these differs.
 CONFIGURATION = f"{RELEASE.name} {PG_MAJOR} {os.environ.get('OGEL_COMPACTION_SCALE', 'scaled')}"
 
+SHARING = "sharing_fixtures"
+
 
 class Resume:
     def __init__(self, config: pytest.Config, file: Path) -> None:
@@ -38,12 +40,21 @@ class Resume:
     def pytest_testnodedown(self, node: Any) -> None:
         self.omitted = getattr(node, "workeroutput", {}).get("omitted", self.omitted)
 
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
+        """Notes which tests can share a fixture that ends now, as a prefix of their IDs."""
+        module = item.nodeid.partition("::")[0] + "::"
+        item.user_properties.append((SHARING, module if nextitem else ""))
+
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if self.worker_output is not None or not report.passed:
+        if self.worker_output is not None:
             return
-        if report.when == "call":
+        if report.when == "teardown" and report.failed:
+            # pytest blames the last test, which need not use the fixture.
+            journal.remove(self.file, f"{CONFIGURATION} {dict(report.user_properties).get(SHARING, '')}")
+        elif report.when == "call" and report.passed:
             self.passed_calls.add(report.nodeid)
-        elif report.when == "teardown" and report.nodeid in self.passed_calls:
+        elif report.when == "teardown" and report.passed and report.nodeid in self.passed_calls:
             journal.append(self.file, f"{CONFIGURATION} {report.nodeid}")
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:

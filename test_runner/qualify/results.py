@@ -59,7 +59,8 @@ def parse(text: str) -> dict[str, Result]:
                 raise ValueError("unknown result or repeated suite")
             numbers = parse_seeds(seeds), int(seconds), int(failed_runs)
         except ValueError as error:
-            raise ValueError(f"invalid line {number} in {PATH}: {error}") from error
+            hint = "hint: resolve any merge conflict, or delete the line to run its suite again"
+            raise ValueError(f"invalid line {number} in {PATH}: {error}\n{hint}") from error
         results[suite] = Result(suite, result, commit, tree, parameters, *numbers, last_passed)
     return results
 

@@ -79,7 +79,7 @@ class Runner:
 
         def progress() -> None:
             tests, seeds = (len(journal.read(file)) - count for file, count in zip(journals, before, strict=True))
-            passed = f", {seeds} seeds passed" if seeds else f", {tests} tests passed" if tests else ""
+            passed = f", {seeds} seeds passed" if seeds else f", {tests} tests passed" if tests > 0 else ""
             say(f"  {(time.monotonic() - began) / 60:.0f} min{passed}")
 
         return self.launcher.run(command, self.environment() | variables, self.file(suite, "log"), progress)

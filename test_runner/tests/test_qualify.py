@@ -154,6 +154,23 @@ def test_a_broken_or_skipped_test_fails_and_only_it_is_repeated(repository: Repo
     assert (status, summary["flaky"], repository.ran()[before:]) == (0, ["slow"], ["build-checked", "b"])
 
 
+@pytest.mark.parametrize("scope", ["module", "session"])
+def test_a_failed_teardown_of_a_shared_fixture_stays_a_failure(repository: Repository, scope: str) -> None:
+    (repository.path / "test_slow.py").write_text(f"""
+import pytest
+
+@pytest.fixture(scope="{scope}")
+def shared():
+    yield
+    raise RuntimeError
+
+def test_with_it(shared): pass
+def test_without_it(): pass
+""")
+    repository.commit()
+    assert [repository.qualify("--only", "slow")[0] for _ in range(2)] == [1, 1]
+
+
 def test_a_failed_seed_after_the_required_ones_stays_a_failure(repository: Repository) -> None:
     (repository.control / "fail-seed3").touch()
     assert repository.qualify("--only", "random")[0] == 1
