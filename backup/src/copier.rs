@@ -26,7 +26,7 @@ const LISTED_EVERY_US: i64 = 86_400 * 1_000_000;
 pub enum Change {
     /// Another process has completed this backup.
     Added(Box<Inventory>),
-    /// The latest backup is gone.
+    /// The latest backup is gone, or its data.
     Lost,
 }
 
@@ -78,8 +78,17 @@ pub struct Copier<S> {
     pub verifies_all: bool,
     /// The highest number that a copy was seen to have, or 0.
     number: u64,
-    /// When the repository was last found without backups that it had.
+    /// When the repository was last found without backups or objects that it had.
     lost_at: Option<Timestamp>,
+    /// The stored name of an object of the latest backup, which is checked between backups.
+    probe: Option<String>,
+}
+
+/// The stored name of the largest layer or WAL segment of a complete backup.
+fn probe_of(backup: &Inventory) -> Option<String> {
+    let timelines = backup.tenants.values().flat_map(|tenant| tenant.timelines.values());
+    let (key, _) = timelines.flat_map(|timeline| &timeline.objects).max_by_key(|(_, size)| **size)?;
+    backup.problems.is_empty().then(|| backup.stored_name(key))
 }
 
 impl<S: Safekeepers> Copier<S> {
@@ -99,6 +108,7 @@ impl<S: Safekeepers> Copier<S> {
             verifies_all: false,
             number: 0,
             lost_at: None,
+            probe: None,
         }
     }
 
@@ -156,8 +166,8 @@ impl<S: Safekeepers> Copier<S> {
         });
         let lost = self.lost_at.filter(|at| now.0 - at.0 < rollback::REPORTED_FOR_US).map(|at| {
             format!(
-                "the backup repository {} had lost backups at {at}; hint: check that its volume is mounted and that \
-                 nothing deletes its objects; `ogel backup list` shows what remains",
+                "the backup repository {} had lost backups or parts of them at {at}; hint: check that its volume is \
+                 mounted and that nothing deletes its objects; the log of the backup service names missing objects",
                 self.second.url()
             )
         });
@@ -207,6 +217,8 @@ impl<S: Safekeepers> Copier<S> {
         let is_whole = copy.problems.is_empty();
         let numbered = Numbered::new(&copy.began_at, is_whole && copy.has_last_ends, self.stops_after_s);
         self.number = numbers::give(&self.second, self.number, &numbered).await?;
+        self.probe = probe_of(&copy);
+        self.lost_at = (!lost.is_empty()).then(Timestamp::now).or(self.lost_at);
         self.listed.iter().for_each(|(carrier, _)| carrier.rely_only_on(&copy));
         if depth == Depth::Everything || self.sweep_failure.is_some() {
             let swept = self.second.remove_abandoned_uploads().await;
@@ -265,7 +277,7 @@ impl<S: Safekeepers> Copier<S> {
         let known = self.number;
         self.update_number().await?;
         if self.number <= known {
-            return Ok((self.number < known).then_some(Change::Lost));
+            return Ok((self.number < known || self.has_lost_probe().await?).then_some(Change::Lost));
         }
         // The next call must find the backup again if it cannot be read now.
         let found = std::mem::replace(&mut self.number, known);
@@ -273,8 +285,20 @@ impl<S: Safekeepers> Copier<S> {
             Some(newest) if rollback::is_abandoned(&self.first, &newest).await? => None,
             newest => newest,
         };
-        self.number = found;
+        (self.number, self.probe) = (found, newest.as_ref().and_then(probe_of));
         Ok(newest.map(|newest| Change::Added(newest.into())))
+    }
+
+    /// Detects that the data was deleted without the inventories, for example by a lifecycle rule.
+    async fn has_lost_probe(&mut self) -> Result<bool, StoreError> {
+        let Some(probe) = &self.probe else { return Ok(false) };
+        match self.second.head(probe).await {
+            Err(StoreError::NotFound { .. }) => {
+                (self.probe, self.lost_at) = (None, Some(Timestamp::now()));
+                Ok(true)
+            }
+            found => found.map(|_| false),
+        }
     }
 
     /// Pruning keeps the highest number, so a lower one proves a loss.

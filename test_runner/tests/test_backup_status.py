@@ -32,6 +32,14 @@ def test_lost_backups_are_reported_and_replaced(backed_up: Cluster, tmp_path: Pa
     assert len(cluster.ogel("status")["second_store"]["warnings"]) == 1
 
 
+def test_lost_data_of_a_backup_is_reported_and_replaced(backed_up: Cluster, tmp_path: Path) -> None:
+    cluster, data = backed_up, tmp_path / "backups/tenants"
+    cluster.ogel("backup", "create")
+    data.rename(tmp_path / "deleted")
+    wait_until(lambda: cluster.ogel("status")["second_store"]["warnings"], "the status shows the loss", 40)
+    wait_until(lambda: any(data.glob("*/timelines/*/layers/*")), "the service copies the layers again")
+
+
 def test_an_incomplete_manual_backup_is_reported(backed_up: Cluster) -> None:
     cluster = backed_up
     project = Project(cluster, "shop")

@@ -89,7 +89,8 @@ async fn a_corrupt_layer_that_was_compacted_away_leaves_the_next_backup() {
     corrupt(&second, &key).await;
     cluster.0.lock().merge();
     copier.verifies_all = true;
-    assert_eq!(copier.copy(false).await.unwrap().lost_in_earlier, [key]);
+    let made = copier.copy(false).await.unwrap();
+    assert_eq!((made.lost_in_earlier, made.warnings.len()), (vec![key], 1));
     assert!(restored(&second, None).await.unwrap().problems.is_empty());
 }
 
