@@ -294,6 +294,7 @@ impl<S: Safekeepers> Copier<S> {
         let Some(probe) = &self.probe else { return Ok(false) };
         match self.second.head(probe).await {
             Err(StoreError::NotFound { .. }) => {
+                tracing::warn!(key = probe, "the latest backup has lost an object");
                 (self.probe, self.lost_at) = (None, Some(Timestamp::now()));
                 Ok(true)
             }
@@ -306,6 +307,8 @@ impl<S: Safekeepers> Copier<S> {
         if self.number > 0 {
             let highest = numbers::highest(&self.second, self.number).await?;
             self.lost_at = (highest < self.number).then(Timestamp::now).or(self.lost_at);
+            // Pruning may delete the objects of any backup except the latest.
+            self.probe.take_if(|_| highest != self.number);
             self.number = highest;
         }
         Ok(())
