@@ -50,6 +50,9 @@ FUZZ_SECONDS ?= 60
 # say-how-long MINUTES: on one core.
 say-how-long = [ -e $(OGEL) ] || echo "ogel: the programs are compiled once: about $$(($(1) / $$(pgxn/limit-memory --jobs) + 1)) minutes on this machine" >&2
 
+# switch VARIABLE,FLAG: the flag if the variable is 1.
+switch = $(if $(filter-out 0 1,$($(1))),$(error $(1) must be 0 or 1),$(if $(filter 1,$($(1))),$(2)))
+
 # list-targets: formats the section headings and target descriptions on its standard input.
 list-targets = sed -nE 's/^\#\#@ /\n/p; s/^([a-z-]+):.*\#\# /  \1\t/p' | expand -t 25
 
@@ -91,9 +94,9 @@ ifneq ($(filter test-one,$(MAKECMDGOALS)),)
 $(if $(TEST),,$(error no test specified; use TEST=test_runner/tests/FILE.py::NAME))
 endif
 
-qualify: ## Run the suites that CI omits on the last commit, and record their results (BUDGET=minutes, REQUIRED=1, ONLY="twin,fuzz", COMMIT=, LIST=1, BUILD=1, JSON=1)
-	@PYTHONPATH=test_runner exec python3 -m qualify $(if $(BUDGET),--budget '$(BUDGET)') $(if $(filter-out 0,$(REQUIRED)),--required) $(if $(ONLY),--only '$(ONLY)') \
-		$(if $(COMMIT),--commit '$(COMMIT)') $(if $(filter-out 0,$(LIST)),--list) $(if $(filter-out 0,$(BUILD)),--build) $(if $(filter-out 0,$(JSON)),--json)
+qualify: ## Run the suites that CI omits on the last commit, and record their results (BUDGET=minutes, MINUTES=15, REQUIRED=1, ONLY="twin,fuzz", COMMIT=, LIST=1, BUILD=1, JSON=1)
+	@PYTHONPATH=test_runner exec python3 -m qualify $(if $(BUDGET),--budget '$(BUDGET)') $(if $(MINUTES),--minutes '$(MINUTES)') $(if $(ONLY),--only '$(ONLY)') \
+		$(if $(COMMIT),--commit '$(COMMIT)') $(call switch,REQUIRED,--required) $(call switch,LIST,--list) $(call switch,BUILD,--build) $(call switch,JSON,--json)
 
 verify: lint lint-kubernetes console-check ## Check formatting, lints, licenses and security advisories
 	test_runner/deny

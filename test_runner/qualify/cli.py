@@ -34,6 +34,7 @@ def parse_arguments(suites: list[Suite]) -> argparse.Namespace:
     )
     add, selection = parser.add_argument, parser.add_mutually_exclusive_group()
     add("--budget", type=minutes, default=math.inf, metavar="MINUTES", help="stop after this time, builds included")
+    add("--minutes", type=minutes, default=0, help="run each random suite this long, and each variant a third as long")
     add("--commit", default="HEAD", help="the commit to test [default: %(default)s]")
     add("--json", action="store_true", help="print the summary or the list as JSON")
     selection.add_argument("--required", action="store_true", help="run only the required set")
@@ -44,6 +45,8 @@ def parse_arguments(suites: list[Suite]) -> argparse.Namespace:
     arguments.names = [] if arguments.only is None else [name.strip() for name in arguments.only.split(",")]
     if unknown := set(arguments.names) - {suite.name for suite in suites}:
         parser.error(f"unknown suite {', '.join(map(repr, sorted(unknown)))}\nhint: make qualify LIST=1 lists them")
+    if arguments.minutes and (arguments.required or arguments.list or arguments.build):
+        parser.error("--minutes cannot be used with --required, --list or --build")
     return arguments
 
 
@@ -135,8 +138,10 @@ def main(repository: Path, suites: list[Suite]) -> int:
     if checkout.has_uncommitted_changes():
         say("warning: uncommitted changes are not tested")
     runner = Runner(checkout, record, Launcher(arguments.budget * 60, checkout.path, lock), state)
-    needed = [Step(suite) for suite in suites if suite.name in arguments.names] or plan.required_steps(suites)
-    steps = needed if arguments.names else needed + plan.other_steps(suites, recorded)
+    random_s = arguments.minutes * 60
+    named = [plan.whole_step(suite, random_s) for suite in suites if suite.name in arguments.names]
+    needed = named or plan.required_steps(suites)
+    steps = named or needed + plan.other_steps(suites, recorded, random_s)
     try:
         if arguments.build:
             return 0 if all(map(runner.build_ahead, suites)) else FAILURE

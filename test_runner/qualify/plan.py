@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import hashlib
+import math
 from dataclasses import dataclass, replace
 
 from qualify.results import FAILED, PARTIAL, PASSED, Result, ranges
 from qualify.suites import Suite
+
+MAX_GROWTH = 8
+# A variant runs for this share of the time of its suite.
+VARIANT_SHARE = 1 / 3
 
 
 @dataclass(frozen=True)
@@ -15,6 +20,8 @@ class Step:
 
     suite: Suite
     is_sample: bool = False
+    # If set, a random suite runs new seeds for this long, whatever their number.
+    duration_s: float = 0
 
     @property
     def name(self) -> str:
@@ -26,7 +33,18 @@ class Step:
         return range(first, first + (self.suite.required_seeds if self.is_sample else self.suite.seeds))
 
     def pending_seeds(self, result: Result) -> list[range]:
-        return ranges(set(self.seeds(result.tree)) - result.seeds)
+        seeds = self.seeds(result.tree)
+        if self.duration_s:
+            seeds = range(seeds.start, max(result.seeds, default=seeds.start - 1) + 1 + self.further_seeds(result))
+        return ranges(set(seeds) - result.seeds)
+
+    def further_seeds(self, result: Result) -> int:
+        """How many seeds should fill the remaining time. A few seeds predict it poorly, so batches grow gradually."""
+        if not result.seeds:
+            return max(self.suite.required_seeds, 2)
+        fitting = math.ceil((self.duration_s - result.seconds) * len(result.seeds) / max(result.seconds, 1))
+        # The seed after the last one that passed may be the one that failed.
+        return max(min(fitting, MAX_GROWTH * len(result.seeds)), int(result.result == FAILED))
 
     def has_passed(self, result: Result) -> bool:
         if not self.is_sample or self.pending_seeds(result):
@@ -40,9 +58,15 @@ def required_steps(suites: list[Suite]) -> list[Step]:
     return [Step(suite, not suite.is_required) for suite in suites if suite.is_required or suite.required_seeds]
 
 
-def other_steps(suites: list[Suite], recorded: dict[str, Result]) -> list[Step]:
+def whole_step(suite: Suite, random_s: float) -> Step:
+    """A variant of a random suite is one without seeds in the required set."""
+    share = 0 if not suite.seeds else 1 if suite.required_seeds else VARIANT_SHARE
+    return Step(suite, duration_s=random_s * share)
+
+
+def other_steps(suites: list[Suite], recorded: dict[str, Result], random_s: float) -> list[Step]:
     """Those that passed least recently come first."""
-    steps = [Step(suite) for suite in suites if not suite.is_required]
+    steps = [whole_step(suite, random_s) for suite in suites if not suite.is_required]
     return sorted(steps, key=lambda step: recorded[step.suite.name].last_passed)
 
 
@@ -61,7 +85,7 @@ def after_run(step: Step, before: Result, succeeded: bool | None, seconds: float
     result = replace(before, seconds=round(seconds) + (before.seconds if step.suite.resumes else 0))
     if succeeded is False:
         return replace(result, result=FAILED, failed_runs=before.failed_runs + 1)
-    if succeeded and not step.is_sample and not step.pending_seeds(before):
+    if succeeded and not step.is_sample and not step.pending_seeds(replace(result, result=PARTIAL)):
         return replace(result, result=PASSED, last_passed=now)
     # Neither an interrupted run nor a sample that omits seeds of the failed run shows that the failure is gone.
     is_inconclusive = succeeded is None or len(before.seeds) > step.suite.required_seeds

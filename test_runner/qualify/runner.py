@@ -121,14 +121,19 @@ class Runner:
             return self.launch(suite, command)
         seed_journal = self.file(suite, "seeds")
         # A run can end after its last seed, but before its final checks. Another seed then repeats those.
-        last = step.seeds(self.checkout.tree)[-1:]
-        for seeds in step.pending_seeds(self.result(suite)) or [last]:
+        began, before = time.monotonic(), self.result(suite)
+        last = max(before.seeds if step.duration_s else step.seeds(self.checkout.tree), default=0)
+        pending = step.pending_seeds(before) or [range(last, last + 1)]
+        while pending:
+            seeds = pending[0]
             seeded = [*command, f"FIRST={seeds[0]}", f"N={len(seeds)}"]
             if not (succeeded := self.launch(suite, seeded, **{journal.SEED_JOURNAL: str(seed_journal)})):
                 return succeeded
             # The simulator reports only through its exit status.
             for seed in set(seeds) - self.result(suite).seeds:
                 journal.append(seed_journal, str(seed))
+            seconds = before.seconds + int(time.monotonic() - began)
+            pending = step.pending_seeds(replace(self.result(suite), result=results.PARTIAL, seconds=seconds))
         return True
 
     def run(self, step: Step) -> None:

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,7 @@ import pytest
 from harness.cluster import ROOT, wait_until
 from qualify import results
 from qualify.checkout import git
-from qualify.plan import Step, after_run
+from qualify.plan import Step, after_run, whole_step
 from qualify.suites import SUITES, Suite
 
 # Each test and seed appends its name to CONTROL/ran. It fails while CONTROL/fail-NAME exists, and waits for a signal
@@ -186,6 +187,29 @@ def test_a_sample_that_passes_does_not_hide_the_failure_of_a_later_seed() -> Non
         assert after_run(step, before, True, 1, "now").result == expected
 
 
+def test_a_random_suite_runs_new_seeds_until_its_time_is_over(repository: Repository) -> None:
+    assert repository.qualify("--only", "random", "--minutes", "0.03")[0] == 0
+    result, seeds = repository.results()["random"], repository.ran("seeds")
+    assert (result.result, result.seconds >= 2, len(set(seeds))) == ("passed", True, len(seeds))
+    assert result.seeds == set(map(int, seeds))
+
+
+def test_time_alone_does_not_pass_a_random_suite() -> None:
+    step = whole_step(Suite("random", seeds=4, required_seeds=2), 900)
+    first = step.seeds("tree")[0]
+
+    def pending(state: str, passed: list[int], seconds: int) -> list[int]:
+        result = results.Result("random", state, tree="tree", seeds=frozenset(first + n for n in passed))
+        return [seed - first for seeds in step.pending_seeds(replace(result, seconds=seconds)) for seed in seeds]
+
+    assert pending("partial", [0, 1, 2, 3], 600) == [4, 5]
+    assert pending("partial", [0, 1, 2, 3], 900) == []
+    assert pending("partial", [0, 2], 900) == [1]
+    assert pending("failed", [0, 1], 900) == [2]
+    assert pending("partial", [], 900) == [0, 1]
+    assert whole_step(Suite("random VARIANT=1", seeds=4), 900).duration_s == 300
+
+
 @pytest.mark.parametrize(("unit", "number"), [("b", signal.SIGINT), ("seed1", signal.SIGTERM)])
 def test_an_interrupted_run_continues(repository: Repository, unit: str, number: signal.Signals) -> None:
     (repository.control / f"hang-{unit}").touch()
@@ -228,7 +252,9 @@ def test_the_suite_that_passed_least_recently_runs_first(repository: Repository)
     assert repository.ran()[-4:] == ["seed2", "seed3", "build-release", "mutate"]
 
 
-@pytest.mark.parametrize("arguments", [["--only", "other"], ["--budget", "0"], ["--commit", "none"], []])
+@pytest.mark.parametrize(
+    "arguments", [["--only", "other"], ["--budget", "0"], ["--commit", "none"], ["--required", "--minutes", "1"], []]
+)
 def test_invalid_input_is_refused(repository: Repository, arguments: list[str]) -> None:
     if not arguments:
         (repository.path / results.PATH).write_text("<<<<<<< HEAD\n")
