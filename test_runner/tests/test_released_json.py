@@ -1,4 +1,4 @@
-"""No field of `ogel --json` that ae18d556 printed disappears or changes its type, and unknown fields are kept."""
+"""No field of `ogel --json` that a release printed disappears or changes its type, and unknown fields are kept."""
 
 from __future__ import annotations
 
@@ -80,8 +80,17 @@ upgrade main -p shop
 mask init -p shop
 key create reader --permission read --project shop --expires 7d
 key list
+key passwords reader
 key revoke reader
 audit -n 3
+notify add http://127.0.0.1:9 --name hook --failures-only
+notify list
+notify enable
+notify remove hook
+diagnose -p shop
+advise -p shop
+session list -p shop
+recover --dry-run
 usage
 env
 use main

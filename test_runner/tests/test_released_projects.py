@@ -29,6 +29,15 @@ def check_snapshot_and_key(cluster: Cluster, key: str = "reports") -> None:
     assert f'"name": "{key}"' in json.dumps(cluster.ogel("key", "list"))
 
 
+def check_backup(cluster: Cluster, orders: tuple[Any, ...]) -> None:
+    restored, key = Cluster(), str(cluster.dir / "passwords.key")
+    try:
+        restored.ogel("restore", f"file://{cluster.dir / REPOSITORY}", "--passwords-key", key, "--port", "0")
+        assert shop(restored, "main", ORDERS) == [orders]
+    finally:
+        restored.remove()
+
+
 def check_55b4b53(cluster: Cluster) -> None:
     """0.2: a project with a second branch, a snapshot, roles and a budget."""
     assert cluster.sql(KEPT) == [(1334, "177490665914ac3102efade78a181009", 1)]
@@ -87,16 +96,34 @@ def check_ae18d556(cluster: Cluster) -> None:
     assert "leaver" in json.dumps(cluster.ogel("audit"))
     revoked = cluster.run("--json", "key", "revoke", "agent", "--replace-passwords")
     assert (revoked.returncode, json.loads(revoked.stdout).get("is_incomplete")) == (1, True), "no read was recorded"
-    restored, key = Cluster(), str(cluster.dir / "passwords.key")
-    try:
-        restored.ogel("restore", f"file://{cluster.dir / REPOSITORY}", "--passwords-key", key, "--port", "0")
-        assert shop(restored, "main", ORDERS) == [orders]
-    finally:
-        restored.remove()
+    check_backup(cluster, orders)
 
 
-CHECKS = {"55b4b53": check_55b4b53, "7b067bba": check_7b067bba, "e36cc6d6": check_e36cc6d6, "ae18d556": check_ae18d556}
-ENCRYPTED = {"e36cc6d6", "ae18d556"}
+def check_0_5_0(cluster: Cluster) -> None:
+    """Encrypted, with kept caches, masking rules of version 2, an on-call key, a webhook and a backup."""
+    orders = (4000, "10002500.00", "a6e39d8cb9fc194e843daf8c6eef1f85")
+    assert cluster.sql(KEPT) == [(1334, "5be9183b6c6be203f66cd0e0699a1fc4", 1)]
+    assert cluster.sql("SELECT count(*) FROM kept", branch="dev") == [(1434,)]
+    assert shop(cluster, "main", ORDERS, "SELECT count(*) FROM scratch") == [orders, (700,)]
+    # A full copy must mask each value as the release did.
+    cluster.ogel("mask", "refresh", "shop-dev", "--full")
+    masked = "SELECT count(*), md5(string_agg(email || born, ',' ORDER BY id)) FROM customers"
+    assert shop(cluster, "main", masked, project="shop-dev") == [(500, "d8a7bc31aa007e21fafa1ba311185d20")]
+    check_snapshot_and_key(cluster, "pager")
+    assert '"on_call": true' in json.dumps(cluster.ogel("key", "list"))
+    (webhook,) = cluster.ogel("notify", "list")["destinations"]
+    assert (webhook["name"], webhook["enabled"], webhook["failures_only"]) == ("production", True, True)
+    check_backup(cluster, orders)
+
+
+CHECKS = {
+    "55b4b53": check_55b4b53,
+    "7b067bba": check_7b067bba,
+    "e36cc6d6": check_e36cc6d6,
+    "ae18d556": check_ae18d556,
+    "0.5.0": check_0_5_0,
+}
+ENCRYPTED = {"e36cc6d6", "ae18d556", "0.5.0"}
 
 
 def test_every_release_has_a_sample_and_a_check() -> None:
