@@ -21,6 +21,7 @@ const SIZES = { wide: { width: 1366, height: 768 }, narrow: { width: 390, height
 const IN_MANUAL = ["projects", "branches", "sql", "import", "monitoring", "restore"];
 const MOST_BYTES = 80_000;
 const MOST_HEIGHT = 1100;
+const MARGIN = 20;
 const SLOW = { timeout: 60_000 };
 
 const press = (page, name) => page.getByRole("button", { name, exact: true }).first().click();
@@ -65,7 +66,7 @@ async function logStatements(page) {
   await page.getByRole("list", { name: "Server log" }).getByText("GROUP BY c.id").first().waitFor(SLOW);
 }
 
-/** `isBlocked`: while a transaction is in the way of another. `hasLoss`: after a mistake. */
+/** `isBlocked`: while a transaction is in the way of another. `hasLoss`: after a mistake. `from`: the text at the top. */
 const SHOTS = [
   { name: "projects", path: "/" },
   { name: "create", path: "/", act: (page) => press(page, "Create project") },
@@ -78,7 +79,7 @@ const SHOTS = [
   { name: "tables", path: "/projects/P/tables" },
   { name: "import", path: "/projects/P/tables", act: chooseFile },
   { name: "rows", path: "/projects/P/tables?schema=public&table=orders" },
-  { name: "monitoring", path: "/projects/P/monitoring?minutes=1440" },
+  { name: "monitoring", path: "/projects/P/monitoring?minutes=1440", from: "woken or restored" },
   { name: "roles", path: "/projects/P/roles" },
   { name: "server-log", path: "/projects/P/server-log", act: logStatements },
   { name: "log", path: "/projects/P/log" },
@@ -88,7 +89,7 @@ const SHOTS = [
   { name: "restore", path: "/projects/P/restore", act: look, hasLoss: true },
 ];
 
-async function take(browser, home, { name, path, act }, size, colorScheme) {
+async function take(browser, home, { name, path, act, from }, size, colorScheme) {
   const context = await browser.newContext({ viewport: SIZES[size], colorScheme, reducedMotion: "reduce", locale: "en-GB", timezoneId: "UTC" });
   const page = await context.newPage();
   const found = [];
@@ -97,10 +98,11 @@ async function take(browser, home, { name, path, act }, size, colorScheme) {
   await act?.(page);
   await page.waitForLoadState("networkidle");
   found.push(...(await faults(page)));
-  const height = await page.evaluate(() => document.documentElement.scrollHeight);
+  const top = from ? (await page.getByText(from).boundingBox()).y - MARGIN : 0;
+  const height = Math.round((await page.evaluate(() => document.documentElement.scrollHeight)) - top);
   await page.setViewportSize({ ...SIZES[size], height: Math.min(Math.max(height, 600), MOST_HEIGHT) });
   const file = `${options.out}/${[name, size === "narrow" && size, colorScheme === "dark" && colorScheme].filter(Boolean).join("-")}.png`;
-  await page.evaluate(() => scrollTo(0, 0));
+  await page.evaluate((y) => scrollTo(0, y), top);
   await page.screenshot({ path: file });
   await context.close();
   execFileSync("pngquant", ["--force", "--strip", "--speed=1", "--nofs", "--output", file, "64", file]);
