@@ -20,7 +20,9 @@ from qualify.suites import Suite
 
 # These describe the machine. Any other variable of the product or of the Makefile could change what a suite tests.
 KEPT_VARIABLES = {"OGEL_BUILD_MEMORY_MB", "OGEL_CACHE_DIR", "OGEL_JOBS", "OGEL_PG_SHA256", "OGEL_PG_TARBALL"}
-KEPT_VARIABLES |= {"OGEL_ALLOW_OUTDATED_EXTENSIONS", "OGEL_RUN_USER", "WORKERS"}
+# This one changes what images and packages contain, so the results record it.
+RECORDED_VARIABLE = "OGEL_ALLOW_OUTDATED_EXTENSIONS"
+KEPT_VARIABLES |= {RECORDED_VARIABLE, "OGEL_RUN_USER", "WORKERS"}
 REMOVED_VARIABLES = r"OGEL_.*|PYTEST_.*|MAKEFLAGS|MAKELEVEL|MFLAGS|PG_MAJORS|CARGO_TARGET_DIR|PYTHONPATH"
 REMOVED_VARIABLES += r"|CHAOS_.*|KILLS|CONVERTED_MB"
 LOG_LINES = 40
@@ -145,7 +147,8 @@ class Runner:
         began = time.monotonic()
         succeeded = succeeded and self.test(step)
         seconds, now = time.monotonic() - began, datetime.now(UTC).strftime("%Y-%m-%dT%H:%MZ")
-        before = replace(self.result(suite), commit=self.checkout.commit[:8], parameters=" ".join(suite.variables))
+        parameters = suite.variables + [f"{RECORDED_VARIABLE}=1"] * (os.environ.get(RECORDED_VARIABLE) == "1")
+        before = replace(self.result(suite), commit=self.checkout.commit[:8], parameters=" ".join(parameters))
         self.record.save(plan.after_run(step, before, succeeded, seconds, now))
         if succeeded is False:
             print(*log.read_text(errors="replace").splitlines()[-LOG_LINES:], sep="\n", file=sys.stderr)
