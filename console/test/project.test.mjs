@@ -35,7 +35,7 @@ test("a project that cannot start says so in all places, and leads to the settin
   const state = page.getByRole("row", { name }).getByRole("link", { name: /Failed to start/ }).filter({ visible: true });
   assert.match(await state.locator("[title]").getAttribute("title"), why);
   await state.click();
-  await page.getByRole("heading", { name: "Settings" }).waitFor();
+  await page.getByRole("heading", { name: "Settings", exact: true }).waitFor();
   for (const [path, place] of [["", page.getByRole("region", { name: "State" })], ["/branches", page.getByRole("complementary", { name: "Details" })]]) {
     await page.goto(`${console.url}/projects/${id}${path}`);
     const text = place.getByText("shared_buffers is too large for this host");

@@ -59,6 +59,18 @@ test("the shares of a plan's steps add up to the whole, with workers and CTEs, t
   }
 });
 
+test("the time of a CTE counts once, whichever of its scans waits for it", () => {
+  const line = (name, ms) => `${name}  (cost=0.00..1.00 rows=1 width=8) (actual time=0.001..${ms} rows=1.00 loops=1)`;
+  const { root } = readPlan([
+    line("Hash Join", 100),
+    "  CTE big",
+    line("    ->  Seq Scan on orders", 60),
+    line("  ->  CTE Scan on big a", 10),
+    line("  ->  CTE Scan on big b", 70),
+  ]);
+  assert.deepEqual([root.ms, root.steps[0].ms, root.steps[1].ms + root.steps[2].ms], [20, 60, 20]);
+});
+
 test("a scan that LIMIT has stopped was not guessed wrong", async () => {
   const lines = (await database.run("SET jit = off; EXPLAIN (ANALYZE) SELECT * FROM (SELECT * FROM orders LIMIT 5) a, (SELECT state FROM orders ORDER BY total LIMIT 1) b")).flat();
   const all = (step) => [step, ...step.steps.flatMap(all)];

@@ -70,20 +70,21 @@ export function readPlan(lines: readonly string[]): Plan | undefined {
   markStopped(root, false);
   const ctes = new Map<string, number>();
   each(root, (step) => step.role?.startsWith("CTE ") && ctes.set(step.role.slice(4), step.total));
+  const scans = new Map<string | undefined, number>();
+  each(root, (step) => scans.set(scannedCte(step), (scans.get(scannedCte(step)) ?? 0) + step.total));
   each(root, (step) => {
     const below = step.steps.filter((one) => !one.role?.startsWith("CTE "));
     let own = step.total - below.reduce((sum, one) => sum + (one as Read).total, 0);
-    // Whoever reads a CTE first waits for it.
-    const cte = step.name.match(/^CTE Scan on ("(?:[^"]|"")*"|\S+)/)?.[1];
-    if (cte && ctes.has(cte)) {
-      own -= ctes.get(cte)!;
-      ctes.delete(cte);
-    }
+    // The scans of a CTE include its time. The plan does not say which of them waited, so each has a part of it.
+    const cte = scannedCte(step);
+    if (cte && step.total > 0) own -= ((ctes.get(cte) ?? 0) * step.total) / scans.get(cte)!;
     step.share = root.total > 0 ? Math.min(1, Math.max(0, own) / root.total) : 0;
     if (isMeasured) step.ms = Math.max(0, own);
   });
   return { root, isMeasured, notes };
 }
+
+const scannedCte = (step: Step) => step.name.match(/^CTE Scan on ("(?:[^"]|"")*"|\S+)/)?.[1];
 
 function each(step: Read, visit: (step: Read) => void): void {
   visit(step);
