@@ -79,7 +79,7 @@ impl<S: Safekeepers> Pass<'_, S> {
         inventory.add_problems(ends.problems);
         inventory.has_last_ends = ends.are_final;
         self.enter(outcomes, &ends.alive, &mut inventory).await;
-        ensure!(!inventory.tenants.is_empty(), "{} has no database", self.carrier.from.url());
+        ensure!(!inventory.tenants.is_empty(), "{} contains no project; hint: check the URL", self.carrier.from.url());
         inventory.newer_than_catalog = self.newer_than_catalog(&inventory).await;
         self.keep_lost_catalogs(&mut inventory);
         keys::back_up(self.carrier, (self.before, self.depth), &mut inventory).await?;

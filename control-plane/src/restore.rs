@@ -7,12 +7,13 @@ use clap::Parser;
 use control_plane_catalog::{
     Record, Unfinished,
     copy::{Copies, Piece},
-    found, migrate, notifications,
+    found, lost_role_changes, migrate, notifications,
     problem::Problem,
     secrets::Vault,
     stamp, timelines,
 };
 use control_plane_core::direct_ports::ports;
+use jiff::Timestamp;
 use ogel_api::{endpoint_cache::EndpointCache, postgres::PgMajor};
 use ogel_ids::{ObjectStoreId, TenantId, TimelineId};
 use ogel_object_store::{ObjectStore, RemoteArgs, StoreMetrics, item};
@@ -20,9 +21,11 @@ use rusqlite::{Connection, Transaction};
 use serde_json::{Value, json};
 
 /// Hosts of the original may still run, and must not be told anything (H56). Databases wake for whoever connects, not
-/// at their usual hours, so that no job or subscription runs before its owner has looked.
+/// at their usual hours, so that no job or subscription runs before its owner has looked. A control plane registers the
+/// keys of its own hosts and proxies when it starts.
 const FORGET_THE_MACHINES: &str = "
     DELETE FROM host;
+    DELETE FROM api_key WHERE (name, scope) IN (VALUES ('host', json_quote('hosts')), ('proxy', json_quote('proxies')));
     DELETE FROM pageserver;
     DELETE FROM served;
     DELETE FROM move;
@@ -63,6 +66,9 @@ struct RestoreCommand {
     /// JSON list of timelines (tenant, timeline and major version) to add to the catalog, which is created if missing
     #[arg(long, value_name = "FILE")]
     found: Option<PathBuf>,
+    /// JSON list of timelines that may lack role changes, each with the time of its last commit
+    #[arg(long, value_name = "FILE")]
+    outdated: Option<PathBuf>,
 }
 
 fn parse_remade(text: &str) -> Result<(TimelineId, PgMajor), String> {
@@ -82,6 +88,13 @@ fn local_branches(tx: &Transaction<'_>, tenant: TenantId) -> Result<Option<Endpo
 fn architectures(tx: &Transaction<'_>) -> rusqlite::Result<Vec<(String, String, String)>> {
     let mut query = tx.prepare("SELECT tenant, name, architecture FROM project WHERE architecture IS NOT NULL")?;
     query.query_map([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?.collect()
+}
+
+/// The IDs of the keys from `api.key`. They stay valid, because applications can use them.
+fn initial_keys(tx: &Transaction<'_>) -> rusqlite::Result<Vec<i64>> {
+    let mut query =
+        tx.prepare("SELECT id FROM api_key WHERE name = 'local' AND scope = json_quote('all') ORDER BY id")?;
+    query.query_map([], |row| row.get(0))?.collect()
 }
 
 /// Does what the command line says.
@@ -122,6 +135,9 @@ impl RestoreCommand {
             }
         }
         let mut told = self.describe(&tx)?;
+        told["role_changes"] = json!(lost_role_changes::last_changes(&tx).map_err(|problem| anyhow!(problem.message))?);
+        told["deleted_roles"] = self.repeat_role_changes(&tx)?.into();
+        told["initial_keys"] = initial_keys(&tx)?.into();
         told["destinations"] = notifications::disable_all(&tx)?.into();
         told["architectures"] = json!(architectures(&tx)?);
         told["timelines"] = found::known_timelines(&tx)?.into();
@@ -142,6 +158,12 @@ impl RestoreCommand {
         }
         println!("{told}");
         Ok(())
+    }
+
+    fn repeat_role_changes(&self, tx: &Transaction<'_>) -> anyhow::Result<Vec<String>> {
+        let Some(file) = &self.outdated else { return Ok(Vec::new()) };
+        let last_commits: Vec<(TimelineId, Timestamp)> = serde_json::from_slice(&fs::read(file)?)?;
+        lost_role_changes::repeat(tx, &last_commits).map_err(|problem| anyhow!(problem.message))
     }
 
     fn note_remade(&self, connection: &Connection) -> rusqlite::Result<()> {

@@ -35,6 +35,9 @@ pub enum Ended {
 
 /// The error for a directory that contains no cluster. The user may only be in the wrong directory.
 pub fn no_cluster(layout: &Layout) -> Coded {
+    if let Err(unfinished) = crate::restore::refuse_unfinished(layout) {
+        return Code::NoCluster.error(unfinished.to_string());
+    }
     if crate::cluster::recovery::is_lost(layout) {
         let path = layout.config();
         return Code::NoCluster.error(format!("{} is missing; hint: restore it with `ogel restart`", path.display()));

@@ -92,9 +92,9 @@ def remote_status(cluster: Cluster, directory: Path) -> Any:
     return json.loads(done.stdout)["encryption"]
 
 
-def doctor(cluster: Cluster) -> list[str]:
+def doctor(cluster: Cluster, name: str = "encryption") -> list[str]:
     checks = json.loads(cluster.run("--json", "doctor").stdout)["checks"]
-    return [check["status"] for check in checks if check["check"] == "encryption"]
+    return [check["status"] for check in checks if check["check"] == name]
 
 
 def test_the_search_finds_text_that_compaction_moves_meanwhile(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -143,6 +143,9 @@ def test_a_cluster_is_encrypted_while_it_serves(make_cluster: MakeCluster, repos
     remote = remote_status(cluster, tmp_path)
     assert (remote["is_enabled"], remote["never_encrypted"]) == (True, status["never_encrypted"])
     assert doctor(cluster) in (["ok"], ["warning"]), "the pageserver may still be surveying"
+    assert doctor(cluster, "key-copy") == ["warning"]
+    cluster.ogel("encryption", "confirm")
+    assert doctor(cluster, "key-copy") == []
     right_key = (key_file := tmp_path / "operator.key").read_bytes()
     new_key(tmp_path / "other.key")
     key_file.write_bytes((tmp_path / "other.key").read_bytes())

@@ -30,6 +30,12 @@ pub struct Report {
     /// Destinations of notifications that receive nothing until `ogel notify enable`.
     #[serde(default)]
     disabled_destinations: usize,
+    /// Roles that were deleted after the last restored commit of their branch. They have no password.
+    #[serde(default)]
+    deleted_roles: Vec<String>,
+    /// The IDs of the original cluster's initial API keys, which stay valid.
+    #[serde(default)]
+    initial_keys: Vec<i64>,
     pub problems: Vec<String>,
 }
 
@@ -104,6 +110,8 @@ impl Report {
             without_last_wal: staged.filled.iter().map(|filled| name(filled.timeline)).collect(),
             passwords_unknown: staged.catalog.passwords - staged.catalog.passwords_known,
             disabled_destinations: staged.catalog.destinations,
+            deleted_roles: staged.catalog.deleted_roles.clone(),
+            initial_keys: staged.catalog.initial_keys.clone(),
             problems: staged.problems.clone(),
         }
     }
@@ -147,6 +155,19 @@ impl Report {
                 self.without_last_wal.join(", ")
             ));
         }
+        if !self.deleted_roles.is_empty() {
+            lines.push(format!(
+                "These roles were deleted or renamed in or after the last restored commit. If they exist, they have \
+                 their earlier privileges and no password: {}.",
+                self.deleted_roles.join(", ")
+            ));
+        }
+        lines.extend(self.initial_keys.iter().map(|id| {
+            format!(
+                "The API key in the original cluster's api.key still has full access. Unless it is in use, run `ogel \
+                 key revoke {id}`."
+            )
+        }));
         lines.push(AFTER_A_RESTORE.to_owned());
         if self.disabled_destinations > 0 {
             lines.push(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
+use jiff::Timestamp;
 use ogel_api::{
     endpoint_cache::EndpointCache,
     postgres::PgMajor,
@@ -52,6 +53,15 @@ pub struct Catalog {
     /// The number of destinations of notifications, which are now disabled.
     #[serde(default)]
     pub destinations: usize,
+    /// The timelines whose roles have changed recently, each with the time of the last change.
+    #[serde(default)]
+    pub role_changes: Vec<(TenantId, TimelineId, Timestamp)>,
+    /// Roles that were deleted after the last restored commit of their branch.
+    #[serde(default)]
+    pub deleted_roles: Vec<String>,
+    /// The IDs of the original cluster's initial API keys.
+    #[serde(default)]
+    pub initial_keys: Vec<i64>,
 }
 
 impl Catalog {

@@ -62,6 +62,20 @@ impl Storage<'_> {
         }
     }
 
+    /// The timelines whose last commit precedes the last change of their roles, each with the time of that commit.
+    pub async fn with_outdated_roles(&self, staged: &Staged) -> Vec<(TimelineId, Timestamp)> {
+        let mut outdated = Vec::new();
+        for &(tenant, timeline, changed_at) in &staged.catalog.role_changes {
+            // A timeline that cannot be read admits nobody.
+            if let Ok(last_commit) = self.last_commit((tenant, timeline)).await
+                && last_commit < Some(changed_at)
+            {
+                outdated.push((timeline, last_commit.unwrap_or_default()));
+            }
+        }
+        outdated
+    }
+
     async fn head(&self, timeline_path: &str) -> anyhow::Result<Moment> {
         let (path, at) = (format!("{timeline_path}/lsn_by_time"), [("at", "9000-01-01T00:00:00Z")]);
         loop {

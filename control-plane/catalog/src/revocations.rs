@@ -9,7 +9,9 @@ use ogel_ids::TimelineId;
 use rusqlite::{OptionalExtension, Transaction, params};
 
 use crate::{
-    Record, Role, password_reads,
+    Record, Role,
+    lost_role_changes::{self, Change},
+    password_reads,
     problem::Problem,
     table::table,
     values::{Text, Time},
@@ -18,6 +20,7 @@ use crate::{
 table! {
     /// A revocation that a branch's timeline still lacks.
     struct Pending {
+        /// Negative for one of the [`lost_role_changes`].
         id: i64,
         timeline: TimelineId,
         role: String,
@@ -68,6 +71,19 @@ pub fn mark_applied(tx: &Transaction<'_>, branch: &str, timeline: TimelineId, la
     let mark =
         "INSERT OR REPLACE INTO applied_revocation SELECT timeline, ?3 FROM branch WHERE id = ?1 AND timeline = ?2";
     Ok(tx.execute(mark, params![branch, Text(timeline), last_id]).map(drop)?)
+}
+
+/// Records that a branch's compute has a revocation, and which `change` that has required.
+pub fn finish(tx: &Transaction<'_>, branch: &str, applied: &Pending, change: Option<Change>) -> Result<(), Problem> {
+    if let Some(change) = change {
+        lost_role_changes::note(tx, (branch, &applied.role), change, Timestamp::now())?;
+    }
+    if applied.id > 0 {
+        return mark_applied(tx, branch, applied.timeline, applied.id);
+    }
+    let delete = "DELETE FROM lost_role_change WHERE id = -?1
+                  AND EXISTS (SELECT 1 FROM branch WHERE id = lost_role_change.branch AND timeline = ?2)";
+    Ok(tx.execute(delete, params![applied.id, Text(applied.timeline)]).map(drop)?)
 }
 
 /// A role on each live or deleted branch of a project, with whether that branch has its own passwords.

@@ -9,7 +9,9 @@ use ogel_api::{
 };
 use rusqlite::Transaction;
 
-use crate::{Database, Record, Role, caller::seen_projects, password_reads, problem::Problem, revocations};
+use crate::{
+    Database, Record, Role, caller::seen_projects, lost_role_changes, password_reads, problem::Problem, revocations,
+};
 
 /// The superuser of every PostgreSQL, and its database.
 pub const POSTGRES: &str = "postgres";
@@ -63,6 +65,7 @@ pub fn enter_only(
             password_reads::note_rename(tx, branch, name, &renamed.name)?;
         }
         tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?.execute([branch, name])?;
+        lost_role_changes::note(tx, (branch, name), lost_role_changes::Change::Deletion, now)?;
     }
     let known = Database::all(tx, "SELECT * FROM database WHERE branch = ?", [branch])?;
     for database in known.iter().filter(|known| !catalog.databases.iter().any(|there| there.name == known.name)) {
@@ -95,7 +98,7 @@ pub fn inherit(tx: &Transaction<'_>, parent: &str, child: &str) -> Result<(), Pr
          SELECT ?2, name, owner, created_at, updated_at, by_api FROM database WHERE branch = ?1 ORDER BY id",
         [parent, child],
     )?;
-    Ok(())
+    lost_role_changes::inherit(tx, parent, child)
 }
 
 /// Notes that databases were given these names here, not by SQL. A key for some projects claims no name that another

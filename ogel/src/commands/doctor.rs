@@ -11,6 +11,7 @@ use super::print;
 use crate::{
     client::Client,
     cluster::Cluster,
+    encryption,
     layout::{CONTROL_PLANE, Layout},
     platform::{Api, Place, Refused, responses::CheckList},
     received::{Received, parse},
@@ -54,7 +55,18 @@ async fn run_checks(layout: &Layout) -> anyhow::Result<Vec<Received<DiagnosticCh
         }
         response => response?,
     };
-    Ok(parse::<CheckList>(response)?.checks)
+    let mut checks = parse::<CheckList>(response)?.checks;
+    if api.is_local && !encryption::Saved::load(layout)?.is_confirmed() {
+        let unconfirmed = DiagnosticCheck {
+            check: "key-copy".into(),
+            subject: "operator key".into(),
+            status: DiagnosticStatus::Warning,
+            detail: "no copy is confirmed; without the key, no data or backup can be read".into(),
+            hint: Some("copy the key to another machine, and run `ogel encryption confirm`".into()),
+        };
+        checks.push(unconfirmed.into());
+    }
+    Ok(checks)
 }
 
 fn line(check: &DiagnosticCheck) -> String {

@@ -163,7 +163,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     {
         say(&format!("warning: {error:#}"));
     }
-    encryption::Saved::load(layout)?.warn_unless_confirmed();
+    if !args.restoring {
+        encryption::Saved::load(layout)?.warn_unless_confirmed();
+    }
     if cluster.listen.is_set() && !args.no_compute && cluster.follows.is_none() {
         // This generates the password if there is none. It is not printed, because systemd would log it.
         direct_port::password(layout, cluster.branch("main")?).await?;
@@ -375,7 +377,10 @@ async fn prepare(layout: &Layout, args: &Args) -> anyhow::Result<()> {
     cluster.refresh_ports()?.iter().for_each(|moved| say(moved));
     let port = sql_port(&cluster);
     if !ports::is_free(port) {
-        bail!("port {port} of 127.0.0.1 is in use by another process; hint: choose another with `ogel up --port N`");
+        let command = if args.restoring { "restore URL" } else { "up" };
+        bail!(
+            "port {port} of 127.0.0.1 is in use by another process; hint: choose another with `ogel {command} --port N`"
+        );
     }
     privacy::create_folder(&layout.logs(), Others::StayOut)
         .with_context(|| format!("could not create {}", layout.logs().display()))?;

@@ -16,15 +16,15 @@ mod programs;
 mod stage;
 pub mod takeover;
 
-use std::{fs, path::PathBuf};
+use std::{ffi::OsStr, fs, path::PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use jiff::Timestamp;
 use ogel_api::{client::http::Http, endpoint_cache::Import};
-use ogel_ids::ObjectStoreId;
+use ogel_ids::{ObjectStoreId, TenantId, TimelineId};
 use ogel_recovery::{
     report::Report,
-    staged::Staged,
+    staged::{Catalog, Staged},
     storage::Storage,
     stores::{has_objects, opening_of},
 };
@@ -164,7 +164,7 @@ async fn restore_storage(
     let from = programs.from.clone();
     let claim = Claim::take(layout).await?;
     let attempt = Attempt::load(layout)?;
-    let staged = match (layout.config().exists(), attempt) {
+    let mut staged = match (layout.config().exists(), attempt) {
         (false, attempt) => stage(layout, args, (programs, manner), attempt).await?,
         (true, Some(Attempt { from: before, staged: Some(staged), .. })) if before == from => staged,
         (true, Some(Attempt { from, .. })) => bail!(unfinished(layout, &from)),
@@ -183,7 +183,32 @@ async fn restore_storage(
     let http = Http::new(&layout.token("admin").map_or(TokenSource::None, TokenSource::File))?;
     let storage = storage(&http, &cluster);
     storage.remake_orphans(&staged).await?;
+    if !manner.follows {
+        let outdated = storage.with_outdated_roles(&staged).await;
+        staged.catalog.deleted_roles = repeat_role_changes(layout, programs, cluster.tenant, &outdated).await?;
+    }
     Ok((Report::gather(&storage, cluster.tenant, &cluster.local.branches, &from, &staged).await, staged))
+}
+
+/// Has the catalog prevail over the roles of the `outdated` timelines. Returns the roles that were deleted on them.
+async fn repeat_role_changes(
+    layout: &Layout,
+    programs: &Programs,
+    tenant: TenantId,
+    outdated: &[(TimelineId, Timestamp)],
+) -> anyhow::Result<Vec<String>> {
+    if outdated.is_empty() {
+        return Ok(Vec::new());
+    }
+    let attempt = Attempt::load(layout)?.context("the record of the restore has disappeared")?;
+    let (work, file) = (layout.restoring().join("catalog"), layout.restoring().join("outdated.json"));
+    remove_folder(&work)?;
+    fs::create_dir(&work)?;
+    fs::write(&file, serde_json::to_vec(outdated)?).with_context(|| format!("could not write {}", file.display()))?;
+    let (catalog, into) = (format!("--catalog={tenant}"), format!("--into={}", attempt.into));
+    let words = ["restore", &catalog, &into, "--work-dir"].map(OsStr::new);
+    let words = [&words[..], &[work.as_os_str(), OsStr::new("--outdated"), file.as_os_str()]].concat();
+    Ok(programs.step::<Catalog>("control-plane", &words).await?.deleted_roles)
 }
 
 /// Ends the restore, and starts the rest of the cluster. It can be repeated.
@@ -237,7 +262,8 @@ async fn serve(
 /// What to say of a folder in which a restore was cut short.
 fn unfinished(layout: &Layout, from: &str) -> String {
     format!(
-        "a restore from {from} into {} is not finished; hint: repeat that command, or specify a new directory",
+        "a restore from {from} into {} is not finished; hint: repeat that command, or restore into a new directory and \
+         an empty object store",
         layout.root().display()
     )
 }

@@ -193,13 +193,14 @@ pub fn of_backups(status: &BackupStatus, primary: Option<&str>) -> Vec<Diagnosti
 pub fn of_destinations(destinations: &[Destination]) -> [DiagnosticCheck; 2] {
     let (heartbeats, others): (Vec<_>, Vec<_>) = destinations
         .iter()
-        .filter(|destination| destination.enabled && destination.project.is_none())
+        .filter(|destination| destination.project.is_none())
         .partition(|destination| destination.kind == DestinationType::Heartbeat);
     let check = |name: &str, found: &[&Destination], without: &str, hint: &str| {
-        if found.is_empty() {
+        let names: Vec<_> = found.iter().filter(|one| one.enabled).map(|one| one.name.as_str()).collect();
+        if names.is_empty() {
+            let hint = if found.is_empty() { hint } else { "run `ogel notify enable`" };
             return problem(Warning, passed(name, "cluster", without), hint);
         }
-        let names: Vec<_> = found.iter().map(|destination| destination.name.as_str()).collect();
         passed(name, "cluster", format!("configured: {}", names.join(", ")))
     };
     [

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use control_plane_catalog::{
-    Record, Role, Store,
+    Record, Role, Store, lost_role_changes,
     problem::Problem,
     revocations::{self, Pending},
 };
@@ -31,13 +31,19 @@ impl Revoker {
         let _guard = self.locks.take(branch).await;
         let (pending, mut catalog) = (self.pending(branch).await?, self.hosts.catalog(endpoint).await?);
         for (revocation, known) in pending {
+            let mut change = None;
             if let Some(found) = catalog.roles.iter().find(|role| role.name == revocation.role) {
-                catalog = self.revoke(endpoint, &revocation, known, found).await?.unwrap_or(catalog);
+                let is_removed = must_remove(&revocation, known.as_ref(), found);
+                if let Some(changed) = self.revoke(endpoint, &revocation, known, found).await? {
+                    catalog = changed;
+                    change = Some(match is_removed {
+                        true => lost_role_changes::Change::Removal,
+                        false => lost_role_changes::Change::Password,
+                    });
+                }
             }
             let id = branch.to_owned();
-            self.store
-                .with_late_copy(move |tx| revocations::mark_applied(tx, &id, revocation.timeline, revocation.id))
-                .await?;
+            self.store.with_late_copy(move |tx| revocations::finish(tx, &id, &revocation, change)).await?;
         }
         self.locks.forget(branch);
         Ok(Some(catalog))
@@ -62,9 +68,7 @@ impl Revoker {
     ) -> Result<Option<Catalog>, Problem> {
         let change = |change| self.hosts.change_as(Authority::Superuser, endpoint, vec![change]);
         let (name, has) = (found.name.clone(), found.privileges.as_ref());
-        let has_regained_login =
-            |known: &Role| known.privileges.as_ref().zip(has).is_some_and(|(known, has)| has.login && !known.login);
-        if revocation.is_removal && known.as_ref().is_none_or(has_regained_login) {
+        if must_remove(revocation, known.as_ref(), found) {
             let disabled = change(Change::disable_role(name.clone())).await?;
             if disabled.roles.iter().all(|role| role.name != name) {
                 return Ok(Some(disabled));
@@ -82,4 +86,11 @@ impl Revoker {
             verifier => change(Change::ReplacePassword { name, verifier }).await.map(Some),
         }
     }
+}
+
+fn must_remove(revocation: &Pending, known: Option<&Role>, found: &catalog::Role) -> bool {
+    let has_regained_login = |known: &Role| {
+        known.privileges.as_ref().zip(found.privileges.as_ref()).is_some_and(|(known, has)| has.login && !known.login)
+    };
+    revocation.is_removal && known.is_none_or(has_regained_login)
 }
