@@ -61,7 +61,7 @@ SUITES = [
     Suite("test-random-undo", seeds=200, required_seeds=5),
     Suite("test-row-history", seeds=25, required_seeds=1),
     Suite("sim", seeds=2000, required_seeds=100),
-    Suite("test-heavy", needs_console=True),
+    Suite("test-heavy", packages=DOCKER, needs_console=True),
     Suite("test-import", packages=("locales",), needs_console=True),
     Suite("test-restore"),
     Suite("test-export"),
