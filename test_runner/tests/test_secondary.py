@@ -191,6 +191,8 @@ def test_a_secondary_stays_within_the_disk_limit_and_yields_to_an_owned_project(
     servers = make_servers(env={"pageserver": SHALLOW_TREE, "pageserver-2": {"OGEL_DISK_BUDGET_MB": "8"}})
     shop = Counters(servers.start(), size_mb=16)
     shop.flush()
+    # The project main can be placed on either pageserver, and would use part of the disk limit.
+    servers.ogel("pageserver", "move", "main", "1")
     assert servers.run("pageserver", "secondary", "shop", "on").returncode == 1
     assert shop.await_secondary("behind") == 2 and warnings(servers) == ["shop"]
 
