@@ -290,6 +290,8 @@ test("a tab that another window closes stays where its transaction is open", asy
   await run(first, "BEGIN; SELECT 'open here'");
   const open = first.getByRole("region", { name: "Open transaction" });
   await open.waitFor();
+  // The tab gets its name when its text is stored, after a delay.
+  await first.getByRole("tab", { name: "BEGIN" }).waitFor();
   const second = await first.context().newPage();
   await second.goto(first.url());
   await editor(second).getByText("open here").waitFor();
