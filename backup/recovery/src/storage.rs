@@ -66,11 +66,13 @@ impl Storage<'_> {
     pub async fn with_outdated_roles(&self, staged: &Staged) -> Vec<(TimelineId, Timestamp)> {
         let mut outdated = Vec::new();
         for &(tenant, timeline, changed_at) in &staged.catalog.role_changes {
-            // A timeline that cannot be read admits nobody.
-            if let Ok(last_commit) = self.last_commit((tenant, timeline)).await
-                && last_commit < Some(changed_at)
-            {
-                outdated.push((timeline, last_commit.unwrap_or_default()));
+            match self.last_commit((tenant, timeline)).await {
+                Ok(last) if last < Some(changed_at) => outdated.push((timeline, last.unwrap_or_default())),
+                Ok(_) => {}
+                Err(error) => (self.say)(&format!(
+                    "warning: could not check the roles of timeline {timeline}: {error:#}; hint: if it becomes \
+                     readable, repeat its latest role deletions and password changes"
+                )),
             }
         }
         outdated
