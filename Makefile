@@ -152,7 +152,7 @@ test-slow: postgres-all ext build-rust ## The tests that are marked slow, which 
 # The heavy tests in these files have their own targets.
 OWN_TARGETS = apps compose cron debian_extensions export extension_suites listening kubernetes machines major_upgrade many_listeners older_program own_writes \
 	package publishing railway_deploy random_import random_masking random_undo restore row_history_faults row_history_random upgrade upgrade_operation
-test-heavy: postgres-all ext build-rust ## The long cluster tests that no other target runs
+test-heavy: postgres-all ext build-rust ## The long cluster tests that no other target runs; needs Docker
 	$(PYTHON) -m pytest test_runner -m "heavy and not chaos" $(OWN_TARGETS:%=--ignore=test_runner/tests/test_%.py) $(PYTEST_ARGS)
 
 test-package: package ## The packages, on a minimal Debian system without a network or compiler; needs root and debootstrap
