@@ -78,6 +78,7 @@ pub struct ComputeSpec {
 }
 
 /// The value of [`Compute::settings_digest`].
+#[cfg(feature = "client")]
 pub fn settings_digest(settings: &BTreeMap<String, String>) -> String {
     let text = serde_json::to_vec(settings).expect("strings are valid JSON");
     hex::encode(&ring::digest::digest(&ring::digest::SHA256, &text).as_ref()[..8])
