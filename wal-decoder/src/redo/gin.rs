@@ -149,7 +149,7 @@ fn insert_posting_item(page: &mut Slotted<'_>, data: &[u8], right_child: &[u8]) 
     if item == 0 || item > count {
         return Err(Fault::Page("an item referenced by the record does not exist"));
     }
-    let (at, end) = (posting_item(item)?, posting_item(count + 1)?);
+    let (at, end) = (posting_item(item)?, posting_item(count.saturating_add(1))?);
     page.bytes[at..at + 4].copy_from_slice(right_child);
     page.bytes.copy_within(at..end, at + POSTING_ITEM_SIZE);
     page.bytes[at..at + POSTING_ITEM_SIZE].copy_from_slice(new);
@@ -239,4 +239,34 @@ fn insert_list_page(page: &mut Slotted<'_>, change: &Change<'_>) -> Result<(), F
 /// Whether the page is deleted: then nothing of its content is compared (`gin_mask`).
 pub(super) fn is_deleted(page: &Slotted<'_>) -> bool {
     page.special() == SPECIAL && page.u16_at(FLAGS) & DELETED != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_inner_page_with_a_corrupt_count_is_refused() {
+        let mut page = [0; PAGE_SIZE];
+        let page = &mut Slotted::new(&mut page);
+        init(page, DATA);
+        page.put_u16(COUNT, u16::MAX);
+        let mut data = [0; 2 + POSTING_ITEM_SIZE];
+        data[0] = 1;
+        assert!(insert_posting_item(page, &data, &[0; 4]).is_err());
+    }
+
+    #[test]
+    fn the_segment_with_the_highest_number_is_deleted() {
+        let segments: Vec<_> = (0..300u16).map(|item| [0, 0, item, 0].map(u16::to_le_bytes).concat()).collect();
+        let content = segments.concat();
+        let mut page = [0; PAGE_SIZE];
+        let page = &mut Slotted::new(&mut page);
+        init(page, DATA | LEAF | COMPRESSED);
+        page.bytes[CONTENT..CONTENT + content.len()].copy_from_slice(&content);
+        page.set_lower(CONTENT + content.len());
+        let (actions, segment, delete) = (1, u8::MAX, 1);
+        posting_list::recompress(page, &[actions, 0, segment, delete]).unwrap();
+        assert_eq!(page.bytes[CONTENT..page.lower()], [&segments[..255], &segments[256..]].concat().concat());
+    }
 }

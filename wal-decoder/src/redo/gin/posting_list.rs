@@ -164,10 +164,10 @@ pub(super) fn recompress(page: &mut Slotted<'_>, data: &[u8]) -> Result<(), Faul
     let old_page: Page = *page.bytes;
     let mut old = old_page.get(CONTENT..page.lower()).ok_or(DAMAGED)?;
     let mut writer = Writer { page, at: CONTENT };
-    let mut segment_number = 0;
+    let mut segment_number = 0usize;
     for _ in 0..actions {
         let (target, kind) = (data.u8()?, data.u8()?);
-        while segment_number < target {
+        while segment_number < usize::from(target) {
             writer.write(take_segment(&mut old).ok_or(DAMAGED)?)?;
             segment_number += 1;
         }
