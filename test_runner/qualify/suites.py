@@ -16,6 +16,8 @@ class Suite:
     name: str
     # The Cargo profile.
     profile: str = "checked"
+    # Further variables of the make target.
+    options: tuple[str, ...] = ()
     is_required: bool = False
     # A random suite takes FIRST and N. It has passed after `seeds` seeds; the required set has `required_seeds`.
     seeds: int = 0
@@ -38,7 +40,7 @@ class Suite:
 
     @property
     def variables(self) -> list[str]:
-        return [*self.name.split()[1:], f"OGEL_PROFILE={self.profile}"]
+        return [*self.name.split()[1:], *self.options, f"OGEL_PROFILE={self.profile}"]
 
 
 def whole(name: str, profile: str = "release", packages: tuple[str, ...] = (), needs_build: bool = True) -> Suite:
@@ -95,7 +97,7 @@ SUITES = [
     whole("storemodel", needs_build=False),
     whole("sim-tiers", needs_build=False),
     whole("model", needs_build=False),
-    whole("fuzz", packages=("g++",), needs_build=False),
+    Suite("fuzz", "release", options=("FUZZ_SECONDS=300",), resumes=False, packages=("g++",), needs_build=False),
     whole("test-compose", packages=DOCKER),
     whole("test-railway", packages=DOCKER),
     whole("test-upgrade", packages=DOCKER),
