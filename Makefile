@@ -7,7 +7,7 @@ TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
 SHIPPED_GOALS = $(filter up package bench% $(addprefix test-,apps compose extensions kubernetes package railway upgrade),$(MAKECMDGOALS))
-CHECKED_GOALS = $(filter-out $(SHIPPED_GOALS),$(filter test% chaos mutate-diagnosis mutate-layers mutate-masking verify lint fix docs-reference console-types,$(MAKECMDGOALS)))
+CHECKED_GOALS = $(filter-out $(SHIPPED_GOALS),$(filter test% chaos mutate-diagnosis mutate-layers mutate-masking mutate-replica verify lint fix docs-reference console-types,$(MAKECMDGOALS)))
 
 # One run of make has one profile, so goals that need both run one after the other. Otherwise the rest of this file applies.
 ifneq ($(and $(SHIPPED_GOALS),$(CHECKED_GOALS)),)

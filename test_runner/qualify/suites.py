@@ -109,5 +109,5 @@ SUITES = [
     whole("mutate-layers", "checked", needs_build=False),
     whole("mutate-masking", "checked"),
     whole("mutate-diagnosis", "checked"),
-    whole("mutate-replica"),
+    whole("mutate-replica", "checked"),
 ]

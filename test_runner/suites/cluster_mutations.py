@@ -29,6 +29,11 @@ def fails(files: list[str], selection: str, *options: str) -> bool:
     return status == TEST_FAILED
 
 
+def require_passing(mutations: list[Mutation], files: list[str]) -> None:
+    if fails(files, " or ".join(sorted({one.test for one in mutations})), "-n", "2"):
+        sys.exit("a test fails with all rules in place")
+
+
 def run(mutations: list[Mutation], files: list[str]) -> int:
     """Looks for each mutation's test in `files`. Returns the exit status."""
     with tempfile.NamedTemporaryFile(prefix="ogel-mutation-") as file:
@@ -41,8 +46,7 @@ def run(mutations: list[Mutation], files: list[str]) -> int:
         try:
             with rewritten(with_switches(mutations, f'std::fs::read_to_string("{switch}")')):
                 build()
-            if fails(files, " or ".join(sorted({one.test for one in mutations})), "-n", "2"):
-                sys.exit("a test fails with all rules in place")
+            require_passing(mutations, files)
             return report((one, is_caught(one)) for one in mutations)
         finally:
             build()

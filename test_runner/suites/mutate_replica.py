@@ -1,7 +1,6 @@
-"""Takes out each rule of a replica in turn, and demands that a test fails (`make mutate-replica`).
+"""Disables each rule of a replica in turn, and requires a test to fail (`make mutate-replica`).
 
-The extension is changed in a copy. A rule in Rust is taken out of this tree for the time of one build, since a copy
-would have to be built whole; the programs are built again at the end. `OGEL_PROFILE=checked` builds fastest.
+The extension is changed in a copy, and compiled again for each of its rules.
 """
 
 from __future__ import annotations
@@ -14,13 +13,14 @@ import tempfile
 from pathlib import Path
 
 from harness.cluster import ROOT, pg_manifest
+from suites import cluster_mutations
 from suites.mutation import Mutation, choose, report, rewritten
 
 TESTS = [str(ROOT / f"test_runner/tests/test_{name}.py") for name in ("replay", "follow", "feedback")]
 
-# Rust files are named from the root, C files from `compute-ext/`.
 LOOK = "found = is_in_memory(&list.pages[i]);"
-MUTATIONS = [
+# Their files are relative to `compute-ext/`.
+EXTENSION_MUTATIONS = [
     Mutation(
         "H57",
         "redo creates what it touches",
@@ -76,7 +76,7 @@ MUTATIONS = [
         "replica/replay.c",
         LOOK,
         f"{LOOK}\nlock_partitions(&list, false); if (!found) pg_usleep(500); lock_partitions(&list, true);",
-        "books_balance",
+        "pages_come_and_go",
     ),
     Mutation(
         "H60",
@@ -161,84 +161,86 @@ MUTATIONS = [
         "if (false)",
         "overflows",
     ),
+]
+SERVICE_MUTATIONS = [
     Mutation(
         "H65",
         "replay begins at the head",
         "pageserver/src/timeline/start_point.rs",
-        "if head_lsn == self.start_lsn {",
-        "if head_lsn >= self.start_lsn {",
+        "if [[head_lsn == self.start_lsn]] {",
+        "head_lsn >= self.start_lsn",
         "open_at_the_start",
     ),
     Mutation(
         "H66",
         "the newest checkpoint is taken, whole list or not",
         "pageserver/src/timeline/start_point.rs",
-        "if is_whole(&point.state) {",
-        "if is_whole(&point.state) || newest.is_none() {",
+        "if [[is_whole(&point.state)]] {",
+        "$ || newest.is_none()",
         "many_savepoints",
     ),
     Mutation(
         "H67",
         "a replica that runs has no lease",
         "compute/src/follow/lease.rs",
-        "let mut kept = Kept { lsn: start,",
-        "self.end(config).await; std::future::pending::<()>().await; let mut kept = Kept { lsn: start,",
+        "Kept { lsn: [[start]],",
+        "self.end(config).await; std::future::pending::<()>().await; $",
         "keeps_its_history",
     ),
     Mutation(
         "H68",
         "a replica says nothing before it opens",
         "compute/src/follow/life.rs",
-        "self.feedback.note(start.xmin);",
-        "let _ = start.xmin;",
+        "self.feedback.note(start.xmin)",
+        "()",
         "what_it_waits_for",
     ),
     Mutation(
         "H68",
         "feedback is on by default",
         "compute/src/config.rs",
-        "self.follows && follow::settings::gives_feedback",
-        "self.follows || follow::settings::gives_feedback",
+        "self.follows && [[follow::settings::gives_feedback(&self.pg_settings)?]]",
+        "true",
         "cancelled_without",
     ),
     Mutation(
         "H68",
         "a stop takes no word back",
         "compute/src/follow/life.rs",
-        "feedback.end().await;",
-        "drop(feedback.end());",
+        "feedback.end().await",
+        "()",
         "oldest_replica",
     ),
     Mutation(
         "H68",
         "a word holds for ever at the writer",
         "compute/src/propose/driver.rs",
-        "self.holds.lowest(self.now_ms())",
-        "self.holds.lowest(0)",
+        "self.holds.lowest([[self.now_ms()]])",
+        "0",
         "oldest_replica",
     ),
     Mutation(
         "H68",
         "the newest replica counts",
         "quorum/src/feedback.rs",
-        "hold.xmin).min()",
-        "hold.xmin).max()",
+        "needed().filter_map(|hold| hold.xmin).min()",
+        "needed().filter_map(|hold| hold.xmin).max()",
         "oldest_replica",
     ),
     Mutation(
         "H68",
         "one safekeeper is told",
         "compute/src/follow/feedback.rs",
-        "(0..self.config.safekeepers.len()).map(|node| self.keep_told",
-        "(0..1).map(|node| self.keep_told",
+        "(0..[[self.config.safekeepers.len()]]).map(|node| self.keep_told",
+        "1",
         "any_quorum",
     ),
     Mutation(
         "H68",
         "a writer that connects is not told",
         "safekeeper/src/wire/feedback.rs",
-        "if lowest.xmin.is_some() {",
-        "if lowest.xmin.is_none() {",
+        "if [[lowest.xmin.is_some()]] {",
+        "false",
         "any_quorum",
     ),
     Mutation(
@@ -246,15 +248,15 @@ MUTATIONS = [
         "the slot begins without an xmin",
         "compute/src/life/start.rs",
         "xmin.is_recent_past(next_xid)",
-        "!xmin.is_recent_past(next_xid)",
+        "false",
         "any_quorum",
     ),
     Mutation(
         "H69",
         "the writer's limits are not taken",
         "compute/src/follow/settings.rs",
-        ".max(least);",
-        ".max(least.min(0));",
+        ".max([[least]]);",
+        "0",
         "writers_limits",
     ),
     Mutation(
@@ -262,62 +264,53 @@ MUTATIONS = [
         "limits that grow end no life",
         "compute/src/follow/settings.rs",
         "own < needed",
-        "own < needed && *own < 0",
+        "false",
         "writers_limits",
     ),
 ]
 
 
-def build(source: Path) -> Path:
-    """Compiles what has changed; returns the folder of the library."""
-    objects = source / "obj"
-    objects.mkdir(exist_ok=True)
+def build(source: Path) -> None:
+    """Compiles the changed files of the extension into `obj`."""
     config = f"PG_CONFIG={pg_manifest()['patched']}/bin/pg_config"
-    make = ["make", "-s", "-C", str(objects), "-f", str(source / "Makefile"), "OGEL_INNER=1", config, "COPT=-w", "all"]
-    subprocess.run(make, check=True, env={**os.environ, "MAKELEVEL": "0", "MAKEFLAGS": ""})
-    return objects
-
-
-def passes(library: Path, tests: str) -> bool:
-    command = [sys.executable, "-m", "pytest", "-q", "-x", *TESTS, "-m", "not heavy", "-k", tests]
-    done = subprocess.run(command, env={**os.environ, "OGEL_EXT_DIR": str(library)}, capture_output=True, text=True)
-    if done.returncode not in (0, 1):
-        sys.exit(f"pytest has not run {tests}:\n{done.stdout}{done.stderr}")
-    return done.returncode == 0
-
-
-def build_programs() -> None:
-    """By the Makefile's own rule, with `CARGO` and `OGEL_PROFILE`: any other command would compile all crates anew."""
-    make = ["make", "-s", "-C", str(ROOT), "build-rust"]
-    subprocess.run(make, check=True, env={**os.environ, "MAKELEVEL": "0", "MAKEFLAGS": ""})
+    make = ["make", "-s", "-f", str(source / "Makefile"), "OGEL_INNER=1", config, "COPT=-w", "all"]
+    subprocess.run(make, cwd=source / "obj", check=True, env={**os.environ, "MAKELEVEL": "0", "MAKEFLAGS": ""})
 
 
 def is_caught(mutation: Mutation, source: Path) -> bool:
-    path = (ROOT if mutation.is_rust else source) / mutation.file
-    whole = path.read_text()
-    if whole.count(mutation.rule) != 1:
-        sys.exit(f"{mutation.file} has {whole.count(mutation.rule)} times {mutation.rule!r}: correct MUTATIONS")
-    with rewritten({path: whole.replace(mutation.rule, mutation.instead)}):
-        library = build(source)
-        if mutation.is_rust:
-            build_programs()
-    return not passes(library, mutation.test)
+    path = source / mutation.file
+    text = path.read_text()
+    if text.count(mutation.rule) != 1:
+        sys.exit(f"{mutation.file} contains {mutation.rule!r} {text.count(mutation.rule)} times: update the mutation")
+    with rewritten({path: text.replace(mutation.rule, mutation.instead)}):
+        build(source)
+    return cluster_mutations.fails(TESTS, mutation.test, "--exitfirst")
+
+
+def run_on_extension(mutations: list[Mutation]) -> int:
+    """Returns the exit status."""
+    with tempfile.TemporaryDirectory(prefix="ogel-mutant-") as directory:
+        # PostgreSQL's own user loads the library.
+        Path(directory).chmod(0o755)
+        source = Path(shutil.copytree(ROOT / "compute-ext", Path(directory) / "ext"))
+        (source / "obj").mkdir(exist_ok=True)
+        build(source)
+        os.environ["OGEL_EXT_DIR"] = str(source / "obj")
+        try:
+            cluster_mutations.require_passing(mutations, TESTS)
+            return report((one, is_caught(one, source)) for one in mutations)
+        finally:
+            del os.environ["OGEL_EXT_DIR"]
 
 
 def main() -> int:
-    chosen = choose(MUTATIONS, __doc__)
-    with tempfile.TemporaryDirectory(prefix="ogel-mutant-") as folder:
-        # PostgreSQL's own user loads the library.
-        Path(folder).chmod(0o755)
-        source = Path(shutil.copytree(ROOT / "compute-ext", Path(folder) / "ext"))
-        if not passes(build(source), " or ".join(sorted({one.test for one in chosen}))):
-            sys.exit(f"the tests fail with all rules in place: see pytest {' '.join(TESTS)}")
-        try:
-            # Those of the extension need programs that have all their rules.
-            return report((one, is_caught(one, source)) for one in sorted(chosen, key=lambda one: one.is_rust))
-        finally:
-            if any(one.is_rust for one in chosen):
-                build_programs()
+    chosen = choose(EXTENSION_MUTATIONS + SERVICE_MUTATIONS, __doc__)
+    status = 0
+    if mutations := [one for one in chosen if one in EXTENSION_MUTATIONS]:
+        status = run_on_extension(mutations)
+    if mutations := [one for one in chosen if one in SERVICE_MUTATIONS]:
+        status = max(status, cluster_mutations.run(mutations, TESTS))
+    return status
 
 
 if __name__ == "__main__":

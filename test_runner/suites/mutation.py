@@ -25,10 +25,6 @@ class Mutation:
     instead: str
     test: str
 
-    @property
-    def is_rust(self) -> bool:
-        return self.file.endswith(".rs")
-
 
 def choose(mutations: list[Mutation], description: str | None) -> list[Mutation]:
     """Returns the mutations that the command line selects."""

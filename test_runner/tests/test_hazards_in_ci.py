@@ -1,4 +1,4 @@
-"""Each entry of `docs/hazards.md` cites a test that CI runs, and the replica's mutations match the sources."""
+"""Each entry of `docs/hazards.md` cites a test that CI runs."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from harness.cluster import ROOT
-from suites.mutate_replica import MUTATIONS
 from test_hazard_list import ENTRIES
 
 # Its test needs a major upgrade, which takes too long for CI.
@@ -38,8 +37,3 @@ def test_every_hazard_has_a_test_in_ci() -> None:
     cited = {number: re.findall(r"`(.*?)`", text.partition("- Proven by:")[2]) for number, text in ENTRIES.items()}
     assert len(cited) > 100
     assert [number for number, tests in cited.items() if not any(map(runs_in_ci, tests))] == NIGHTLY_ONLY
-
-
-def test_every_mutation_of_the_replica_applies() -> None:
-    sources = {one: (ROOT if one.is_rust else ROOT / "compute-ext") / one.file for one in MUTATIONS}
-    assert [one.name for one, source in sources.items() if source.read_text().count(one.rule) != 1] == []

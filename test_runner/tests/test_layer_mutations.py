@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from harness.cluster import ROOT
-from suites import mutate_diagnosis, mutate_masking
+from suites import mutate_diagnosis, mutate_masking, mutate_replica
 from suites.layer_mutations import MUTATIONS
 from suites.mutate_layers import SWITCH
 from suites.mutation import with_switches
@@ -28,3 +28,10 @@ def test_every_rule_of_the_diagnosis_has_a_mutation_that_applies() -> None:
     mutations = mutate_diagnosis.MUTATIONS
     assert {one.hazard for one in mutations} == {f"G{number}" for number in range(1, 12) if number not in (7, 9)}
     assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)
+
+
+def test_every_mutation_of_the_replica_applies() -> None:
+    mutations = mutate_replica.SERVICE_MUTATIONS
+    assert sum(source.count(SWITCH) for source in with_switches(mutations, SWITCH).values()) == len(mutations)
+    sources = {one: ROOT / "compute-ext" / one.file for one in mutate_replica.EXTENSION_MUTATIONS}
+    assert [one.name for one, source in sources.items() if source.read_text().count(one.rule) != 1] == []
