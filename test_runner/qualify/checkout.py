@@ -34,7 +34,11 @@ class Checkout:
         """Creates the checkout, or reverts what a suite has changed. Unchanged files keep their times."""
         # A repository of its own, unlike a linked worktree, stays valid in a CI cache and after `cargo clean`.
         self.path.mkdir(parents=True, exist_ok=True)
-        git(self.path, "init", "--quiet")
+        try:
+            git(self.path, "rev-parse", "--resolve-git-dir", ".git")
+        except subprocess.CalledProcessError:
+            # Repeating this would rewrite .git/config, after which Cargo compiles `ogel` again.
+            git(self.path, "init", "--quiet")
         git(self.path, "fetch", "--quiet", "--update-shallow", self.repository, self.commit)
         git(self.path, "checkout", "--quiet", "--force", "--detach", self.commit)
         git(self.path, "clean", "--quiet", "--force", "-d")

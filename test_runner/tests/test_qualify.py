@@ -16,7 +16,7 @@ import pytest
 
 from harness.cluster import ROOT, wait_until
 from qualify import results
-from qualify.checkout import git
+from qualify.checkout import Checkout, git
 from qualify.plan import Step, after_run, whole_step
 from qualify.suites import SUITES, Suite
 
@@ -235,6 +235,28 @@ def test_the_variables_of_a_git_hook_do_not_redirect_the_checkout(
     status, _ = repository.qualify("--only", "mutate")
     assert [(repository.path / name).read_text() for name in ("work.py", "untracked")] == ["uncommitted"] * 2
     assert status == 0
+
+
+def test_a_further_suite_changes_no_file_that_a_build_depends_on(repository: Repository) -> None:
+    checkout = Checkout(repository.path, "HEAD", repository.path / "target/checkout")
+    checkout.restore()
+    files = [checkout.path / name for name in (".git/config", ".git/HEAD", "work.py")]
+    for file in files:
+        os.utime(file, (1, 1))
+    git(checkout.path, "update-index", "--refresh")
+    checkout.restore()
+    assert [file.stat().st_mtime for file in files] == [1, 1, 1]
+
+
+def test_an_incomplete_checkout_does_not_redirect_git_to_the_repository(repository: Repository) -> None:
+    (repository.path / "work.py").write_text("uncommitted")
+    checkout = Checkout(repository.path, "HEAD", repository.path / "target/checkout")
+    (checkout.path / ".git").mkdir(parents=True)
+    checkout.restore()
+    assert [(root / "work.py").read_text() for root in (repository.path, checkout.path)] == [
+        "uncommitted",
+        FILES["work.py"],
+    ]
 
 
 def test_the_budget_stops_a_suite(repository: Repository) -> None:
