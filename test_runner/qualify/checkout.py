@@ -40,5 +40,7 @@ class Checkout:
             # Repeating this would rewrite .git/config, after which Cargo compiles `ogel` again.
             git(self.path, "init", "--quiet")
         git(self.path, "fetch", "--quiet", "--update-shallow", self.repository, self.commit)
+        # After a copy, as from a CI cache, Git would otherwise consider every file changed and rewrite it.
+        git(self.path, "update-index", "-q", "--refresh")
         git(self.path, "checkout", "--quiet", "--force", "--detach", self.commit)
         git(self.path, "clean", "--quiet", "--force", "-d")

@@ -243,7 +243,6 @@ def test_a_further_suite_changes_no_file_that_a_build_depends_on(repository: Rep
     files = [checkout.path / name for name in (".git/config", ".git/HEAD", "work.py")]
     for file in files:
         os.utime(file, (1, 1))
-    git(checkout.path, "update-index", "--refresh")
     checkout.restore()
     assert [file.stat().st_mtime for file in files] == [1, 1, 1]
 
