@@ -61,6 +61,8 @@ pub enum Awaited {
     Sql,
     /// The answer to the wait in front of a simple query.
     Wait,
+    /// Every outstanding ReadyForQuery, before which the server reports changed settings.
+    Settings,
 }
 
 impl Asked {

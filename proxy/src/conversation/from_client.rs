@@ -97,6 +97,10 @@ impl Conversation {
                 self.client.held_for = Some(Awaited::Parts);
                 return false;
             }
+            if tag != b'P' && self.needs_settings_for(&name) {
+                self.client.held_for = Some(Awaited::Settings);
+                return false;
+            }
             let is_misread = tag != b'P' && self.would_misread(&name);
             let question = match tag {
                 b'P' => self.question_of_new(&name),

@@ -111,6 +111,7 @@ impl Conversation {
             // The SQL will not end within a copy, which needs the client's next messages.
             Some(Awaited::Sql) => !self.server.in_copy_in && self.asked.iter().any(Asked::is_sql),
             Some(Awaited::Wait) => self.asked.iter().any(Asked::is_part_of_wait),
+            Some(Awaited::Settings) => self.may_report_settings(),
             None => return,
         };
         if !is_owed {

@@ -13,7 +13,13 @@ const HEAD: usize = 5;
 
 /// Stands for the settings that matter to a text, with their values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meaning(u64);
+pub struct Meaning(Option<u64>);
+
+impl Meaning {
+    pub fn depends_on_settings(self) -> bool {
+        self.0.is_some()
+    }
+}
 
 /// The two, as a client was told.
 #[derive(Debug, Default)]
@@ -49,9 +55,9 @@ impl Settings {
         let name = until_nul(parse).unwrap_or_default().len();
         let sql = parse.get(name + 1..).and_then(until_nul).unwrap_or_default();
         let texts = &parse[..(name + 1 + sql.len()).min(parse.len())];
+        let relevant = [(!texts.is_ascii()).then_some(&self.encoding), texts.contains(&b'\\').then_some(&self.strings)];
         let mut hasher = DefaultHasher::new();
-        (!texts.is_ascii()).then_some(&self.encoding).hash(&mut hasher);
-        texts.contains(&b'\\').then_some(&self.strings).hash(&mut hasher);
-        Meaning(hasher.finish())
+        relevant.hash(&mut hasher);
+        Meaning((relevant != [None, None]).then(|| hasher.finish()))
     }
 }

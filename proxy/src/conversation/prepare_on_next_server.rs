@@ -85,6 +85,19 @@ impl Conversation {
         statement.meaning != self.prepared.reads_by.meaning(statement.parse.as_deref().unwrap_or_default())
     }
 
+    /// Whether the server will report the settings that earlier messages have changed, without further input.
+    pub(super) fn may_report_settings(&self) -> bool {
+        !self.server.in_copy_in && self.asked.iter().any(|one| matches!(one, Asked::Query | Asked::Call | Asked::Sync))
+    }
+
+    /// Whether [`Self::would_misread`] cannot decide yet, because a pipelined query may change the settings.
+    pub(super) fn needs_settings_for(&self, name: &[u8]) -> bool {
+        self.prepared.missing > 0
+            && self.prepared.by_name.get(name).is_some_and(|one| one.meaning.depends_on_settings())
+            && self.lacks(name)
+            && self.may_report_settings()
+    }
+
     /// Whether the server lacks a statement that it would not read as the one before has. Whoever is told so can
     /// prepare it anew.
     pub(super) fn would_misread(&self, name: &[u8]) -> bool {

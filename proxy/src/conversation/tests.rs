@@ -308,6 +308,37 @@ fn a_statement_that_cannot_be_read_as_before_is_refused() {
     assert!(say(&again).starts_with(b"3\0\0\0\x041\0\0\0\x042"));
 }
 
+#[test]
+fn a_statement_behind_a_pipelined_query_waits_for_the_settings() {
+    let setting = |value: &str| message(b'S', &texts(&["standard_conforming_strings", value]));
+    let (done, ready) = (message(b'C', b"SET\0"), message(b'Z', b"I"));
+    let simple = (message(b'Q', b"set\0"), done.clone());
+    let extended = ([message(b'E', &[0; 5]), message(b'S', b"")].concat(), done);
+    for (query, answer) in [simple, extended] {
+        for (text, value, waits, is_prepared) in [
+            (r"SELECT 'a\nb'", "off", true, false),
+            (r"SELECT 'a\nb'", "on", true, true),
+            ("SELECT 1", "off", false, true),
+        ] {
+            let mut conversation = Conversation::new(true, [0; 4]).greeted(&setting("on"));
+            let parse = message(b'P', &[texts(&["a", text]), vec![0, 0]].concat());
+            conversation.client_says(&parse);
+            conversation.server_says(&message(b'1', b""));
+            conversation.meet(&Remains::default());
+
+            let said = [query.clone(), run("a", true)].concat();
+            let (passed, taken) = conversation.client_says(&said);
+            let mut sent = passed.of(&said).to_vec();
+            conversation.server_says(&answer);
+            assert_eq!(conversation.is_holding_client(), waits, "{text}");
+            conversation.server_says(&[setting(value), ready.clone()].concat());
+            assert!(!conversation.is_holding_client());
+            sent.extend_from_slice(conversation.client_says(&said[taken..]).0.of(&said[taken..]));
+            assert_eq!(sent.windows(parse.len()).any(|window| window == parse), is_prepared, "{text} {value}");
+        }
+    }
+}
+
 /// The server has what was said after the error in one go.
 #[test]
 fn a_statement_that_cannot_be_prepared_again_fails_as_often_as_it_is_used() {
