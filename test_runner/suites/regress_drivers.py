@@ -42,6 +42,10 @@ KNOWN = {
     "test_bytes_password",
     "testBytesPassword",
 }
+# These tests of asyncpg race with the server: one must connect within 100 ms, and the other must receive an error
+# before it has sent 4 MB. They have failed only if every attempt has.
+RACES = ("test_pool_remote_close", "test_executemany_server_failure_during_writes")
+ATTEMPTS = 5
 
 Results = dict[str, str]
 
@@ -90,7 +94,12 @@ def asyncpg(server: Server, user: str, work: Path) -> Results:
     # Beside the source the tests would import that instead of what is installed.
     tests = work / "asyncpg-tests" / "tests"
     shutil.copytree(source_of("asyncpg", work) / "tests", tests)
-    return pytest(tests, server, user, "--ignore-glob=*/test__*")
+    ignored = "--ignore-glob=*/test__*"
+    ends = pytest(tests, server, user, ignored)
+    for _ in range(ATTEMPTS - 1):
+        if lost := [name.split(".")[-1] for name, end in ends.items() if name.endswith(RACES) and end == "failure"]:
+            ends |= pytest(tests, server, user, ignored, "-k", " or ".join(lost))
+    return ends
 
 
 def pg8000(server: Server, user: str, work: Path) -> Results:
