@@ -27,6 +27,22 @@ impl Privilege {
     fn clause(&self) -> String {
         format!("{}{}", self.privilege, self.column.as_ref().map(|name| format!(" ({name})")).unwrap_or_default())
     }
+
+    fn executed_by(&self, actor: Actor, statement: String) -> String {
+        match actor {
+            Actor::Session => statement,
+            Actor::Grantor => format!("SET LOCAL ROLE {}; {statement} SET LOCAL role TO DEFAULT;", self.grantor),
+        }
+    }
+}
+
+/// The role that executes a `GRANT` or `REVOKE`.
+#[derive(Debug, Clone, Copy)]
+pub enum Actor {
+    /// PostgreSQL acts for any of the session's roles that has the grant option, which need not be the object's owner.
+    Session,
+    /// The privilege's grantor, which the session must be able to become, and which needs access to the schema.
+    Grantor,
 }
 
 /// The arguments of `pg_get_object_address`.
@@ -141,19 +157,22 @@ impl Definition {
 
     /// The statements that remove the privileges which `restored` has and this one had not. They also remove the
     /// same privileges from its columns, so [`Self::grant_missing`] needs a new description.
-    pub fn revoke_surplus(&self, restored: &Self) -> String {
+    pub fn revoke_surplus(&self, restored: &Self, actor: Actor) -> String {
         let revoke = |one: &Privilege| {
             let kind = self.grant_kind.as_deref().unwrap_or_default();
-            format!("REVOKE {} ON {kind} {} FROM {} CASCADE;", one.clause(), self.identity, one.grantee)
+            let statement =
+                format!("REVOKE {} ON {kind} {} FROM {} CASCADE;", one.clause(), self.identity, one.grantee);
+            one.executed_by(actor, statement)
         };
         restored.privileges.difference(&self.privileges).map(revoke).collect()
     }
 
-    pub fn grant_missing(&self, restored: &Self) -> String {
+    pub fn grant_missing(&self, restored: &Self, actor: Actor) -> String {
         let grant = |one: &Privilege| {
             let kind = self.grant_kind.as_deref().unwrap_or_default();
             let option = if one.is_grantable { " WITH GRANT OPTION" } else { "" };
-            format!("GRANT {} ON {kind} {} TO {}{option};", one.clause(), self.identity, one.grantee)
+            let statement = format!("GRANT {} ON {kind} {} TO {}{option};", one.clause(), self.identity, one.grantee);
+            one.executed_by(actor, statement)
         };
         self.privileges.difference(&restored.privileges).map(grant).collect()
     }

@@ -106,6 +106,20 @@ def test_restored_objects_have_their_old_privileges(shop: Project, db: psycopg.C
     assert row(db, f"{allowed} FROM (VALUES ('hr.salaries')) v(t)") == (False, True)
 
 
+def test_privileges_are_restored_although_another_role_has_the_grant_option(
+    shop: Project, db: psycopg.Connection
+) -> None:
+    db.execute("""CREATE ROLE clerk; CREATE ROLE payroll; GRANT clerk, payroll TO CURRENT_USER;
+        CREATE SCHEMA pay; GRANT ALL ON SCHEMA pay TO payroll;
+        ALTER DEFAULT PRIVILEGES IN SCHEMA pay GRANT SELECT ON TABLES TO web;
+        CREATE TABLE pay.slips (); REVOKE ALL ON pay.slips FROM web; GRANT INSERT ON pay.slips TO web;
+        GRANT SELECT, INSERT ON pay.slips TO clerk WITH GRANT OPTION; ALTER TABLE pay.slips OWNER TO payroll""")
+    query = "SELECT ARRAY(SELECT unnest(relacl)::text ORDER BY 1) FROM pg_class WHERE oid = 'pay.slips'::regclass"
+    before = row(db, query)
+    shop.undo(commit(db, "DROP TABLE pay.slips"))
+    assert row(db, query) == before
+
+
 @pytest.mark.parametrize("recreated", first_in_ci("at_once", "never", "later"))
 def test_the_schema_public_is_restored(shop: Project, recreated: str) -> None:
     schema = """SELECT nspowner, ARRAY(SELECT unnest(nspacl)::text ORDER BY 1), obj_description(oid, 'pg_namespace')

@@ -1,7 +1,7 @@
 //! Gives restored objects their old privileges, and verifies them before the commit.
 
 use control_plane_catalog::problem::Problem;
-use row_history::definitions::{self, Definition, Verdict};
+use row_history::definitions::{self, Actor, Definition, Verdict};
 
 use super::connection::{Connection, Failure};
 
@@ -12,11 +12,13 @@ pub(super) async fn complete(connection: &mut Connection, originals: &[Definitio
     }
     let query = definitions::of_namesakes(originals);
     let mut restored: Vec<Definition> = connection.json(&query).await?;
-    for correct in [Definition::revoke_surplus, Definition::grant_missing] {
-        let sql: String = originals.iter().zip(&restored).map(|(old, new)| correct(old, new)).collect();
-        if !sql.is_empty() {
-            connection.execute(&sql).await?;
-            restored = connection.json(&query).await?;
+    for actor in [Actor::Session, Actor::Grantor] {
+        for correct in [Definition::revoke_surplus, Definition::grant_missing] {
+            let sql: String = originals.iter().zip(&restored).map(|(old, new)| correct(old, new, actor)).collect();
+            if !sql.is_empty() {
+                connection.execute(&sql).await?;
+                restored = connection.json(&query).await?;
+            }
         }
     }
     let mut warnings = Vec::new();
