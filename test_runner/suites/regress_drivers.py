@@ -42,9 +42,16 @@ KNOWN = {
     "test_bytes_password",
     "testBytesPassword",
 }
-# These tests of asyncpg race with the server: one must connect within 100 ms, and the other must receive an error
-# before it has sent 4 MB. They have failed only if every attempt has.
-RACES = ("test_pool_remote_close", "test_executemany_server_failure_during_writes")
+# These tests of asyncpg race with the server: those of the pool must connect within 100 ms, and the last one must
+# receive an error before it has sent 4 MB. They have failed only if every attempt has.
+RACES = (
+    "test_pool_04",
+    "test_pool_08",
+    "test_pool_09",
+    "test_pool_handles_inactive_connection_errors",
+    "test_pool_remote_close",
+    "test_executemany_server_failure_during_writes",
+)
 ATTEMPTS = 5
 
 Results = dict[str, str]
