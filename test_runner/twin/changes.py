@@ -161,11 +161,11 @@ class Conversation:
             direct = self.prepare_anew(turn)
         if ("I", b"") in direct and any("C34000" in answer for answer in pooled):
             raise Enough  # a portal whose Bind was refused is there until the transaction ends, and returns nothing
-        if any("C0A000" in answer for answer in pooled):
-            if self.reads_otherwise(turn):
-                raise Enough  # it has to be prepared anew
-            if any("Minsufficient data left in message" in answer for answer in direct):
-                raise Enough  # both refuse the Bind, but PostgreSQL checks its parameters before its result type
+        if any("C0A000" in answer for answer in pooled) and self.reads_otherwise(turn):
+            raise Enough  # it has to be prepared anew
+        ours, theirs = next(((a, b) for a, b in zip(pooled, direct, strict=False) if a != b), ((), ()))
+        if "Minsufficient data left in message" in theirs and "VERROR" in ours:
+            raise Enough  # both refuse the Bind, but PostgreSQL checks its parameters before it checks the statement
         if direct != pooled:
             raise Difference(f"{turn}\n{different(direct, pooled)}")
         self.compare_settings()
