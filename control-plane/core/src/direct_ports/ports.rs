@@ -8,6 +8,7 @@ use control_plane_catalog::{
     find,
     new::{new_endpoint, texts},
     problem::Problem,
+    upgrades::rehearsal_settings,
 };
 use jiff::Timestamp;
 use ogel_api::{
@@ -120,7 +121,7 @@ pub fn assign(tx: &Transaction<'_>, project: &str) -> Result<(), Problem> {
 }
 
 /// A new branch inherits the settings of its parent. A kept state inherits those of the branch that was reset, which is
-/// its only child so far.
+/// its only child so far. The branch of a trial upgrade gets those of the trial, which turn off its workers.
 fn inherit(tx: &Transaction<'_>, new: &Joined, all: &[Joined]) -> Result<(), Problem> {
     let is_parent = |parent: &Joined, child: &Joined| child.branch.parent.as_ref() == Some(&parent.branch.id);
     let (source, origin) = if new.kept_until.is_some() {
@@ -131,7 +132,9 @@ fn inherit(tx: &Transaction<'_>, new: &Joined, all: &[Joined]) -> Result<(), Pro
     };
     tx.execute("UPDATE branch SET origin = ?2 WHERE id = ?1", params![new.branch.id, origin])?;
     let mut endpoint = primary(tx, &new.branch.id)?;
-    for (name, value) in source.iter().flat_map(|source| &source.settings.pg_settings) {
+    let trial = rehearsal_settings(tx, new.branch.timeline)?;
+    let inherited = source.filter(|_| trial.is_empty()).map_or(&trial, |source| &source.settings.pg_settings);
+    for (name, value) in inherited {
         endpoint.settings.pg_settings.entry(name.clone()).or_insert_with(|| value.clone());
     }
     endpoint.save(tx)
