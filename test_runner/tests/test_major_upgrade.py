@@ -370,13 +370,14 @@ def test_only_a_rehearsal_tries_statements_and_it_runs_no_jobs(cluster: Cluster)
 @pytest.mark.timeout(3600)
 def test_the_regression_database_is_the_same_afterwards(make_cluster: Callable[..., Cluster]) -> None:
     assert PG_MAJOR == OLD, f"the suite that runs is that of OGEL_PG_MAJOR: set it to {OLD}"
-    cluster = make_cluster(max_prepared_transactions="10").up()
+    cluster = make_cluster(**{"max_prepared_transactions": "10", "ogel.unlogged_save_limit": "0"}).up()
     regression(cluster)
     url = make_conninfo(cluster.url(), dbname="regression")
     # The library of 18's suite lacks these.
     gone = ["ttdummy()", "set_ttdummy(integer)", "autoinc()", "check_foreign_key()", "check_primary_key()"]
+    gone += ["expanded_record_field_text", "expanded_record_identity", "expanded_record_info", "make_tuple_unversioned"]
     run(url, *(f"DROP FUNCTION IF EXISTS {function} CASCADE" for function in gone))
-    # Unlogged tables are emptied by an upgrade.
+    # An upgrade empties unlogged tables. With a save limit of 0, so does a restart.
     cluster.ogel("compute", "stop", "main")
     cluster.ogel("compute", "start", "main")
     old, new = (f"{pg_manifest(major)['patched']}/suites" for major in (OLD, NEW))
@@ -385,6 +386,8 @@ def test_the_regression_database_is_the_same_afterwards(make_cluster: Callable[.
 
     done = upgrade(cluster, "main", "--no-reindex")
     assert run(url, MAJOR) == [(NEW,)]
-    assert_same_lines(before, dump("pg_dump", url))
+    # In a rule, only some minor releases print AS before the alias of a modified table.
+    dumps = before, dump("pg_dump", url)
+    assert_same_lines(*([line.replace(" AS trgt", " trgt") for line in lines] for lines in dumps))
     assert tool("pg_amcheck", "--heapallindexed", "--install-missing", url) == ""
     print(f"{len(before)} lines of the dump are the same; the pause was {done['pause_ms']} ms")

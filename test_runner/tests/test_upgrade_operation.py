@@ -226,7 +226,7 @@ def test_a_transaction_is_not_waited_for_without_end_and_a_client_is(cluster: Cl
     forgotten.execute("BEGIN; INSERT INTO ledger VALUES (-1)")
     with writing(slow.url) as writer, ThreadPoolExecutor() as threads:
         with held_at(cluster, "upgrade"):
-            slow.begin(no_reindex=True)
+            slow.begin(no_reindex=True, max_pause_s=180)
             slow.until_step("upgrade")
             newcomer, began = threads.submit(major_at, slow.url), time.monotonic()
             wait_until(lambda: newcomer.done() or time.monotonic() - began > 85, "every limit of a wake is over")
