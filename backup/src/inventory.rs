@@ -258,6 +258,20 @@ pub async fn copies(second: &ObjectStore) -> Result<Vec<(Timestamp, ObjectInfo)>
     Ok(copies)
 }
 
+/// The inventory of the latest of these backups. If that is corrupt, it tries the two before it.
+pub async fn latest_intact(
+    repository: &ObjectStore,
+    backups: &[(Timestamp, ObjectInfo)],
+) -> anyhow::Result<Option<Inventory>> {
+    for (_, file) in backups.iter().rev().take(3) {
+        match Inventory::read(repository, &file.key).await {
+            Err(error) if !error.is::<StoreError>() => {}
+            read => return read.map(Some),
+        }
+    }
+    Ok(None)
+}
+
 #[derive(Serialize, Deserialize)]
 struct CopyOf {
     version: u32,

@@ -128,7 +128,7 @@ pub enum StoreCommand {
         #[arg(long, env = "OGEL_LOG_FORMAT", default_value = "text")]
         log_format: LogFormat,
     },
-    /// List the completed backups in the backup repository
+    /// List the backups in the backup repository, and warn if the latest one is incomplete
     Copies {
         #[command(flatten)]
         second: SecondArgs,
@@ -416,12 +416,22 @@ async fn copy_once(args: &CopyArgs, verifies_all: bool, is_json: bool) -> anyhow
 async fn list(second: &ObjectStore, is_json: bool) -> anyhow::Result<()> {
     let copies = inventory::copies(second).await?;
     let times: Vec<String> = copies.iter().map(|(time, _)| time.to_string()).collect();
-    let mut rollbacks = rollback::recorded(second, &copies).await?;
+    let (problems, mut rollbacks) = match inventory::latest_intact(second, &copies).await? {
+        Some(latest) if latest.began_at.parse().ok() == copies.last().map(|(time, _)| *time) => {
+            (latest.problems, latest.rollbacks)
+        }
+        earlier => (
+            copies.last().map(|(_, file)| format!("its inventory {} is corrupt", file.key)).into_iter().collect(),
+            earlier.map(|one| one.rollbacks).unwrap_or_default(),
+        ),
+    };
     rollbacks.retain(|rollback| times.contains(&rollback.last_abandoned_backup));
     let mut text =
         if times.is_empty() { format!("{} contains no completed backup", second.url()) } else { times.join("\n") };
     text.extend(rollbacks.iter().map(|rollback| format!("\nwarning: {}", rollback.describe())));
-    answer(is_json, &json!({ "store": second.url(), "copies": times, "rollbacks": rollbacks }), &text)?;
+    text.extend(problems.iter().map(|problem| format!("\nwarning: the latest backup is incomplete: {problem}")));
+    let listed = json!({ "store": second.url(), "copies": times, "rollbacks": rollbacks, "latest_problems": problems });
+    answer(is_json, &listed, &text)?;
     Ok(())
 }
 

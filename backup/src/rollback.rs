@@ -11,7 +11,7 @@
 //! Each repository has its own series, and each rollback begins a new one.
 
 use anyhow::{anyhow, ensure};
-use ogel_object_store::{ObjectInfo, ObjectStore, StoreError};
+use ogel_object_store::{ObjectStore, StoreError};
 use pageserver::keyspace::Timestamp;
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,6 @@ const MARKERS: &str = "backup-markers";
 pub const REPORTED_FOR_US: i64 = 7 * 86_400 * 1_000_000;
 /// An inventory lists at most this many rollbacks.
 const MAX_RECORDED: usize = 100;
-/// How many of the newest inventories are tried, if some are corrupt.
-const MAX_READS: usize = 3;
 
 /// A rollback of the primary store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -59,18 +57,6 @@ pub fn after(abandoned: Inventory, now: Timestamp) -> Vec<Rollback> {
     let mut all = abandoned.rollbacks;
     all.push(Rollback { detected_at: now.to_string(), last_abandoned_backup: abandoned.began_at });
     all.split_off(all.len().saturating_sub(MAX_RECORDED))
-}
-
-/// The rollbacks that the newest of these backups records, oldest first.
-pub async fn recorded(repository: &ObjectStore, backups: &[(Timestamp, ObjectInfo)]) -> anyhow::Result<Vec<Rollback>> {
-    for (_, file) in backups.iter().rev().take(MAX_READS) {
-        match Inventory::read(repository, &file.key).await {
-            // Restores and pruning report a corrupt inventory.
-            Err(error) if !error.is::<StoreError>() => {}
-            read => return Ok(read?.rollbacks),
-        }
-    }
-    Ok(Vec::new())
 }
 
 /// An inventory's reference to its marker.

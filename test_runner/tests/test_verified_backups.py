@@ -81,6 +81,12 @@ def orders(cluster: Cluster, project: str = "shop") -> list[tuple[Any, ...]]:
     return rows(url, "SELECT a FROM orders")
 
 
+def latest_problems(repository: StoredObjects) -> list[str]:
+    command = [str(RELEASE / "pageserver"), "store", "copies", "--json"]
+    listed = subprocess.check_output(command, env=os.environ | repository.variables("OGEL_SECOND"))
+    return json.loads(listed)["latest_problems"]
+
+
 def test_a_replaced_layer_is_restored_and_a_corrupt_branch_blocks_nothing(
     original: Original, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -91,8 +97,14 @@ def test_a_replaced_layer_is_restored_and_a_corrupt_branch_blocks_nothing(
     status, made = original.copy(first, second)
     first.corrupt(layer)  # restores the original bytes
     assert status == 1 and layer in made["problems"][0]
+    assert latest_problems(second) == made["problems"]
     status, made = original.copy(first, second, "--verify")
-    assert (status, made["repaired"]) == (0, [layer])
+    assert (status, made["repaired"], latest_problems(second)) == (0, [layer], [])
+    inventory = max(second.find("copies/*.json.zst"))
+    second.corrupt(inventory)
+    (problem,) = latest_problems(second)
+    assert inventory in problem
+    second.corrupt(inventory)
 
     manifest = second.find(f"{original.directories['main/scratch']}/manifest/*")[0]
     second.corrupt(manifest)

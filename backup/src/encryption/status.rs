@@ -138,7 +138,7 @@ fn key_problems(keys: &[KeyName], erased: &BTreeSet<Scope>) -> Vec<String> {
 /// Only a rollback turns encryption off, so a binary search finds the first fully encrypted backup of each history.
 async fn backups(repository: &ObjectStore, keep_days: u32) -> anyhow::Result<Backups> {
     let copies = inventory::copies(repository).await?;
-    let rollbacks = crate::rollback::recorded(repository, &copies).await?;
+    let rollbacks = inventory::latest_intact(repository, &copies).await?.map(|one| one.rollbacks).unwrap_or_default();
     let last_times = rollbacks.iter().filter_map(|rollback| rollback.last_abandoned_backup.parse::<Timestamp>().ok());
     let ends = last_times.map(|last| copies.partition_point(|(time, _)| *time <= last));
     let (mut start, mut unencrypted, mut until) = (0, 0, None);

@@ -62,7 +62,7 @@ pub struct Args {
 pub enum Verb {
     /// Take a backup now
     Create(CreateArgs),
-    /// List the completed backups in the backup repository
+    /// List the backups in the backup repository, and warn if the latest one is incomplete
     #[command(visible_alias = "ls")]
     List,
     /// Delete old backups; the credentials in OGEL_SECOND_… must allow deleting objects
