@@ -442,6 +442,7 @@ export interface components {
             endpoint: string;
             file_cache_mb: number;
             file_cache_scale?: number;
+            is_file_cache_set?: boolean;
             is_set: boolean;
             level: components["schemas"]["Level"];
             proposed?: components["schemas"]["Level"];

@@ -67,13 +67,17 @@ def test_an_explicit_cache_size_overrides_the_tier_from_the_restart_that_sets_it
     def size_mb() -> int:
         return int(project.sql("SELECT setting FROM pg_settings WHERE name = 'ogel.file_cache_size'")[0][0])
 
+    def shown() -> tuple[int, bool]:
+        (tier,) = cluster.ogel("tier", "show", "shop")
+        return tier["file_cache_mb"], tier["is_file_cache_set"]
+
     cluster.ogel("tier", "set", "shop", "hot")
     wait_until(lambda: size_mb() >= 1024, "the cache follows the tier")
     restart_with("16MB")
     assert size_mb() == 16
     cluster.ogel("tier", "set", "shop", "persistent")
     metrics.wait_for_round(cluster, "tiers", count=3)
-    assert size_mb() == 16
+    assert (size_mb(), shown()) == (16, (16, True))
     # A round that began before the restart can still send a size.
     with pytest.raises(HTTPError) as refused:
         path = f"/v1/computes/{project.endpoint()}/file_cache?tier=true"
@@ -81,6 +85,7 @@ def test_an_explicit_cache_size_overrides_the_tier_from_the_restart_that_sets_it
     assert (refused.value.code, size_mb()) == (409, 16)
     restart_with(None)
     wait_until(lambda: size_mb() >= 2048, "the cache follows the tier again")
+    wait_until(lambda: shown() == (2048, False), "the tier's size is shown again")
 
 
 def may_raise_priorities() -> bool:

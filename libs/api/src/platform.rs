@@ -207,6 +207,9 @@ pub struct ComputeTier {
     pub proposed: Option<Tier>,
     /// Pages on its host's disk, at most.
     pub file_cache_mb: u32,
+    /// Whether that size comes from the setting `ogel.file_cache_size` instead of the tier.
+    #[serde(default)]
+    pub is_file_cache_set: bool,
     /// The factor by which a running compute of a large branch multiplies the tier's cache size. Omitted if it is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file_cache_scale: Option<u32>,

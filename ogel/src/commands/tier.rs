@@ -134,8 +134,12 @@ fn table(tiers: &[ComputeTier]) -> String {
         // After a start, and after a lower tier, it takes some minutes to get there.
         let in_the_end = Rules::DEFAULT.cache_mb(tier.awake_level) * tier.file_cache_scale.unwrap_or(1);
         let shrinks = tier.level != Tier::Cold && tier.file_cache_mb > in_the_end;
-        let shrinks = if shrinks { format!(", shrinking to {in_the_end} MB") } else { String::new() };
-        let cache = format!("{} MB{shrinks}{share}", tier.file_cache_mb);
+        let remark = match (tier.is_file_cache_set, shrinks) {
+            (true, _) => ", set by ogel.file_cache_size".into(),
+            (false, true) => format!(", shrinking to {in_the_end} MB"),
+            (false, false) => String::new(),
+        };
+        let cache = format!("{} MB{remark}{share}", tier.file_cache_mb);
         [tier.branch.clone(), tier.endpoint.clone(), name(tier.level).into(), awake, cache]
     };
     columns(["branch", "compute", "tier", "", "file cache"], tiers.iter().map(row))
@@ -214,6 +218,7 @@ mod tests {
             is_set: false,
             proposed: None,
             file_cache_mb,
+            is_file_cache_set: false,
             file_cache_scale: None,
             cpu_percent: None,
         };

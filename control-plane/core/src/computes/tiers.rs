@@ -6,14 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use control_plane_catalog::{Endpoint, Record, Store, StoredTier, find, problem::Problem};
+use control_plane_catalog::{Endpoint, Project, Record, Store, StoredTier, find, new::texts, problem::Problem};
 use fleet::tier::{by_use::ByUse, cooling::Cache, rules::Rules};
 use jiff::Timestamp;
 use ogel_api::platform::{ComputeTier, Tier};
 use parking_lot::{Mutex, MutexGuard};
 use rusqlite::Transaction;
 
-use super::start::Starter;
+use super::{setting_rules::size_bytes, start::Starter};
 use crate::{
     hosts::Hosts,
     projects::{
@@ -59,6 +59,17 @@ fn first_tier(endpoint: &str, now: Timestamp) -> StoredTier {
         set: None,
         set_at: None,
     }
+}
+
+/// The value of the setting that overrides the tier's cache size.
+fn explicit_cache_size(project: &Project, endpoint: &Endpoint) -> Option<String> {
+    let by_precedence = [&endpoint.settings.pg_settings, &project.defaults.pg_settings];
+    by_precedence.into_iter().find_map(|settings| texts(settings).remove(CACHE_SETTING))
+}
+
+fn cache_size_mb(value: &str) -> Option<u32> {
+    const MB: u32 = 1 << 20;
+    size_bytes(value.trim(), MB).map(|bytes| (bytes / f64::from(MB)).round() as u32)
 }
 
 impl AwakeTier {
@@ -117,9 +128,7 @@ impl Tiers {
                 let stored = StoredTier::one(tx, "SELECT * FROM standing WHERE endpoint = ?", [&endpoint.id])?;
                 let query = "SELECT project FROM branch WHERE id = ?";
                 let owner: String = tx.prepare_cached(query)?.query_row([&endpoint.branch], |row| row.get(0))?;
-                let defaults = find::project(tx, &owner)?.defaults.pg_settings;
-                let mut names = defaults.keys().chain(endpoint.settings.pg_settings.keys());
-                let has_own_cache = names.any(|name| name.eq_ignore_ascii_case(CACHE_SETTING));
+                let has_own_cache = explicit_cache_size(&find::project(tx, &owner)?, &endpoint).is_some();
                 let stored = stored.unwrap_or_else(|| first_tier(&endpoint.id, now));
                 Ok((endpoint.id, AwakeTier::new(stored, has_own_cache)))
             });
@@ -135,18 +144,19 @@ impl Tiers {
     pub async fn of_project(&self, project_id: &str) -> Result<Vec<ComputeTier>, Problem> {
         let id = project_id.to_owned();
         let found = self.store.with(move |tx| {
-            find::project(tx, &id)?;
+            let project = find::project(tx, &id)?;
             let query =
                 "SELECT * FROM endpoint WHERE branch IN (SELECT id FROM branch WHERE project = ?) ORDER BY rowid";
             let all = Endpoint::all(tx, query, [&id])?.into_iter().map(|endpoint| {
                 let stored = StoredTier::one(tx, "SELECT * FROM standing WHERE endpoint = ?", [&endpoint.id])?;
                 let stored = stored.unwrap_or_else(|| first_tier(&endpoint.id, endpoint.created_at));
-                Ok((find::branch(tx, &id, &endpoint.branch)?.name, stored, endpoint))
+                let explicit_mb = explicit_cache_size(&project, &endpoint).as_deref().and_then(cache_size_mb);
+                Ok((find::branch(tx, &id, &endpoint.branch)?.name, stored, explicit_mb, endpoint))
             });
             all.collect::<Result<Vec<_>, Problem>>()
         });
         let found = found.await?.into_iter().filter(|(.., endpoint)| !self.hosts.is_door(&endpoint.id));
-        let shown = found.map(|(branch, stored, endpoint)| {
+        let shown = found.map(|(branch, stored, explicit_mb, endpoint)| {
             let by_use = (stored.by_use, stored.since, stored.because);
             let (tier, since, because) = match stored.set.zip(stored.set_at) {
                 Some((tier, at)) => (tier, at, "a user set the tier".into()),
@@ -155,6 +165,9 @@ impl Tiers {
             let awake =
                 self.awake.lock().get(&endpoint.id).map(|awake| (awake.cache, awake.cache_scale, awake.cpu_percent));
             let (size, scale, cpu_percent) = awake.unwrap_or_default();
+            // A running compute follows its tier until the restart that applies the setting.
+            let explicit_mb = explicit_mb.filter(|_| size.is_none());
+            let tier_mb = size.map_or_else(|| RULES.cache_mb(tier), |cache| cache.size_mb) * scale.unwrap_or(1);
             ComputeTier {
                 endpoint: endpoint.id,
                 branch,
@@ -164,7 +177,8 @@ impl Tiers {
                 because,
                 is_set: stored.set.is_some(),
                 proposed: Some(by_use.0).filter(|proposed| *proposed != tier),
-                file_cache_mb: size.map_or_else(|| RULES.cache_mb(tier), |cache| cache.size_mb) * scale.unwrap_or(1),
+                file_cache_mb: explicit_mb.unwrap_or(tier_mb),
+                is_file_cache_set: explicit_mb.is_some(),
                 file_cache_scale: scale,
                 cpu_percent: cpu_percent.map(|(_, has)| has),
             }

@@ -103,15 +103,16 @@ pub fn check(name: &str, value: &str) -> Result<(), String> {
     let (_, bound) = BOUNDED.iter().find(|(allowed, _)| *allowed == name).ok_or("it is not on the allow list")?;
     let (is_within, max) = match *bound {
         Count(max) => (value.parse().is_ok_and(|count: u32| count <= max), max.to_string()),
-        Size { unit_bytes, max } => {
-            (bytes(value, unit_bytes).zip(bytes(max, 1)).is_some_and(|(size, max)| size <= max), max.to_owned())
-        }
+        Size { unit_bytes, max } => (
+            size_bytes(value, unit_bytes).zip(size_bytes(max, 1)).is_some_and(|(size, max)| size <= max),
+            max.to_owned(),
+        ),
     };
     if is_within { Ok(()) } else { Err(format!("the value must be between 0 and {max}")) }
 }
 
 /// Parses a decimal size. Negative values, which mean "unlimited", and all other notations yield `None`.
-fn bytes(value: &str, unit_bytes: u32) -> Option<f64> {
+pub fn size_bytes(value: &str, unit_bytes: u32) -> Option<f64> {
     let unit = value.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     let number: f64 = value.strip_suffix(unit)?.parse().ok()?;
     if unit.is_empty() {

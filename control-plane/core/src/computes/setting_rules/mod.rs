@@ -8,7 +8,7 @@ mod allow_list;
 use control_plane_catalog::{new::texts, problem::Problem};
 use ogel_api::v2::PgSettings;
 
-pub use self::allow_list::affects_only_its_compute;
+pub use self::allow_list::{affects_only_its_compute, size_bytes};
 use crate::access;
 
 /// A replica cannot honor this: each start begins at the end of the WAL, and reads wait for the client's own writes.
