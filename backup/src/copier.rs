@@ -207,7 +207,7 @@ impl<S: Safekeepers> Copier<S> {
                 copy.mark_as_extension_of(newest);
             }
         }
-        let copied = async { self.seal(copied?, &carrier).await }.await;
+        let copied = async { self.seal(copied?).await }.await;
         // A pass that was to see everything is made again until it has.
         if copied.is_ok() || depth == Depth::Changes {
             self.listed = Some((carrier, listed_at));
@@ -245,7 +245,7 @@ impl<S: Safekeepers> Copier<S> {
     }
 
     /// Completes the inventory of a backup that has all its objects.
-    async fn seal(&mut self, mut copy: Inventory, carrier: &Carrier) -> anyhow::Result<Inventory> {
+    async fn seal(&mut self, mut copy: Inventory) -> anyhow::Result<Inventory> {
         let abandoned = self.rollbacks.last().map(|rollback| &rollback.last_abandoned_backup);
         let previous = self.newest.as_ref().map(|newest| &newest.began_at).or(abandoned).map(|at| inventory::key(at));
         if let Some(ahead) = previous.filter(|key| inventory::time_of(key) > inventory::time_of(&copy.key())) {
@@ -254,7 +254,6 @@ impl<S: Safekeepers> Copier<S> {
                  correct the clock, or delete that file"
             ));
         }
-        carrier.confirm_reused().await.context("could not confirm that the repository still has a reused object")?;
         copy.rollbacks.clone_from(&self.rollbacks);
         self.marker_failure = rollback::mark(&self.first, self.newest.as_ref(), &mut copy).await?;
         Ok(copy)

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use ogel_ids::{TenantId, TimelineId};
 use ogel_object_store::StoreError;
@@ -27,6 +27,8 @@ use super::{
 /// Looks at something that changes meanwhile. Those that leave less to copy than any before are not counted.
 const LOOKS: u32 = 8;
 const PARALLEL_TENANTS: usize = 4;
+/// A concurrent pruning deletes in batches, so it can affect more than one attempt.
+const MAX_ATTEMPTS: u32 = 3;
 /// This much is copied in about a second, so it is first tried without a hold.
 const UNHELD_BYTES: u64 = 64 << 20;
 const LOST_HINT: &str = "hint: run `ogel recover`; a soft-deleted branch counts until it is deleted with --permanent";
@@ -51,7 +53,22 @@ struct Outcome {
 }
 
 impl<S: Safekeepers> Pass<'_, S> {
+    /// Copies the objects, and returns their inventory. A reused object that was pruned meanwhile is copied again.
     pub async fn run(&self) -> anyhow::Result<Inventory> {
+        let mut attempts = 1;
+        loop {
+            let inventory = self.run_once().await?;
+            match self.carrier.confirm_reused().await {
+                Ok(()) => return Ok(inventory),
+                Err(error) if error.is_not_found() && attempts < MAX_ATTEMPTS => attempts += 1,
+                Err(error) => {
+                    return Err(error).context("could not confirm that the repository still has a reused object");
+                }
+            }
+        }
+    }
+
+    async fn run_once(&self) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::empty(self.began_at);
         let catalogs = again_while_it_changes(async |_: &mut u64| self.copy_catalogs().await).await?;
         (inventory.control, inventory.problems) = (catalogs.objects, catalogs.problems);

@@ -232,7 +232,7 @@ async fn pruning_removes_the_abandoned_history_and_keeps_the_shared_objects() {
 }
 
 #[tokio::test]
-async fn a_reused_object_that_is_pruned_meanwhile_fails_the_backup() {
+async fn a_reused_object_that_is_pruned_meanwhile_is_copied_again() {
     let repository = memory();
     let (_, _, new) = rolled_back(&repository, 1).await;
     let (key, pruned, once) = (Item::WalPrefix.of_timeline(TENANT, MAIN), repository.clone(), std::sync::Once::new());
@@ -243,7 +243,6 @@ async fn a_reused_object_that_is_pruned_meanwhile_fails_the_backup() {
         }
         None
     });
-    assert!(copier.copy(false).await.is_err());
     let made = copier.copy(false).await.unwrap();
     assert_eq!(restored_data(&repository, &made).await, data(&new.store()));
 }
