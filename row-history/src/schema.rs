@@ -14,6 +14,7 @@ const PG_CLASS: u32 = 1259;
 const PG_NAMESPACE: u32 = 2615;
 const PRE_DATA: usize = 0;
 const POST_DATA: usize = 1;
+const ENTRY_HEADER: &str = "\n-- Name: ";
 
 /// An entry of a dump's table of contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,10 +63,21 @@ fn only_in(one: &SchemaEntries, other: &SchemaEntries) -> Vec<Object> {
 
 /// The type and name of the first entry that differs between two scripts of the same entries.
 fn first_difference(one: &str, other: &str) -> Option<String> {
-    let entries = |script| str::split(script, "\n-- Name: ").skip(1);
+    let entries = |script| str::split(script, ENTRY_HEADER).skip(1);
     let others: HashSet<&str> = entries(other).map(str::trim_end).collect();
     let (name, rest) = entries(one).find(|entry| !others.contains(entry.trim_end()))?.split_once("; Type: ")?;
     Some(format!("{} {name}", rest.split(';').next()?.to_lowercase()))
+}
+
+/// `pg_dump` becomes the grantor of a privilege with `SET SESSION AUTHORIZATION`, which only a superuser may execute.
+fn with_set_role(script: &str) -> String {
+    let translate = |entry: &str| match entry.lines().next().is_some_and(|header| header.contains("; Type: ACL; ")) {
+        true => entry
+            .replace("\nSET SESSION AUTHORIZATION ", "\nSET LOCAL ROLE ")
+            .replace("\nRESET SESSION AUTHORIZATION;", "\nSET LOCAL role TO DEFAULT;"),
+        false => entry.to_owned(),
+    };
+    join(script.split(ENTRY_HEADER).map(translate), ENTRY_HEADER)
 }
 
 pub fn altered(xid: u64, object: &str) -> Refusal {
@@ -96,8 +108,8 @@ impl SchemaChange {
         Ok(Self {
             restored,
             dropped,
-            before_rows: format!("{}\n{}", after.drop[POST_DATA], before.create[PRE_DATA]),
-            after_rows: format!("{}\n{}", after.drop[PRE_DATA], before.create[POST_DATA]),
+            before_rows: format!("{}\n{}", after.drop[POST_DATA], with_set_role(&before.create[PRE_DATA])),
+            after_rows: format!("{}\n{}", after.drop[PRE_DATA], with_set_role(&before.create[POST_DATA])),
             originals: Vec::new(),
         })
     }

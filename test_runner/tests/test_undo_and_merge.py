@@ -106,6 +106,17 @@ def test_restored_objects_have_their_old_privileges(shop: Project, db: psycopg.C
     assert row(db, f"{allowed} FROM (VALUES ('hr.salaries')) v(t)") == (False, True)
 
 
+def test_privileges_keep_their_grantor(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE ROLE "Head clerk"; GRANT "Head clerk" TO CURRENT_USER; CREATE TABLE slips (amount int);
+        GRANT SELECT, UPDATE ON slips TO "Head clerk" WITH GRANT OPTION;
+        SET ROLE "Head clerk"; GRANT SELECT, UPDATE (amount) ON slips TO web; RESET ROLE""")
+    query = """SELECT ARRAY(SELECT unnest(relacl || attacl)::text ORDER BY 1) FROM pg_class c
+        JOIN pg_attribute ON (attrelid, attnum) = (c.oid, 1) WHERE c.oid = 'slips'::regclass"""
+    before = row(db, query)
+    shop.undo(commit(db, "DROP TABLE slips"))
+    assert row(db, query) == before
+
+
 def test_privileges_are_restored_although_another_role_has_the_grant_option(
     shop: Project, db: psycopg.Connection
 ) -> None:
