@@ -152,7 +152,7 @@ impl Conversation {
             self.news.position = Told::parse(value).map(Box::new);
         } else if !self.hear_position() && !matches!(self.asked.front(), Some(Asked::Ours { .. })) {
             if self.prepared.reads_by.hear(&self.server.message.kept) {
-                self.count_misread();
+                self.note_reported_settings();
             }
             self.server.message.release(bytes, passed);
         }
@@ -204,6 +204,7 @@ impl Conversation {
 
     /// Takes a ReadyForQuery: all that is owed up to the answer to a query or a Sync is answered.
     fn ready(&mut self) {
+        self.prepared.batch += 1;
         self.server.in_transaction = self.server.message.kept.first() != Some(&b'I');
         (self.server.in_copy_in, self.server.ignored_syncs) = (false, 0);
         if !self.server.in_transaction {

@@ -13,11 +13,16 @@ const HEAD: usize = 5;
 
 /// Stands for the settings that matter to a text, with their values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meaning(Option<u64>);
+pub enum Meaning {
+    Independent,
+    Under(u64),
+    /// The settings changed between the same two ReadyForQuery as the Parse, so either value may have applied.
+    Unknown,
+}
 
 impl Meaning {
     pub fn depends_on_settings(self) -> bool {
-        self.0.is_some()
+        self != Self::Independent
     }
 }
 
@@ -58,6 +63,6 @@ impl Settings {
         let relevant = [(!texts.is_ascii()).then_some(&self.encoding), texts.contains(&b'\\').then_some(&self.strings)];
         let mut hasher = DefaultHasher::new();
         relevant.hash(&mut hasher);
-        Meaning((relevant != [None, None]).then(|| hasher.finish()))
+        if relevant == [None, None] { Meaning::Independent } else { Meaning::Under(hasher.finish()) }
     }
 }

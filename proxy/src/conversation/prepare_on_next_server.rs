@@ -6,8 +6,9 @@ use ogel_pgwire::put_message;
 
 use super::{
     asked::Asked,
+    meaning::Meaning,
     messages::{statement_of, until_nul},
-    prepared::Statement,
+    prepared::{Statement, Statements},
     state::Conversation,
 };
 
@@ -38,16 +39,24 @@ impl Conversation {
         let meaning = self.prepared.reads_by.meaning(&parse);
         let parse = Some(parse).filter(|parse| self.room.take(parse.len()));
         self.prepared.textless += usize::from(parse.is_none());
+        let parsed_in = Some(self.prepared.batch);
         let statement =
-            Statement { parse, is_here: true, columns: None, is_stale: false, is_told_here: false, meaning };
+            Statement { parse, is_here: true, columns: None, is_stale: false, is_told_here: false, meaning, parsed_in };
         self.prepared.by_name.insert(name, statement);
     }
 
     /// Keeps a statement that no server has seen. The caller has taken the room for its text.
     pub(super) fn remember_without_server(&mut self, name: Vec<u8>, parse: Vec<u8>) {
         let (meaning, parse) = (self.prepared.reads_by.meaning(&parse), Some(parse));
-        let statement =
-            Statement { parse, is_here: false, columns: None, is_stale: false, is_told_here: false, meaning };
+        let statement = Statement {
+            parse,
+            is_here: false,
+            columns: None,
+            is_stale: false,
+            is_told_here: false,
+            meaning,
+            parsed_in: None,
+        };
         self.prepared.by_name.insert(name, statement);
         self.prepared.missing += 1;
     }
@@ -75,9 +84,20 @@ impl Conversation {
         }
     }
 
+    /// Applies the settings that the server has just reported.
+    pub(super) fn note_reported_settings(&mut self) {
+        let Statements { by_name, reads_by, batch, .. } = &mut self.prepared;
+        for statement in by_name.values_mut().filter(|one| one.parsed_in == Some(*batch)) {
+            if statement.meaning != reads_by.meaning(statement.parse.as_deref().unwrap_or_default()) {
+                statement.meaning = Meaning::Unknown;
+            }
+        }
+        self.count_misread();
+    }
+
     /// Counts the statements that another server would read otherwise, since it would read their texts by the settings
     /// of now.
-    pub(super) fn count_misread(&mut self) {
+    fn count_misread(&mut self) {
         self.prepared.misread = self.prepared.by_name.values().filter(|one| one.is_here && self.differs(one)).count();
     }
 

@@ -19,6 +19,8 @@ pub struct Statement {
     pub is_told_here: bool,
     /// How the server has read its text.
     pub meaning: Meaning,
+    /// The [`Statements::batch`] in which a server parsed it.
+    pub parsed_in: Option<u64>,
 }
 
 /// The statements of one client. The counts spare each message a look at all of them.
@@ -35,6 +37,8 @@ pub struct Statements {
     pub has_stale: bool,
     /// The settings by which a server reads a text, as the client was told.
     pub reads_by: Settings,
+    /// Counts ReadyForQuery. A server reports changed settings only directly before it.
+    pub batch: u64,
     /// The last portals of this transaction, each with its statement, as a Bind names them.
     pub portals: VecDeque<Vec<u8>>,
     /// Names that the server may have though the client has no such statement.

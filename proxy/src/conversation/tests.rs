@@ -339,6 +339,33 @@ fn a_statement_behind_a_pipelined_query_waits_for_the_settings() {
     }
 }
 
+#[test]
+fn a_statement_that_was_parsed_behind_an_unreported_setting_is_not_prepared_again() {
+    let setting = |value: &str| message(b'S', &texts(&["standard_conforming_strings", value]));
+    let (done, parsed, ready) = (message(b'C', b"SET\0"), message(b'1', b""), message(b'Z', b"I"));
+    for (text, has_sync, is_prepared) in
+        [(r"SELECT 'a\nb'", false, false), (r"SELECT 'a\nb'", true, true), ("SELECT 1", false, true)]
+    {
+        let mut conversation = Conversation::new(true, [0; 4]).greeted(&setting("on"));
+        let parse = message(b'P', &[texts(&["a", text]), vec![0, 0]].concat());
+        let (set, sync) = (message(b'E', &[0; 5]), message(b'S', b""));
+        if has_sync {
+            conversation.client_says(&[&parse[..], &sync, &set, &sync].concat());
+            conversation.server_says(&[&parsed[..], &ready, &done, &setting("off"), &ready].concat());
+        } else {
+            conversation.client_says(&[&set[..], &parse, &sync].concat());
+            conversation.server_says(&[&done[..], &parsed, &setting("off"), &ready].concat());
+        }
+        conversation.client_says(&message(b'Q', b"reset\0"));
+        conversation.server_says(&[&done[..], &setting("on"), &ready].concat());
+        conversation.meet(&Remains::default());
+
+        let said = run("a", true);
+        let sent = conversation.client_says(&said).0.of(&said).to_vec();
+        assert_eq!(sent.windows(parse.len()).any(|window| window == parse), is_prepared, "{text} {has_sync}");
+    }
+}
+
 /// The server has what was said after the error in one go.
 #[test]
 fn a_statement_that_cannot_be_prepared_again_fails_as_often_as_it_is_used() {
