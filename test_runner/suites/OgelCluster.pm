@@ -201,7 +201,7 @@ sub init
 	  if $streaming;
 	$self->append_conf('postgresql.conf', join "\n", @conf);
 	OgelCluster::take_initdb_options($self, map { /^(--[\w-]+)=(.*)/ ? ($1, $2) : $_ } @{ $params{extra} // [] });
-	BAIL_OUT('ogel up failed') unless OgelCluster::ogel($self, 'up', '--no-compute', '--port', $self->port);
+	BAIL_OUT('ogel up failed') unless OgelCluster::ogel($self, 'up', '--no-compute', '--port=0');
 	return;
 }
 
