@@ -22,10 +22,7 @@ from years.site import Site
 def run_day(history: History, without: list[str]) -> tuple[resources.Sample, list[str]]:
     """Returns the day's measurements and events."""
     site, logged = history.site, resources.log_bytes(history.site)
-    wake_s = history.run_job()
-    began = time.monotonic()
-    history.check_ledger("staging", history.staging)
-    sample = {"main wake ms": 1000 * wake_s, "staging wake ms": 1000 * (time.monotonic() - began)}
+    sample = {"main wake CPU ms": history.run_job(), "staging wake CPU ms": history.wake("staging", history.staging)}
     for step in DAILY:
         if step.__name__ not in without:
             step(history)

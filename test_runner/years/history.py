@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import random
-import time
 from dataclasses import dataclass
 from datetime import datetime
 
+from bench.commit import processor_us
 from harness.cluster import lsn
 from harness.simulated_clock import DAY
 from years.site import BACKUP_DAYS, EARLY_DAYS, RETENTION_DAYS, Site
@@ -71,11 +71,16 @@ class History:
         found = [day for (day,) in self.site.sql(LEDGER, branch)]
         assert found == expected, f"branch {branch} has the days {found} instead of {expected}"
 
+    def wake(self, branch: str, expected: list[int]) -> float:
+        """Checks the ledger, and returns the cluster's CPU time for that in ms. Other load affects it little."""
+        before_us = processor_us(self.site.cluster.dir).total()
+        assert before_us > 0, "found no process of the cluster"
+        self.check_ledger(branch, expected)
+        return (processor_us(self.site.cluster.dir).total() - before_us) / 1000
+
     def run_job(self) -> float:
-        """Rewrites a table in a short visit. Returns the seconds that the first query of the day has taken."""
-        began = time.monotonic()
-        self.check_ledger("main", list(self.commits))
-        wake_s = time.monotonic() - began
+        """Rewrites a table in a short visit. Returns the CPU time of the first query of the day, in ms."""
+        wake_ms = self.wake("main", list(self.commits))
         self.site.sql(f"""
             INSERT INTO prices SELECT i, {self.day}, repeat('x', 100) FROM generate_series(1, 2000) i
                 ON CONFLICT (id) DO UPDATE SET price = excluded.price;
@@ -84,7 +89,7 @@ class History:
             "SELECT pg_current_wal_flush_lsn()::text, pg_total_relation_size('prices')"
         )
         self.commits[self.day] = (self.site.clock.now(), position)
-        return wake_s
+        return wake_ms
 
     def check_vacuum(self) -> None:
         assert self.job_bytes < MAX_JOB_BYTES, f"the job's table is not vacuumed, and has {self.job_bytes >> 10} kB"
