@@ -272,8 +272,9 @@ fn a_statement_that_would_be_read_otherwise_stays_where_it_is() {
         (r"SELECT 'é\n'", setting(strings, "on"), false),
     ] {
         let mut conversation = Conversation::new(true, [0; 4]).greeted(&login);
-        conversation.client_says(&message(b'P', &[texts(&["a", text]), vec![0, 0]].concat()));
-        conversation.server_says(&message(b'1', b""));
+        let parse = message(b'P', &[texts(&["a", text]), vec![0, 0]].concat());
+        conversation.client_says(&[parse, message(b'S', b"")].concat());
+        conversation.server_says(&[message(b'1', b""), message(b'Z', b"I")].concat());
         assert_eq!(conversation.server_says(&changed).of(&changed), changed);
         assert_eq!(conversation.tie().is_some(), is_bound, "{text}");
         // Another server will do once the statement has ended, or the setting is what it was.
