@@ -17,7 +17,9 @@ SELECT c.oid::int8, format('%I.%I', n.nspname, c.relname) AS name, ARRAY[n.nspna
                 SELECT oid::int8 FROM used) END,
             'missing', array_to_string(a.attmissingval, ''), 'version', a.xmin::text::int8,
             'properties', md5(ROW(
-                a.attname, a.attnotnull, a.atthasmissing, a.attidentity, a.attstattarget, a.attacl, a.attoptions,
+                a.attname, a.attnotnull, a.atthasmissing, a.attidentity, a.attstattarget, a.attacl,
+                -- PostgreSQL 17.12 keeps a version among the options, which ALTER TYPE changes.
+                ARRAY(SELECT o FROM unnest(a.attoptions) o WHERE NOT starts_with(o, 'pg_attver=')),
                 a.attinhcount, a.attislocal,
                 (SELECT regexp_replace(d.adbin, ':location -?[0-9]+', '', 'g') FROM pg_attrdef d
                  WHERE (d.adrelid, d.adnum) = (a.attrelid, a.attnum)))::text))
