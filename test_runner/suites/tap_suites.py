@@ -15,12 +15,12 @@ LEFT_OUT: list[tuple[str, str]] = [
     # (pattern, reason)
     *((f"recovery/{number}_*", "physical standbys made with pg_basebackup") for number in (
         "001", "003", "004", "005", "007", "008", "009", "010", "012", "015", "016", "019", "021", "025", "028", "030",
-        "035", "040", "041", "043", "048", "053", "054", "055")),
+        "035", "040", "041", "043", "048", "053", "054", "055", "056")),
     ("contrib/amcheck/005_pitr", "physical standbys made with pg_basebackup"),
     ("modules/commit_ts/00[23]_*", "physical standbys made with pg_basebackup"),
     *((f"recovery/{number}_*", "archiving, and recovery from an archive or a backup") for number in ("002", "020", "023", "024", "026", "042", "045")),
     ("bin/pg_basebackup/0[124]0_*", "copies of the data folder"),
-    ("bin/pg_basebackup/011_*", "copies of the data folder"),
+    ("bin/pg_basebackup/01[12]_*", "copies of the data folder"),
     ("bin/pg_verifybackup/*", "copies of the data folder"),
     ("bin/pg_combinebackup/*", "copies of the data folder"),
     ("bin/pg_walsummary/*", "copies of the data folder"),
@@ -82,6 +82,7 @@ CUT: dict[str, list[tuple[str, str]]] = {
         (r"my \$slot3_replslotdir.*?;", ""), (r"rmtree\(\$slot3_replslotdir\);", ""), (r"\$node->append_conf\('postgresql.conf', 'max_replication_slots = 2'\);", ""),
         (r"(?<=regression_slot2\|t\|t)(?=\),\n\t'check replication statistics after)", "\nregression_slot3|t|t"),
         (r"# Make sure that the node is correctly shut down.*?(?=\$bpgsql->quit)", ""),
+        (r"command_like\(\s*\[ 'pg_controldata'.*?(?=done_testing)", ""),
     ],
     # New clusters have the locale C.UTF-8, which goes with one encoding only.
     "modules/test_escape/001_test_escape": [(r"TEMPLATE template0;", "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C';")],
@@ -138,7 +139,7 @@ DIFFERS: dict[str, dict[str, str]] = {
         "reindex toast index concurrently with tablespace stderr /(?^:cannot move system relation)/": TABLESPACES,
     },
     "recovery/022_crash_temp_files": {"one temporary file": "a crash leaves nothing of the data folder"},
-    "recovery/031_recovery_conflict": {"4 recovery conflicts shown in pg_stat_database": "a replica's statistics go with its data folder"},
+    "recovery/031_recovery_conflict": {"at least 4 recovery conflicts shown in pg_stat_database": "a replica's statistics go with its data folder"},
     "recovery/029_stats_restart": {
         "post restart: increased checkpoint count": SAVED,
         "post restart: increased wal record count": SAVED,
