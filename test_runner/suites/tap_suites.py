@@ -84,6 +84,8 @@ CUT: dict[str, list[tuple[str, str]]] = {
         (r"# Make sure that the node is correctly shut down.*?(?=\$bpgsql->quit)", ""),
         (r"command_like\(\s*\[ 'pg_controldata'.*?(?=done_testing)", ""),
     ],
+    # A compute refuses other servers on its Unix-domain socket, so the password checks use TCP.
+    "subscription/027_nosuperuser": [(r"unless \$use_unix_sockets;", "if 0;"), (r"local all\s+regress_test_user\s+md5", "host all regress_test_user 127.0.0.1/32 md5")],
     # New clusters have the locale C.UTF-8, which goes with one encoding only.
     "modules/test_escape/001_test_escape": [(r"TEMPLATE template0;", "TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C';")],
     # Tablespaces; the WAL of a server that is down (with archiving, a stop ends the segment).
@@ -154,7 +156,7 @@ DIFFERS: dict[str, dict[str, str]] = {
 # Where a clean stop is the subject (stock, too, has older statistics and positions of slots after a crash), and what takes long: not with --kill.
 STOPPED = ("contrib/pg_stat_statements/010", "contrib/test_decoding/001", "recovery/006", "recovery/029", "modules/xid_wraparound/")
 # Whose clients come over unix sockets.
-SOCKETS = ("authentication/", "subscription/027_nosuperuser")
+SOCKETS = ("authentication/",)
 # Seconds that a file may take.
 LIMIT_S = 300
 LONGER = {"recovery/027_stream_regress": 1800, "bin/pg_dump/002_pg_dump": 900, **{f"modules/xid_wraparound/{name}": 900 for name in ("001_emergency_vacuum", "002_limits", "003_wraparounds")}}
