@@ -421,7 +421,7 @@ async fn list(second: &ObjectStore, is_json: bool) -> anyhow::Result<()> {
             (latest.problems, latest.rollbacks)
         }
         earlier => (
-            copies.last().map(|(_, file)| format!("its inventory {} is corrupt", file.key)).into_iter().collect(),
+            copies.last().map(|(_, file)| format!("{} is corrupt or too new", file.key)).into_iter().collect(),
             earlier.map(|one| one.rollbacks).unwrap_or_default(),
         ),
     };
