@@ -10,7 +10,7 @@ use ogel_pgwire::{put_message, put_text};
 
 use super::{
     asked::{Asked, Awaited},
-    messages::{put_name, statement_of, until_nul},
+    messages::{may_deallocate, put_name, sql_of, statement_of, until_nul},
     prepared::Statement,
     state::Conversation,
 };
@@ -75,6 +75,25 @@ impl Conversation {
         put_message(&mut flush, b'H', |_| {});
         self.client.held_for = Some(Awaited::Sql);
         Some(flush)
+    }
+
+    /// Holds the client before the proxy prepares this statement again, if outstanding SQL may deallocate it. The text
+    /// of a simple query is not kept, so any simple query counts.
+    pub(super) fn await_deallocation(&mut self, name: &[u8]) -> Option<BytesMut> {
+        if name.is_empty() || self.prepared.missing == 0 || !self.lacks(name) {
+            return None;
+        }
+        let deallocates = |parse: &Vec<u8>| sql_of(parse).is_some_and(may_deallocate);
+        let is_outstanding = self.asked.iter().any(|asked| match asked {
+            Asked::Query => true,
+            Asked::Parse(parse) => deallocates(parse),
+            _ => false,
+        });
+        let may_be_running = || {
+            self.asked.contains(&Asked::Execute)
+                && self.prepared.by_name.values().filter(|one| one.is_here).flat_map(|one| &one.parse).any(deallocates)
+        };
+        if is_outstanding || may_be_running() { self.question_of_new(name) } else { None }
     }
 
     /// What the server must hear before a message that prepares a statement of this name, so that it refuses another

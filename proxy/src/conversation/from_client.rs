@@ -104,8 +104,8 @@ impl Conversation {
             let is_misread = tag != b'P' && self.would_misread(&name);
             let question = match tag {
                 b'P' => self.question_of_new(&name),
-                _ if has_checked || is_told || is_misread => None,
-                _ => self.question(&name),
+                _ if has_checked || is_told || is_misread => self.await_deallocation(&name),
+                _ => self.question(&name).or_else(|| self.await_deallocation(&name)),
             };
             if let Some(question) = question {
                 passed.insert(bytes, &question);

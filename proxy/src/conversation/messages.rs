@@ -16,6 +16,25 @@ pub fn sql_of(parse: &[u8]) -> Option<&[u8]> {
     until_nul(&parse[until_nul(parse)?.len() + 1..])
 }
 
+/// Whether a single SQL statement may be `DEALLOCATE` or `DISCARD`. After a nested comment, it is assumed to be.
+pub fn may_deallocate(mut sql: &[u8]) -> bool {
+    loop {
+        sql = sql.trim_ascii_start();
+        let end: &[u8] = match sql {
+            [b'-', b'-', ..] => b"\n",
+            [b'/', b'*', ..] => b"*/",
+            _ => break,
+        };
+        let Some(length) = sql[2..].windows(end.len()).position(|part| part == end) else { return true };
+        if sql[2..2 + length].windows(2).any(|part| part == b"/*") {
+            return true;
+        }
+        sql = &sql[2 + length + end.len()..];
+    }
+    let begins_with = |word: &[u8]| sql.get(..word.len()).is_some_and(|first| first.eq_ignore_ascii_case(word));
+    begins_with(b"deallocate") || begins_with(b"discard")
+}
+
 /// A message that describes or closes a statement.
 pub fn put_name(messages: &mut BytesMut, tag: u8, name: &[u8]) {
     put_message(messages, tag, |body| {

@@ -214,7 +214,9 @@ impl Server {
                     self.skips = true;
                     Some([message(b'G', &[0; 3]), self.fail()].concat())
                 }
-                Some(text) if text.starts_with("end ") => Some([self.end(&text), message(b'C', b"DONE\0")].concat()),
+                Some(text) if text.starts_with("deallocate ") => {
+                    Some([self.end(&text), message(b'C', b"DONE\0")].concat())
+                }
                 text => text.filter(|text| !text.starts_with("DO ")).map(|text| done(&text)),
             },
             b'C' => {
@@ -239,9 +241,9 @@ impl Server {
         told.is_some_and(|columns| columns != self.columns)
     }
 
-    /// `end NAME`, `end all`: SQL that ends prepared statements, and tells the proxy so at once.
+    /// `deallocate NAME`, `deallocate all`: SQL that ends prepared statements, and tells the proxy so at once.
     fn end(&mut self, text: &str) -> Vec<u8> {
-        let Some(name) = text.strip_prefix("end ") else { return Vec::new() };
+        let Some(name) = text.strip_prefix("deallocate ") else { return Vec::new() };
         self.statements.retain(|known, _| if name == "all" { known.is_empty() } else { known != name });
         message(b'S', &texts(&["ogel.ended_statement", if name == "all" { "" } else { name }]))
     }

@@ -9,9 +9,9 @@ use super::{
 
 /// What a client sends at once: often more than one query.
 fn batch() -> impl Strategy<Value = Vec<u8>> {
-    let parts = prop::collection::vec(part(&["bad", "show", "set p", "SELECT 1"]), 2..4);
+    let parts = prop::collection::vec(part(&["bad", "show", "set p", "deallocate a", "SELECT 1"]), 2..4);
     prop_oneof![
-        2 => part(&["bad", "show", "set p", "set q", "end a", "SELECT 1"]),
+        2 => part(&["bad", "show", "set p", "set q", "deallocate a", "SELECT 1"]),
         1 => parts.prop_map(|parts| parts.concat()),
     ]
 }
@@ -31,14 +31,14 @@ fn part(simple: &[&'static str]) -> impl Strategy<Value = Vec<u8>> + use<> {
     ];
     // Drivers that begin anew end all statements, and prepare them again.
     let again = [
-        message(b'P', &[texts(&["", "end all"]), vec![0, 0]].concat()),
+        message(b'P', &[texts(&["", "deallocate all"]), vec![0, 0]].concat()),
         message(b'B', &[0; 8]),
         message(b'E', &[0; 5]),
         message(b'P', &[texts(&["a", "z"]), vec![0, 0]].concat()),
         message(b'P', &[texts(&["b", "z"]), vec![0, 0]].concat()),
         message(b'P', &[texts(&["", "z"]), vec![0, 0]].concat()),
     ];
-    let step = prop_oneof![9 => step, 1 => Just(again.concat())];
+    let step = prop_oneof![9 => step, 1 => Just(again.concat()), 1 => Just(again[..3].concat())];
     let extended = prop::collection::vec(step, 0..5).prop_map(|steps| [steps.concat(), message(b'S', b"")].concat());
     let simple = prop::sample::select(simple.to_vec());
     prop_oneof![3 => extended, 2 => simple.prop_map(|text| message(b'Q', &texts(&[text])))]
@@ -319,7 +319,7 @@ fn a_statement_behind_a_pipelined_query_waits_for_the_settings() {
         for (text, value, waits, is_prepared) in [
             (r"SELECT 'a\nb'", "off", true, false),
             (r"SELECT 'a\nb'", "on", true, true),
-            ("SELECT 1", "off", false, true),
+            ("SELECT 1", "off", query[0] == b'Q', true),
         ] {
             let mut conversation = Conversation::new(true, [0; 4]).greeted(&setting("on"));
             let parse = message(b'P', &[texts(&["a", text]), vec![0, 0]].concat());
@@ -337,6 +337,36 @@ fn a_statement_behind_a_pipelined_query_waits_for_the_settings() {
             sent.extend_from_slice(conversation.client_says(&said[taken..]).0.of(&said[taken..]));
             assert_eq!(sent.windows(parse.len()).any(|window| window == parse), is_prepared, "{text} {value}");
         }
+    }
+}
+
+#[test]
+fn a_statement_that_pipelined_sql_has_deallocated_is_not_prepared_again() {
+    let (bind, execute) = (message(b'B', &[0; 8]), message(b'E', &[0; 5]));
+    let extended =
+        |sql| [message(b'P', &[texts(&["", sql]), vec![0, 0]].concat()), bind.clone(), execute.clone()].concat();
+    let first = [parse("a"), run("a", true)].concat();
+    let on_new_server = |said: &[u8]| {
+        let mut conversation = Conversation::new(true, [0; 4]);
+        talk(&mut conversation, &mut Server::new("int", 0), &Remains::default(), &first, 1000);
+        conversation.leave();
+        talk(&mut conversation, &mut Server::new("int", 0), &Remains::default(), said, 1000)
+    };
+    for sql in [message(b'Q', b"deallocate all\0"), extended("deallocate all"), extended("deallocate a")] {
+        let said = [sql, run("a", true)].concat();
+        let mut own = Server::new("int", 0);
+        own.hear(&first);
+        let expected = own.hear(&said);
+        assert_eq!(on_new_server(&said), Conversation::new(true, [0; 4]).server_says(&expected).of(&expected));
+    }
+    // Other pipelines take no additional round trip.
+    for (sql, waits) in [("BEGIN", false), ("-- a\n/* b */ (SELECT 1)", false), ("/* a */ -- b\n Discard ALL", true)] {
+        let mut conversation = Conversation::new(true, [0; 4]);
+        talk(&mut conversation, &mut Server::new("int", 0), &Remains::default(), &first, 1000);
+        conversation.leave();
+        conversation.meet(&Remains::default());
+        conversation.client_says(&[extended(sql), run("a", true)].concat());
+        assert_eq!(conversation.is_holding_client(), waits, "{sql}");
     }
 }
 
