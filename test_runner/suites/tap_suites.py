@@ -104,6 +104,8 @@ CUT: dict[str, list[tuple[str, str]]] = {
     # The core suite's tests of tablespaces: `make regress` compares what they print here.
     "recovery/027_stream_regress": [
         (r"is\(\$rc, 0, 'regression tests pass'\);", REGRESSION_DIFFERS),
+        # With --kill, the restart is a crash, after which stock also has an empty pg_stat_statements.
+        (r"is\( \$result, qq\(CREATE", "$ENV{OGEL_STOPS} or is( $result, qq(CREATE"),
     ],
     # Tablespaces.
     "recovery/031_recovery_conflict": [
