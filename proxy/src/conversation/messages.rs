@@ -16,13 +16,15 @@ pub fn sql_of(parse: &[u8]) -> Option<&[u8]> {
     until_nul(&parse[until_nul(parse)?.len() + 1..])
 }
 
-/// Whether a single SQL statement may be `DEALLOCATE` or `DISCARD`. After a nested comment, it is assumed to be.
+/// Whether a single SQL statement may be `DEALLOCATE` or `DISCARD`. An unusual prefix, such as a nested comment or
+/// a semicolon, counts as one.
 pub fn may_deallocate(mut sql: &[u8]) -> bool {
     loop {
         sql = sql.trim_ascii_start();
         let end: &[u8] = match sql {
             [b'-', b'-', ..] => b"\n",
             [b'/', b'*', ..] => b"*/",
+            [b';' | b'\x0b', ..] => return true,
             _ => break,
         };
         let Some(length) = sql[2..].windows(end.len()).position(|part| part == end) else { return true };

@@ -360,7 +360,12 @@ fn a_statement_that_pipelined_sql_has_deallocated_is_not_prepared_again() {
         assert_eq!(on_new_server(&said), Conversation::new(true, [0; 4]).server_says(&expected).of(&expected));
     }
     // Other pipelines take no additional round trip.
-    for (sql, waits) in [("BEGIN", false), ("-- a\n/* b */ (SELECT 1)", false), ("/* a */ -- b\n Discard ALL", true)] {
+    for (sql, waits) in [
+        ("BEGIN", false),
+        (";DEALLOCATE a", true),
+        ("-- a\n/* b */ (SELECT 1)", false),
+        ("/* a */ -- b\n Discard ALL", true),
+    ] {
         let mut conversation = Conversation::new(true, [0; 4]);
         talk(&mut conversation, &mut Server::new("int", 0), &Remains::default(), &first, 1000);
         conversation.leave();
