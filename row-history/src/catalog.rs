@@ -33,6 +33,9 @@ pub struct Column {
     pub missing: Option<String>,
     /// The transaction that last changed the column's row in `pg_attribute`.
     version: u32,
+    /// It has the `pg_attver` of the column before it. PostgreSQL 17.12's `ALTER TYPE` gives a new one to the altered
+    /// column and all later ones, which explains a change of their rows.
+    shares_version: bool,
     /// A hash of what other commands than `ALTER TYPE` change in that row.
     properties: String,
 }
@@ -50,7 +53,8 @@ impl Column {
 
     /// Whether nothing but `ALTER TYPE` explains that. With `USING`, it can change the values and keep the type.
     pub fn was_retyped_since(&self, old: &Self) -> bool {
-        !self.has_type_of(old) || self.was_altered_since(old) && self.properties == old.properties
+        !self.has_type_of(old)
+            || self.was_altered_since(old) && self.properties == old.properties && !self.shares_version
     }
 }
 

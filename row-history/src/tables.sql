@@ -16,6 +16,10 @@ SELECT c.oid::int8, format('%I.%I', n.nspname, c.relname) AS name, ARRAY[n.nspna
                     ) part(oid) WHERE part.oid >= 16384)
                 SELECT oid::int8 FROM used) END,
             'missing', array_to_string(a.attmissingval, ''), 'version', a.xmin::text::int8,
+            'shares_version', EXISTS(
+                SELECT FROM pg_attribute previous, unnest(a.attoptions) o
+                WHERE (previous.attrelid, previous.attnum) = (a.attrelid, a.attnum - 1)
+                    AND starts_with(o, 'pg_attver=') AND o = ANY (previous.attoptions)),
             'properties', md5(ROW(
                 a.attname, a.attnotnull, a.atthasmissing, a.attidentity, a.attstattarget, a.attacl,
                 -- PostgreSQL 17.12 keeps a version among the options, which ALTER TYPE changes.

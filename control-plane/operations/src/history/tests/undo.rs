@@ -93,6 +93,16 @@ fn r4_a_conversion_that_keeps_the_type_is_refused() {
 }
 
 #[test]
+fn r4_a_conversion_does_not_affect_the_columns_after_it() {
+    let schema = "CREATE TABLE t (v int, id int PRIMARY KEY, n int); INSERT INTO t VALUES (10, 1, 5)";
+    let Some(db) = Database::create(schema) else { return };
+    let update = db.commit("UPDATE t SET n = 0");
+    db.sql("ALTER TABLE t ALTER v TYPE bigint USING v * 100");
+    db.undo(&update, json!({})).is("applied");
+    assert_eq!(db.rows("t"), ["1000|1|5"]);
+}
+
+#[test]
 fn r4_an_unknown_value_of_a_later_column_is_a_conflict() {
     let Some(db) = Database::create(ONE_ROW) else { return };
     let delete = db.commit("DELETE FROM t");
