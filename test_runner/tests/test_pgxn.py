@@ -83,7 +83,8 @@ def test_repeated_build_compiles_nothing(built, tmp_path):
 @pytest.fixture
 def other_cache(built, tmp_path):
     """Environment of an empty cache that needs no network."""
-    source = next((built["patched"].parents[1] / "src").glob(f"postgresql-{PG_MAJOR}.*.tar.*"))
+    version = subprocess.check_output([built["stock"] / "bin" / "pg_config", "--version"], text=True).split()[1]
+    source = next((built["patched"].parents[1] / "src").glob(f"postgresql-{version}-*.tar.*"))
     return {"OGEL_CACHE_DIR": str(tmp_path / "cache"), "OGEL_PG_TARBALL": str(source)}
 
 
