@@ -8,7 +8,7 @@ import pytest
 
 from twin.changes import PROCESS, Conversation, Side, fails, process_of, shown, two_ways
 from twin.talk import Step, Visit, life
-from twin.wire import Client
+from twin.wire import SYNC, Client, bind, describe, execute, parse, turn
 
 
 @pytest.fixture(scope="module")
@@ -42,3 +42,20 @@ def test_visits_take_the_server(sides: tuple[Side, Side]) -> None:
         processes.append(process_of(pooled))
     conversation.hold([])
     assert processes[0] == processes[1] != processes[2], "a visitor leaves it as it found it, a stranger has it ended"
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_refused"), [("DEALLOCATE ALL", True), ("DO $$BEGIN EXECUTE 'DEALLOCATE ALL'; END$$", False)]
+)
+def test_a_pipeline_that_deallocates_a_statement_cannot_use_it(
+    sides: tuple[Side, Side], sql: str, is_refused: bool
+) -> None:
+    """The proxy does not recognize a deallocation inside a `DO` block, as the manual states."""
+    conversation = Conversation(sides, "")
+    conversation.compare(turn(parse("a", "SELECT 1"), SYNC))
+    conversation.receive(Visit("SELECT 1", True))
+    use = [bind("", "a", ()), describe("P", ""), execute("")]
+    pipeline = turn(parse("", sql), bind("", "", ()), execute(""), *use, SYNC)
+    refused = [any("C26000" in answer for answer in client.say(pipeline)) for client in conversation.clients]
+    conversation.leave()
+    assert refused == [True, is_refused]

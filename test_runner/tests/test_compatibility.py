@@ -633,6 +633,7 @@ PROOFS = {
     "Literals in functions": "test_literals_mean_what_they_mean_to_the_client_of_the_moment",
     "A prepared statement whose text": "test_answers_are_those_of_a_server_of_ones_own",
     "`DEALLOCATE` of an unknown": "test_another_session_gets_the_same_settings_and_statements",
+    "If a function or `DO` block": "test_a_pipeline_that_deallocates_a_statement_cannot_use_it",
     "Without an endpoint ID": "test_a_database_that_there_is_not_leads_nowhere",
     "Event triggers for logins": "regress.py",
     "For one minute after": "test_a_new_client_has_the_settings_of_its_role",
