@@ -15,7 +15,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from harness.cluster import RELEASE, Cluster, wait_until
+from harness.cluster import PG_MAJORS, RELEASE, Cluster, wait_until
 
 # A line has a command, a tab, and its fields as PATH:TYPE. Never change or remove a field. Those whose presence depends
 # on timing are omitted, and so are the contents of `nodes[].detail`, which each service defines.
@@ -163,8 +163,9 @@ def outputs(cluster: Cluster, directory: Path) -> Iterator[tuple[str, Any]]:
         return name, cluster.ogel(*words)
 
     yield run("up --port 0")
-    line, shop = run("project create shop")
-    yield line, shop
+    # The recorded fields of `upgrade` are those of a project that already has the newest major version.
+    shop = cluster.ogel("project", "create", "shop", "--pg-version", str(max(PG_MAJORS)))
+    yield "project create shop", shop
     for url in (cluster.url(), shop["connection_string"]):
         with psycopg.connect(url) as connection:
             connection.execute("CREATE TABLE t AS SELECT 1 AS a")
