@@ -91,7 +91,7 @@ pub const RECIPES: [Recipe; 6] = [
         // CVE-2026-73515
         min_version: &[3, 7, 0],
         package: "postgis-3",
-        packages: &["libgeos-dev", "libproj-dev", "libjson-c-dev", "libxml2-dev"],
+        packages: &["g++", "perl", "libgeos-dev", "libproj-dev", "libjson-c-dev", "libxml2-dev"],
         configure: &["--with-pgconfig=PG_CONFIG", "--without-raster", "--without-protobuf"],
         releases: &[Release {
             only_for: None,

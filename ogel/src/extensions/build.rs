@@ -40,8 +40,8 @@ impl Build<'_> {
     /// could be built and written.
     pub async fn run(&self, say: impl Fn(&str)) -> anyhow::Result<Vec<PathBuf>> {
         fs::File::create(self.log).with_context(|| format!("could not write {}", self.log.display()))?;
-        self.have_packages(&[&COMPILER[..], self.recipe.map_or(&[][..], |recipe| recipe.packages)].concat(), &say)
-            .await?;
+        let libraries = self.recipe.map_or(&[][..], |recipe| recipe.packages);
+        self.have_packages(&[&COMPILER[..], decompressor(self.archive), libraries].concat(), &say).await?;
         let (tree, stage) = (self.work.join("tree"), self.work.join("stage"));
         fs::create_dir_all(&tree)?;
         let mut unpack = Command::new("tar");
@@ -208,6 +208,16 @@ impl Build<'_> {
         let mut apt = Command::new("sh");
         apt.args(["-c", &format!("apt-get update -q; {command}")]).env("DEBIAN_FRONTEND", "noninteractive");
         self.step("installing system packages", apt, say).await
+    }
+}
+
+/// The package that `tar` needs for this archive, and that a minimal Debian lacks.
+fn decompressor(archive: &Path) -> &'static [&'static str] {
+    match archive.extension().and_then(|extension| extension.to_str()) {
+        Some("xz" | "txz") => &["xz-utils"],
+        Some("bz2" | "tbz" | "tbz2") => &["bzip2"],
+        Some("zst" | "tzst") => &["zstd"],
+        _ => &[],
     }
 }
 
