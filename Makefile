@@ -304,8 +304,14 @@ sim-tiers: ## Compare suspension policies on 1,000 simulated databases (SEEDS=1,
 model: ## Check a model of the consensus protocol exhaustively
 	$(CARGO) run --release -q -p quorum-model -- --terms 3
 
-storemodel: ## Compare the layer store with a simple model, on random histories (CASES=10000)
-	PROPTEST_CASES=$(or $(CASES),10000) $(CARGO) test --release -p pageserver --lib store_model
+STORE_MODEL = $(CARGO) test --release -p pageserver --lib store_model
+storemodel: ## Compare the layer store with a simple model, on random histories: CASES=10000, or 100 for one SEED= or for each of N=100 seeds from FIRST=
+ifeq ($(SEED)$(FIRST),)
+	PROPTEST_CASES=$(or $(CASES),10000) $(STORE_MODEL)
+else
+	set -e; for seed in $(or $(SEED),$$(seq $(FIRST) $$(($(FIRST) + $(if $(filter file,$(origin N)),100,$(N)) - 1)))); do \
+		echo "seed $$seed"; PROPTEST_RNG_SEED=$$seed PROPTEST_CASES=$(or $(CASES),100) $(STORE_MODEL); done
+endif
 
 fuzz: ## Fuzz the WAL decoder and redo (FUZZ_SECONDS=60 for each target)
 	@wal-decoder/fuzz/run $(FUZZ_SECONDS)
@@ -433,6 +439,9 @@ build-rust build-tests: check-system
 	@env -u MAKEFLAGS -u MFLAGS \
 		$(LIMITED_CARGO) build --profile $(OGEL_PROFILE) --workspace --bins $(if $(filter build-tests,$@),--lib --tests) \
 		$(if $(filter checked,$(OGEL_PROFILE)),--examples,--exclude fleet-sim --exclude quorum-sim --exclude quorum-model --exclude walcheck)
+
+build-store-model:
+	@$(STORE_MODEL) --no-run
 
 # pg-install.json and ext/ogel.so are for programs that know of one version only.
 ext: postgres

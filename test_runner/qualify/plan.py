@@ -59,8 +59,7 @@ def required_steps(suites: list[Suite]) -> list[Step]:
 
 
 def whole_step(suite: Suite, random_s: float) -> Step:
-    """A variant of a random suite is one without seeds in the required set."""
-    share = 0 if not suite.seeds else 1 if suite.required_seeds else VARIANT_SHARE
+    share = 0 if not suite.seeds else VARIANT_SHARE if suite.is_variant else 1
     return Step(suite, duration_s=random_s * share)
 
 

@@ -108,12 +108,13 @@ class Runner:
         if not suite.needs_build:
             return True
         options = tuple(one for one in suite.variables if one.startswith(("OGEL_PROFILE=", "OGEL_PG_MAJOR=")))
-        if options not in self.builds:
+        arguments = (*suite.build_targets, *options)
+        if arguments not in self.builds:
             say(f"  building with {' '.join(options)}")
-            self.builds[options] = self.launch(suite, [".ci/run", "postgres-all", "ext", "build-rust", *options])
-        elif not self.builds[options]:
+            self.builds[arguments] = self.launch(suite, [".ci/run", *arguments])
+        elif not self.builds[arguments]:
             journal.append(self.file(suite, "log"), f"the build with {' '.join(options)} has failed")
-        return self.builds[options]
+        return self.builds[arguments]
 
     def test(self, step: Step) -> bool | None:
         suite = step.suite

@@ -26,6 +26,8 @@ class Suite:
     resumes: bool = True
     # False if it needs neither PostgreSQL nor the services, or builds them with other options.
     needs_build: bool = True
+    # The make targets that run before the suite's time starts.
+    build_targets: tuple[str, ...] = ("postgres-all", "ext", "build-rust")
     # Debian packages, in addition to those that .ci/run installs.
     packages: tuple[str, ...] = ()
     needs_helm: bool = False
@@ -37,6 +39,11 @@ class Suite:
     @property
     def target(self) -> str:
         return self.name.split()[0]
+
+    @property
+    def is_variant(self) -> bool:
+        """Whether it repeats a suite of the required set with other variables."""
+        return self.name != self.target and not self.required_seeds
 
     @property
     def variables(self) -> list[str]:
@@ -94,7 +101,7 @@ SUITES = [
     whole(f"pagecheck {SCALE_1}"),
     whole("walcheck"),
     whole(f"walcheck {PG_17}"),
-    whole("storemodel", needs_build=False),
+    Suite("storemodel", "release", seeds=100, build_targets=("build-store-model",)),
     whole("sim-tiers", needs_build=False),
     whole("model", needs_build=False),
     Suite("fuzz", "release", options=("FUZZ_SECONDS=300",), resumes=False, packages=("g++",), needs_build=False),

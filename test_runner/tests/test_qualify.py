@@ -208,6 +208,7 @@ def test_time_alone_does_not_pass_a_random_suite() -> None:
     assert pending("failed", [0, 1], 900) == [2]
     assert pending("partial", [], 900) == [0, 1]
     assert whole_step(Suite("random VARIANT=1", seeds=4), 900).duration_s == 300
+    assert whole_step(Suite("optional", seeds=4), 900).duration_s == 900
 
 
 @pytest.mark.parametrize(("unit", "number"), [("b", signal.SIGINT), ("seed1", signal.SIGTERM)])
@@ -289,4 +290,5 @@ def test_the_file_of_results_has_a_line_for_each_suite() -> None:
 def test_the_required_set_needs_one_build() -> None:
     required = [suite for suite in SUITES if suite.is_required or suite.required_seeds]
     assert {(suite.profile, "OGEL_PG_MAJOR" in suite.name) for suite in required} == {("checked", False)}
-    assert {suite.target for suite in SUITES if suite.seeds} <= {suite.target for suite in required}
+    # The sample of storemodel is among the Rust tests, which CI runs.
+    assert {suite.target for suite in SUITES if suite.seeds} - {suite.target for suite in required} == {"storemodel"}
