@@ -51,9 +51,9 @@ def build(commit: str = RELEASED, *, is_optimized: bool = True) -> Path:
     return checkout
 
 
-def programs(commit: str = LAST_RELEASE) -> Path:
+def programs(commit: str = LAST_RELEASE, *, is_optimized: bool = True) -> Path:
     """The folder of its programs, whose `ogel` finds the PostgreSQL of the same release."""
-    out = build(commit) / "out"
+    out = build(commit, is_optimized=is_optimized) / "out"
     (out / "pg-install.json").write_text(json.dumps({"patched": "pgsql", "template": "template.tar.zst"}))
     if (out / "pgsql-18").exists():
         version = subprocess.check_output([out / "pgsql-18/bin/pg_config", "--version"], text=True).split()[1]

@@ -32,7 +32,7 @@ def contents(cluster: Cluster) -> dict[Path, bytes]:
 
 def test_an_earlier_release_refuses_an_imported_cluster(make_cluster: Callable[..., Cluster]):
     cluster = make_cluster()
-    cluster.programs = older = programs()
+    cluster.programs = older = programs(is_optimized=False)
     cluster.up().sql("CREATE TABLE notes AS SELECT 'first' AS text")
     urls = {name: cluster.ogel("branch", "create", name)["connection_string"] for name in ("dev", "gone")}
     write(cluster, "dev", "old")
@@ -63,7 +63,7 @@ def test_a_large_store_converts_while_it_serves(make_cluster: Callable[..., Clus
     digest = "SELECT count(*), sum(n), sum(hashtext(t::text)) FROM (SELECT id, n, sha256(body) FROM t) t"
     update = f"UPDATE t SET n = n + 1 WHERE id = (SELECT ceil(random() * {count})::int)"
     cluster = make_cluster(**{"ogel.file_cache_size": "0", "ogel.file_cache_max_size": "0"})
-    cluster.programs = programs()
+    cluster.programs = programs(is_optimized=False)
     with cluster.up().connect() as db:
         db.execute("CREATE EXTENSION pgcrypto; CREATE EXTENSION amcheck")
         db.execute(f"CREATE TABLE t AS SELECT id, 0 n, gen_random_bytes(980) body FROM generate_series(1, {count}) id")
