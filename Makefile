@@ -385,6 +385,7 @@ bench-masking: postgres ext build-rust ## The first copy and refreshes of a mask
 bench-diagnosis: postgres ext build-rust ## CPU time, memory and size of the activity history, with 100 active sessions
 bench-failover: postgres ext build-rust ## Failover time of a killed or frozen pageserver with 200 active projects (BENCH_ARGS="--projects 1")
 bench-tenants: postgres-all ext build-rust ## Errors, latency, memory and cost of 1,000 projects over 30 minutes
+bench-footprint: postgres ext build-rust ## Memory and CPU use of each idle service, and object store requests under light writes (BENCH_ARGS=--help)
 bench-wake: postgres-all ext build-rust ## Warm-up time after a suspension, with and without the list of hot pages
 bench-replica: postgres-all ext build-rust ## A replica's start time, its lag compared with a stock standby, and its cost to the primary
 bench-coldstart: postgres-all ext build-rust ## Cold start of a compute, phase by phase; BENCH_ARGS="--wal-mb 15" is the worst case
@@ -404,7 +405,7 @@ bench-wal-stream: postgres-all ext build-rust ## The highest WAL rate of the pro
 bench-restart: postgres-all ext build-rust ## Throughput and fetched pages after a compute restart (BENCH_ARGS=--help)
 bench-sparse: postgres-all ext build-rust ## Operations on a sparse database of up to 1 TB, with a check of its rows (BENCH_ARGS=--help)
 bench-endurance: postgres-all ext build-rust ## Random writes and bulk bursts during backups, a restart, a move and a failover (BENCH_ARGS=--help)
-$(addprefix bench-,archive backup misses updates wal-stream restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking diagnosis failover tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
+$(addprefix bench-,archive backup misses updates wal-stream restart sparse endurance proxy proxy-release local small-databases compaction-schemes encryption tls masking diagnosis failover footprint tenants wake replica coldstart commit compute project project-release scale ingest instructions ddl): bench-%:
 	$(MODULE) bench.$(subst -,_,$*) $(BENCH_ARGS)
 
 # Steps of the targets above.
