@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Callable
@@ -17,17 +15,6 @@ from harness.marks import first_in_ci
 
 RUN_CLIENTS = ROOT / "test_runner" / "suites" / "run-clients"
 MAIN_STEPS = "^(SDK|driver|branches (list|create)$|connection-string$)"
-NEEDED = (20, 19)
-
-
-def path_with_node() -> str:
-    """A PATH on which a Node lies that is new enough for them: the machine's, or one from PyPI."""
-    found = shutil.which("node")
-    said = subprocess.run([found, "--version"], capture_output=True, text=True, check=True).stdout if found else ""
-    if tuple(int(number) for number in re.findall(r"\d+", said)[:2]) >= NEEDED:
-        return os.environ["PATH"]
-    python = subprocess.run([ROOT / "test_runner" / "venv", "path", "node"], capture_output=True, text=True, check=True).stdout
-    return f"{Path(python.strip()).parent}:{os.environ['PATH']}"
 
 
 @pytest.mark.timeout(900)
@@ -36,7 +23,6 @@ def test_the_clients_of_the_neon_api_work(make_cluster: Callable[..., Cluster], 
     monkeypatch.setenv("OGEL_DOMAIN", "db.localhost")  # pooled addresses are told by the endpoint's name
     api = Api(make_cluster().up())
     cache = Path(os.environ.get("OGEL_CACHE_DIR", "/var/cache/ogelbase" if os.geteuid() == 0 else Path.home() / ".cache" / "ogelbase"))
-    monkeypatch.setenv("PATH", path_with_node())
     command = ["node", str(RUN_CLIENTS), "--dir", str(cache / "clients"), "--api", api.url, "--key", api.key]
     proxy = f"127.0.0.1:{api.cluster.config()['platform']['proxy_sql_port']}"
     command += ["--sql", f"http://{proxy}/sql", "--ws", f"{proxy}/v2", "--only", steps]

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from harness import runbooks
-from harness.cluster import RELEASE, ROOT, pg_bin
+from harness.cluster import RELEASE, pg_bin
 from harness.project import MakeProject, Project
 
 
@@ -40,8 +40,6 @@ def test_an_agent_changes_only_its_branch_through_an_mcp_server(make_isolated_pr
     shop = make_isolated_project()
     shop.sql("CREATE TABLE t AS SELECT 1 AS a")
     env = remote_shell(shop, runbooks.execute("agent-key", shell(OGEL_DIR=str(shop.cluster.dir)), tmp_path).strip())
-    node = Path(subprocess.check_output([ROOT / "test_runner/venv", "path", "node"], text=True).strip()).parent
-    env["PATH"] = f"{node}:{env['PATH']}"
     command, pipe = ["bash", "-ec", runbooks.blocks()["agent-mcp"]], subprocess.PIPE
     with subprocess.Popen(command, env=env, cwd=tmp_path, stdin=pipe, stdout=pipe, text=True) as server:
 

@@ -11,7 +11,7 @@ runs:
   steps:
     - uses: actions/setup-node@v7.0.0
       with:
-        node-version: 22
+        node-version: 26
     - shell: bash
       env:
         PACKAGES: ${{ inputs.packages }}

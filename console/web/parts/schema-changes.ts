@@ -45,7 +45,7 @@ function align(before: string[], after: string[]): Line[] {
     }
   }
   const lines: Line[] = [];
-  for (let old = 0, now = 0; old < before.length || now < after.length; ) {
+  for (let old = 0, now = 0; old < before.length || now < after.length;) {
     const isRemoved = old < before.length && length(old + 1, now) >= length(old, now + 1);
     const sign = before[old] === after[now] ? " " : isRemoved || now === after.length ? "-" : "+";
     lines.push({ sign, text: (sign === "+" ? after[now] : before[old]) ?? "" });

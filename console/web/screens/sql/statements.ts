@@ -30,7 +30,7 @@ export function statementAt(text: string, at: number): Span | undefined {
 
 /** A statement's own words, without those of the queries in it. */
 function ownWords(sql: string): string {
-  for (let text = words(sql); ; ) {
+  for (let text = words(sql); ;) {
     const shorter = text.replace(/\([^()]*\)/g, " x ");
     if (shorter === text) return text;
     text = shorter;
