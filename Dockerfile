@@ -1,7 +1,7 @@
 # Images of OgelBase. Targets: safekeeper, pageserver, control-plane, proxy, compute; the last one, ogel, holds all of them for platforms that build without a target.
 # Stays in the subset that the legacy builder and BuildKit share, and that container platforms accept: no VOLUME, no cache mounts.
 #   docker build --target pageserver -t localhost/ogelbase/pageserver .
-ARG RUST_IMAGE=rust:1.95-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG BASE_IMAGE=debian:bookworm-slim
 # Where the programs come from: the stage `build` below, or an image that holds the same /out, made once for all targets (CONTRIBUTING.md).
 ARG ARTIFACTS=build

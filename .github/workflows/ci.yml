@@ -32,7 +32,7 @@ jobs:
   verify:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7.0.1
@@ -47,7 +47,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Some tests need root, mounts and network namespaces. The init process reaps the children of killed services.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 4g
     timeout-minutes: 120
     steps:
@@ -134,7 +134,7 @@ jobs:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 4g
     timeout-minutes: 240
     permissions:
@@ -205,7 +205,7 @@ jobs:
       - uses: actions/checkout@v7.0.1
       - uses: actions/setup-node@v7.0.0
         with:
-          node-version: 22
+          node-version: 26
       - name: Check the secrets before anything changes
         run: |
           : "${RAILWAY_TOKEN:?add the secret RAILWAY_TOKEN, a project token of the environment}"

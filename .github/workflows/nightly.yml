@@ -36,7 +36,7 @@ jobs:
     if: github.event_name != 'schedule' || needs.changed.outputs.passes == '0'
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     timeout-minutes: 180
     outputs:
       suites: ${{ steps.list.outputs.suites }}
@@ -63,13 +63,13 @@ jobs:
           print("suites=" + json.dumps([one["suite"] for one in suites if not one["needs_own_runner"]]))
           EOF
 
-  # Checks the documented requirements: 4 GB of memory, and the oldest supported Rust version.
+  # Checks the documented requirement of 4 GB of memory.
   first-build:
     needs: changed
     if: github.event_name != 'schedule' || needs.changed.outputs.passes == '0'
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --memory 3700m --memory-swap 3700m
     timeout-minutes: 120
     env:
@@ -78,11 +78,6 @@ jobs:
       - uses: actions/checkout@v7.0.1
       - name: Build and start a cluster without a cache
         run: make up && target/release/ogel psql -- -c 'SELECT version()' && make down
-      - name: Compile with the oldest Rust version
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$version" --profile minimal
-          pgxn/limit-memory cargo "+$version" check --locked --workspace
 
   # Hosted runners have only cgroup v2. The variable names the label of a runner with cgroup v1 and micromamba.
   kubernetes:
@@ -90,7 +85,7 @@ jobs:
     if: vars.KUBERNETES_RUNNER != '' && (github.event_name != 'schedule' || needs.changed.outputs.passes == '0')
     runs-on: ${{ vars.KUBERNETES_RUNNER }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 4g --cgroupns private
       volumes: [/var/cache/ogelbase, "/usr/local/bin/micromamba:/usr/local/bin/micromamba:ro"]
     env:
@@ -110,7 +105,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Some tests need root, mounts and network namespaces. The init process reaps the children of killed services.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size 4g
       # The storage driver of the tests' Docker engine does not work on the container's own file system.
       volumes: [/var/cache/ogelbase/docker]

@@ -1,6 +1,6 @@
 # The image `controller`. The arguments are those of the main Dockerfile.
 #   docker build -f kubernetes/controller/Dockerfile -t localhost/ogelbase/controller .
-ARG RUST_IMAGE=rust:1.95-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 ARG BASE_IMAGE=debian:bookworm-slim
 ARG ARTIFACTS=build
 

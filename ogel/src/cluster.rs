@@ -201,8 +201,7 @@ impl Cluster {
 
     /// After how long branches sleep that nobody uses.
     pub fn sleeps_after(&self) -> Option<Duration> {
-        self.sleep_after_s
-            .map_or(Some(SLEEP_AFTER), |seconds| Some(Duration::from_secs(seconds)).filter(|_| seconds > 0))
+        self.sleep_after_s.map_or(Some(SLEEP_AFTER), |seconds| (seconds > 0).then_some(Duration::from_secs(seconds)))
     }
 
     /// The settings that are in force.
@@ -366,7 +365,7 @@ impl Cluster {
     /// Keeps the port of the console while it is free. A cluster whose SQL port is chosen by the system has its console's chosen, too.
     pub fn choose_console_port(&mut self, usual_sql: u16, usual: u16) -> anyhow::Result<()> {
         let is_usual = self.branch("main").is_ok_and(|main| main.sql_port == usual_sql);
-        let wanted = self.console_port.or(Some(usual).filter(|_| is_usual));
+        let wanted = self.console_port.or(is_usual.then_some(usual));
         self.console_port = match wanted.filter(|port| ports::is_free(*port) && Some(*port) != self.listen.port()) {
             Some(port) => Some(port),
             None => Some(ports::FreePorts::besides(self.ports()).take()?),

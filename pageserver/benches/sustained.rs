@@ -66,7 +66,7 @@ impl Generator {
 
     fn bytes<const N: usize>(&mut self) -> [u8; N] {
         let mut bytes = [0; N];
-        bytes.chunks_exact_mut(8).for_each(|word| word.copy_from_slice(&self.number().to_le_bytes()));
+        bytes.as_chunks_mut().0.fill_with(|| self.number().to_le_bytes());
         bytes
     }
 

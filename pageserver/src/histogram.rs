@@ -36,7 +36,7 @@ impl Histogram {
         if let Some((_, count)) = self.0.buckets.iter().find(|(bound, _)| value <= *bound) {
             count.fetch_add(1, Ordering::Relaxed);
             let add = |sum| Some((f64::from_bits(sum) + value).to_bits());
-            _ = self.0.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+            _ = self.0.sum.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
         }
     }
 }

@@ -208,7 +208,7 @@ impl Index {
         }
         let mut offset = bytes.len() as u64;
         let mut pieces = Vec::with_capacity(wal_bytes.div_ceil(PIECE_BYTES) as usize);
-        for entry in bytes[HEAD_BYTES as usize..checksum].chunks_exact(ENTRY_BYTES as usize) {
+        for entry in bytes[HEAD_BYTES as usize..checksum].as_chunks::<{ ENTRY_BYTES as usize }>().0 {
             let (length, crc32c) = (number(entry, 0), number(entry, 4));
             if length == 0 || length as usize > compress_bound(PIECE_BYTES as usize) {
                 return Err(PackedError::Index("invalid lengths"));

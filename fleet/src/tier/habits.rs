@@ -113,7 +113,7 @@ impl Habits {
     pub fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (newest, rest) = bytes.split_first_chunk()?;
         let (hours, rest) = rest.split_at_checked((DAYS * HOURS) as usize * 3)?;
-        let hours = hours.chunks_exact(3).map(|hour| {
+        let hours = hours.as_chunks::<3>().0.iter().map(|hour| {
             let statements = u16::from_le_bytes([hour[1], hour[2]]);
             Use { first_minute: hour[0].min(59), statements }
         });

@@ -5,14 +5,13 @@ use std::{io, net::TcpStream, sync::Arc};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme, StreamOwned,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
 pub fn wrap(stream: TcpStream, host: &str, verifies: bool) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let connect = || {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(ogel_tls::provider());
         let verifier: Arc<dyn ServerCertVerifier> = match verifies {
             true => Arc::new(rustls_platform_verifier::Verifier::new(provider.clone())?),
             false => Arc::new(AnyServer(provider.signature_verification_algorithms.supported_schemes())),

@@ -110,7 +110,7 @@ fn has_escapes(source: &dyn Source, encoding: &'static Encoding) -> Result<Resul
             }
             first.get_or_insert(text.line);
         } else {
-            text.run([b'\t', b'\\']);
+            text.run(*b"\t\\");
         }
         is_field_start = false;
     }

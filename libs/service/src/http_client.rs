@@ -4,7 +4,7 @@ use reqwest::{Client, ClientBuilder};
 
 /// Must be called before a library builds a client of its own.
 pub fn install_tls_provider() {
-    let _is_already_installed = rustls::crypto::ring::default_provider().install_default();
+    let _is_already_installed = ogel_tls::provider().install_default();
 }
 
 /// For servers outside the cluster, with the system's certificates and proxy.

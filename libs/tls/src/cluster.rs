@@ -13,7 +13,6 @@ use rustls::{
         WebPkiServerVerifier,
         danger::{ServerCertVerified, ServerCertVerifier},
     },
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
@@ -58,7 +57,7 @@ impl Credentials {
     fn load([ca, certificate, key]: &[PathBuf; 3]) -> anyhow::Result<Self> {
         let (authorities, chain, mut roots) = (read_chain(ca)?, read_chain(certificate)?, RootCertStore::empty());
         authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), default_provider().into()).build()?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), crate::provider().into()).build()?;
         let mut server = server_config(chain.clone(), key)?;
         server.send_tls13_tickets = 0;
         server.ignore_client_order = true;

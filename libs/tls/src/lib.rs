@@ -21,3 +21,9 @@ pub use verify::{Presented, TrustPolicy, http_client_config, trusting};
 
 /// The ALPN name of PostgreSQL's protocol.
 pub const POSTGRESQL: &[u8] = b"postgresql";
+
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative adds a large C library")]
+pub fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -10,7 +10,6 @@ use anyhow::{Context, ensure};
 use parking_lot::{Mutex, RwLock};
 use rustls::{
     CipherSuite, ServerConfig,
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
@@ -70,7 +69,7 @@ pub fn read_chain(path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
 pub fn server_config(chain: Vec<CertificateDer<'static>>, key: &Path) -> anyhow::Result<ServerConfig> {
     // The order matters only with `ignore_client_order`. AES-128 is faster than AES-256, and as strong as the key
     // exchange.
-    let mut provider = default_provider();
+    let mut provider = crate::provider();
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()?

@@ -8,7 +8,6 @@ use anyhow::{Context, ensure};
 use rustls::{
     RootCertStore,
     client::{WebPkiServerVerifier, danger::ServerCertVerifier},
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, UnixTime},
 };
 
@@ -26,7 +25,7 @@ pub(crate) fn root_validity(
     let leads_to = |root: &CertificateDer<'static>| -> anyhow::Result<()> {
         let mut anchor = RootCertStore::empty();
         anchor.add(root.clone())?;
-        let verifier = WebPkiServerVerifier::builder_with_provider(anchor.into(), default_provider().into()).build()?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(anchor.into(), crate::provider().into()).build()?;
         verifier.verify_server_cert(leaf, &intermediates, &service_name(), &[], now)?;
         Ok(())
     };

@@ -8,7 +8,7 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{self, WebPkiSupportedAlgorithms, ring::default_provider},
+    crypto::{self, WebPkiSupportedAlgorithms},
     pki_types::{CertificateDer, ServerName, UnixTime},
     version::TLS13,
 };
@@ -86,7 +86,7 @@ impl ServerCertVerifier for Verifier {
 
 /// A client configuration that trusts only the servers that `policy` accepts.
 pub fn trusting(policy: Arc<dyn TrustPolicy>, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crate::provider());
     let verifier = Arc::new(Verifier(policy, provider.signature_verification_algorithms));
     let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(versions);
     let builder = builder.expect("the provider supports all versions").dangerous();

@@ -9,6 +9,7 @@ type Digit = [u16; 2];
 
 /// The scripts that extend over several blocks of 256 code points. Each part of a script has one length in UTF-8, and
 /// Latin-1 stays apart, so that a result fits wherever the original did.
+#[expect(clippy::single_range_in_vec_init, reason = "these are lists of ranges")]
 const SCRIPTS: [&[RangeInclusive<u32>]; 16] = [
     &[0x100..=0x2af],                                     // Latin
     &[0x1e00..=0x1eff, 0x2c60..=0x2c7f, 0xa720..=0xa7ff], // Latin
@@ -46,7 +47,8 @@ impl Alphabets {
     fn of(&mut self, letter: char) -> Option<&[char]> {
         let key = (script(letter), class(letter)?);
         Some(self.0.entry(key).or_insert_with(|| {
-            let ranges = key.0.map_or_else(|first| vec![first.max(0x80)..=first + 0xff], |at| SCRIPTS[at].to_vec());
+            let block = |first: u32| first.max(0x80)..=first + 0xff;
+            let ranges = key.0.map_or_else(|first| vec![block(first)], |at| SCRIPTS[at].to_vec());
             let letters = ranges.into_iter().flatten().filter_map(char::from_u32);
             letters.filter(|one| (script(*one), class(*one)) == (key.0, Some(key.1))).collect()
         }))

@@ -163,7 +163,7 @@ impl Search {
         let Some(start) = after(line, "lsn: ").and_then(|rest| rest.split(',').next()?.parse::<Lsn>().ok()) else {
             return;
         };
-        self.until = self.until.or(Some(start).filter(|_| self.commits > 0));
+        self.until = self.until.or((self.commits > 0).then_some(start));
         let Some(time) = after(line, "desc: COMMIT").and_then(commit_time) else { return };
         self.latest = self.latest.max(time);
         if time <= self.time && self.latest.duration_since(time) > DISAGREEMENT {

@@ -231,7 +231,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
     cluster.local.settings = before.local.settings;
     cluster.save_with_branches(layout, Import::Settings)?;
     let args = Args { port: None, pg_settings: Vec::new(), sleep_after: None, ..args.clone() };
-    run(layout, &args, json).await?;
+    let _restored = run(layout, &args, json).await?;
     bail!("could not apply the new settings: {error:#}")
 }
 

@@ -10,7 +10,6 @@ use ring::digest::{SHA256, digest};
 use rustls::{
     CertificateError, DEFAULT_VERSIONS, Error,
     client::danger::{ServerCertVerified, ServerCertVerifier},
-    crypto::ring::default_provider,
 };
 use rustls_platform_verifier::Verifier;
 
@@ -65,7 +64,7 @@ impl TrustPolicy for Trust {
         let Presented { certificate, intermediates: others, name, ocsp, now } = *presented;
         let shown = fingerprint(certificate);
         let system = || {
-            let system = self.system.get_or_init(|| Verifier::new(Arc::new(default_provider())).ok());
+            let system = self.system.get_or_init(|| Verifier::new(Arc::new(ogel_tls::provider())).ok());
             system.as_ref().is_some_and(|all| all.verify_server_cert(certificate, others, name, ocsp, now).is_ok())
         };
         let is_believed = match &self.known {

@@ -320,7 +320,7 @@ pub fn superfluous(listed: impl IntoIterator<Item = LogPlace>, base: LogPlace) -
         let number = place.sequence / EDITS_PER_BASE;
         // Only digits of `newest` above its lowest that are missing here.
         let missing = newest ^ number;
-        place.is_base() && (number == 0 || (newest & number == number && missing < number & number.wrapping_neg()))
+        place.is_base() && (number == 0 || (newest & number == number && missing < number.isolate_lowest_one()))
     };
     let goes = |place: &LogPlace| {
         place.generation < base.generation

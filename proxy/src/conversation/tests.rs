@@ -197,8 +197,7 @@ fn a_session_is_free_between_its_transactions_only() {
                 passed.extend_from_slice(said.of(bytes));
             }
             assert_eq!(conversation.is_free(), *expected, "{bytes:?} in pieces of {piece}");
-            let is_for_the_proxy =
-                [b'X', b'3'].contains(&bytes[0]) || bytes.windows(5).any(|window| window == b"ogel.");
+            let is_for_the_proxy = b"X3".contains(&bytes[0]) || bytes.windows(5).any(|window| window == b"ogel.");
             let expected = if is_for_the_proxy { &[][..] } else { &bytes[..] };
             assert_eq!(passed, [expected, if bytes[0] == b'd' { &mark } else { &[] }].concat());
         }

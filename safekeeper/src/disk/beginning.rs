@@ -63,7 +63,7 @@ fn is_worth_packing(wal: &[u8], packed: &[u8]) -> bool {
 
 /// Judges by a sample, because compressing 16 MiB in vain would dominate the creation of a branch.
 fn is_incompressible(wal: &[u8]) -> io::Result<bool> {
-    let sample: Vec<u8> = wal.chunks_exact(1 << 20).flat_map(|part| &part[..32 << 10]).copied().collect();
+    let sample: Vec<u8> = wal.as_chunks::<{ 1 << 20 }>().0.iter().flat_map(|part| &part[..32 << 10]).copied().collect();
     Ok(!sample.is_empty() && !is_worth_packing(&sample, &packed::pack(&sample)?))
 }
 

@@ -37,7 +37,7 @@ enum RejoinError {
         /// Which.
         node: NodeId,
         /// What is wrong.
-        error: AskError,
+        error: Box<AskError>,
     },
     /// A survivor's answer.
     #[error(transparent)]
@@ -169,10 +169,10 @@ async fn next_membership(registry: &Registry, key: TimelineKey, me: Member) -> R
 
 async fn adopt(registry: &Registry, key: TimelineKey, node: NodeId, to: &Membership) -> Result<(), RejoinError> {
     let address = registry.peers().address(node).ok_or(RejoinError::UnknownPeer(node))?;
-    ask::adopt(&address, key, to).await.map_err(|error| RejoinError::Survivor { node, error })
+    ask::adopt(&address, key, to).await.map_err(|error| RejoinError::Survivor { node, error: error.into() })
 }
 
 async fn report(registry: &Registry, key: TimelineKey, node: NodeId) -> Result<Report, RejoinError> {
     let address = registry.peers().address(node).ok_or(RejoinError::UnknownPeer(node))?;
-    ask::report(&address, key).await.map_err(|error| RejoinError::Survivor { node, error })
+    ask::report(&address, key).await.map_err(|error| RejoinError::Survivor { node, error: error.into() })
 }

@@ -110,24 +110,22 @@ pub struct RecordDelta<'a> {
 
 /// Iterates over a record's block references in the order of the record.
 #[derive(Debug, Clone)]
-pub struct BlockTags<'a>(std::slice::ChunksExact<'a, u8>);
+pub struct BlockTags<'a>(std::slice::Iter<'a, [u8; BlockTag::SIZE]>);
 
 impl Iterator for BlockTags<'_> {
     type Item = BlockTag;
 
     #[inline]
     fn next(&mut self) -> Option<BlockTag> {
-        match *self.0.next()? {
-            [id, flags, a, b, c, d] => Some(BlockTag { id, flags, block: u32::from_le_bytes([a, b, c, d]) }),
-            _ => None,
-        }
+        let [id, flags, a, b, c, d] = *self.0.next()?;
+        Some(BlockTag { id, flags, block: u32::from_le_bytes([a, b, c, d]) })
     }
 }
 
 impl<'a> RecordDelta<'a> {
     /// All block references, this page's included.
     pub fn blocks(&self) -> BlockTags<'a> {
-        BlockTags(self.tags.chunks_exact(BlockTag::SIZE))
+        BlockTags(self.tags.as_chunks().0.iter())
     }
 
     /// The block reference with this id, if the record has one.

@@ -75,7 +75,7 @@ pub(super) fn finish_image(page: &mut Page, info: u8, block_id: u8, end: u64) {
 }
 
 fn delete_items(page: &mut Slotted<'_>, numbers: &[u8]) -> Result<(), Fault> {
-    page.delete_many(numbers.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])))
+    page.delete_many(numbers.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)))
 }
 
 /// Cuts the index tuple off the front of `bytes`.

@@ -290,7 +290,7 @@ fn add_tuples(page: &mut Slotted<'_>, data: &[u8], count: u16) -> Result<(), Fau
 }
 
 fn delete_items(page: &mut Slotted<'_>, numbers: &[u8]) -> Result<(), Fault> {
-    page.delete_many(numbers.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])))
+    page.delete_many(numbers.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)))
 }
 
 /// Block 1 the page that takes the tuples, 2 the overflow page that becomes free, 3 and 4 the pages before and behind it, 5 the bitmap

@@ -54,7 +54,7 @@ pub(super) fn redo(page: &mut Page, change: &Change<'_>) -> Result<(), Fault> {
 }
 
 fn u16s(bytes: &[u8]) -> impl DoubleEndedIterator<Item = u16> + ExactSizeIterator {
-    bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
+    bytes.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair))
 }
 
 /// A counted list of item numbers, `per_entry` of them for each entry; empty when the flag says that it is absent.
@@ -81,7 +81,7 @@ fn prune(page: &mut Slotted<'_>, change: &Change<'_>) -> Result<(), Fault> {
     let dead = items(&mut data, flags & HAS_DEAD_ITEMS != 0, 1)?;
     let unused = items(&mut data, flags & HAS_NOW_UNUSED_ITEMS != 0, 1)?;
 
-    for pair in redirected.chunks_exact(4) {
+    for pair in redirected.as_chunks::<4>().0 {
         let (from, to) = (u16::from_le_bytes([pair[0], pair[1]]), u16::from_le_bytes([pair[2], pair[3]]));
         page.line(to)?;
         page.set_line(from, LinePointer { offset: usize::from(to), state: LineState::Redirect, len: 0 })?;
@@ -104,7 +104,7 @@ fn prune(page: &mut Slotted<'_>, change: &Change<'_>) -> Result<(), Fault> {
 
 /// Each plan says what becomes of its tuples' headers; the item numbers of all plans follow each other.
 fn freeze(page: &mut Slotted<'_>, plans: &[u8], items: &mut ByteReader<'_>) -> Result<(), Fault> {
-    for plan in plans.chunks_exact(FREEZE_PLAN_SIZE) {
+    for plan in plans.as_chunks::<FREEZE_PLAN_SIZE>().0 {
         let mut plan = ByteReader::new(plan);
         let (xmax, infomask2, infomask, flags) = (plan.u32()?, plan.u16()?, plan.u16()?, plan.u8()?);
         plan.skip(1)?;

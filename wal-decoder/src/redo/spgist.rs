@@ -67,7 +67,7 @@ fn init(page: &mut Slotted<'_>, flags: u16) {
 }
 
 fn numbers(bytes: &[u8]) -> impl DoubleEndedIterator<Item = u16> + ExactSizeIterator {
-    bytes.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]]))
+    bytes.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair))
 }
 
 fn flag(reader: &mut ByteReader<'_>) -> Result<bool, Fault> {

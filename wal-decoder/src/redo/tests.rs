@@ -156,7 +156,7 @@ fn resizing_an_item_keeps_its_neighbours() {
         let mut page = Box::new([0; PAGE_SIZE]);
         let mut slotted = Slotted::new(&mut page);
         slotted.init(16);
-        for (number, byte) in (1u16..).zip([b'a', b'b', b'c']) {
+        for (number, byte) in (1u16..).zip(*b"abc") {
             slotted.add_item(number, &[byte; 24], Place::Insert).expect("add");
         }
         slotted.overwrite(2, &vec![b'x'; len]).expect("room");

@@ -119,7 +119,7 @@ fn check_input(args: &Args, input: &mut impl BufRead) -> Result<Checker> {
     let is_compressed = input.fill_buf()?.starts_with(&ZSTD_MAGIC);
     // Of a file the length is known, of a pipe and of what is compressed it is not.
     let metadata = File::from(io::stdin().as_fd().try_clone_to_owned()?).metadata()?;
-    let size_bytes = Some(metadata.len()).filter(|_| metadata.is_file() && !is_compressed);
+    let size_bytes = (metadata.is_file() && !is_compressed).then_some(metadata.len());
     let reader: Box<dyn Read> = if is_compressed {
         let mut decoder = zstd::Decoder::new(input)?;
         decoder.window_log_max(ZSTD_WINDOW_LOG)?;

@@ -54,7 +54,7 @@ pub(crate) fn section(page: &Page, at: PageRef, offset: usize) -> String {
 
 /// The items of the line pointers up to `lower`; `None` when these cannot be line pointers.
 fn items(page: &Page, lower: usize, upper: usize, special: usize) -> Option<Vec<Item>> {
-    let lines = page.get(HEADER_SIZE..lower)?.chunks_exact(4).zip(1..);
+    let lines = page.get(HEADER_SIZE..lower)?.as_chunks::<4>().0.iter().zip(1..);
     let mut items = Vec::new();
     for (line, number) in lines {
         let bits = u32::from_le_bytes([line[0], line[1], line[2], line[3]]);

@@ -30,8 +30,8 @@ impl SlruPages {
                 let Ok(segment) = u32::from_str_radix(name, 16) else { continue };
                 let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
                 let first = segment.saturating_mul(SlruKind::PAGES_PER_SEGMENT);
-                for (number, page) in (first..).zip(content.chunks_exact(PAGE_SIZE)) {
-                    pages.insert((kind, number), Box::new(page.try_into().expect("a page")));
+                for (number, page) in (first..).zip(content.as_chunks::<PAGE_SIZE>().0) {
+                    pages.insert((kind, number), Box::new(*page));
                 }
             }
         }

@@ -100,7 +100,7 @@ pub fn parent(tx: &Transaction<'_>, branch: &Branch) -> Result<Option<Branch>, P
         if Kept::of(tx, &id)?.is_none_or(|kept| kept.from.as_ref() != Some(&branch.id)) {
             // A branch that was made from this one is not its parent, though a reset may have entered it as such.
             let is_child = parent.created_at > branch.created_at && lies_below(tx, &parent, &branch.id)?;
-            return Ok(Some(parent).filter(|_| !is_child));
+            return Ok((!is_child).then_some(parent));
         }
         seen.push(id);
         above = parent.parent;

@@ -156,7 +156,7 @@ pub fn compared(
     }
     let (has_several, mut compared) = (all.len() > 1, Vec::new());
     for StoredMasking { project, record, rules, .. } in all {
-        let name = Some(find::project(tx, &project)?.name).filter(|_| has_several && access::sees(&project));
+        let name = (has_several && access::sees(&project)).then_some(find::project(tx, &project)?.name);
         let (rules, is_checked) = (rules.unwrap_or_default(), project == *source);
         compared.extend(record.map(|record| (project, ComparedProject { name, record, rules, is_checked })));
     }

@@ -127,7 +127,7 @@ impl RestoreTests {
             let name = format!("{}/{}", project.name, branch.name);
             return Err(Problem::bad_request(format!("cannot run a restore test of {name}: {moment:.0} {what}")));
         }
-        Ok(Some(moment).filter(|_| is_kept))
+        Ok(is_kept.then_some(moment))
     }
 
     /// Where a branch's history begins: what was deleted too early is missing there first. None while it reaches back

@@ -249,7 +249,7 @@ impl RootEntry {
         out.extend_from_slice(&self.block.len.to_be_bytes());
     }
 
-    pub fn decode(bytes: &[u8]) -> Self {
+    pub fn decode(bytes: &[u8; Self::SIZE]) -> Self {
         let block = BlockRef { offset: number(bytes, 26), len: u32::from_be_bytes(take(bytes, 34)) };
         Self { first: take(bytes, 0), block }
     }
@@ -267,7 +267,7 @@ pub(super) fn decode_tombstones(raw: &[u8]) -> Result<impl Iterator<Item = Tombs
     if !raw.len().is_multiple_of(TOMBSTONE_SIZE) {
         return Err("the tombstone block has the wrong length");
     }
-    Ok(raw.chunks_exact(TOMBSTONE_SIZE).map(|bytes| Tombstone {
+    Ok(raw.as_chunks::<TOMBSTONE_SIZE>().0.iter().map(|bytes| Tombstone {
         range: KeyRange { start: Key::from_bytes(take(bytes, 0)), end: Key::from_bytes(take(bytes, KEY_SIZE)) },
         lsn: Lsn(number(bytes, 2 * KEY_SIZE)),
     }))

@@ -31,7 +31,7 @@ impl Descriptor {
     /// Returns `None` if the limit has been reached.
     pub fn keep(file: &Arc<File>) -> Option<Self> {
         let counted =
-            KEPT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |kept| (kept < max_kept()).then_some(kept + 1));
+            KEPT.try_update(Ordering::Relaxed, Ordering::Relaxed, |kept| (kept < max_kept()).then_some(kept + 1));
         counted.is_ok().then(|| Self(file.clone()))
     }
 }

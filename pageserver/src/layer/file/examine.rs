@@ -201,7 +201,7 @@ impl Examiner<'_> {
             return self.problem("the root block has the wrong length");
         }
         let mut last: Option<(Key, Lsn)> = None;
-        for entry in root.chunks_exact(RootEntry::SIZE).map(RootEntry::decode) {
+        for entry in root.as_chunks().0.iter().map(RootEntry::decode) {
             let Some(index) = self.block("index block", entry.block) else { continue };
             if index.is_empty() || index.len() % IndexEntry::SIZE != 0 {
                 self.problem(format!("index block at {} has the wrong length", entry.block.offset));

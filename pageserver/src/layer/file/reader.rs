@@ -246,7 +246,7 @@ impl LayerFile {
         if root.len() % RootEntry::SIZE != 0 {
             return Err(self.damaged("the root block has the wrong length"));
         }
-        let root: Vec<RootEntry> = root.chunks_exact(RootEntry::SIZE).map(RootEntry::decode).collect();
+        let root: Vec<RootEntry> = root.as_chunks().0.iter().map(RootEntry::decode).collect();
         let mut tombstones = TombstoneSet::default();
         let raw = block(footer.tombstones)?;
         for tombstone in block::decode_tombstones(&raw).map_err(|what| self.damaged(what))? {

@@ -62,7 +62,7 @@ impl RemoteReader {
 
     /// Takes some of that space. Returns `false` if too little is left.
     pub fn reserve_room(&self, bytes: u64) -> bool {
-        self.room_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_ok()
+        self.room_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(bytes)).is_ok()
     }
 }
 

@@ -370,7 +370,7 @@ impl Timeline {
             use std::sync::atomic::Ordering::Relaxed;
             let _ = self
                 .logical_size_bytes
-                .fetch_update(Relaxed, Relaxed, |size| Some(size.saturating_add_signed(grown_bytes)));
+                .try_update(Relaxed, Relaxed, |size| Some(size.saturating_add_signed(grown_bytes)));
         }
         self.append(batch);
     }

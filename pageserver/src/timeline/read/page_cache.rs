@@ -85,7 +85,7 @@ impl Entry {
             OPEN => Some(written.0.saturating_sub(1).max(self.read_at.0)),
             _ => None,
         };
-        let _ = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, close); // else it has been closed before
+        let _ = self.state.try_update(Ordering::AcqRel, Ordering::Acquire, close); // else it has been closed before
     }
 }
 

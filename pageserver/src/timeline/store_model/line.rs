@@ -22,7 +22,7 @@ impl Line {
 /// Takes one of the requests that are left; `false` when there is none.
 fn take_request(left: &AtomicU64) -> bool {
     let one_less = |left: u64| if left == NEVER { Some(NEVER) } else { left.checked_sub(1) };
-    left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
+    left.try_update(Ordering::SeqCst, Ordering::SeqCst, one_less).is_ok()
 }
 
 /// How a process sees the object store: shaky if there is a seed, and gone once it is dead.

@@ -114,7 +114,7 @@ pub(super) fn delete(page: &mut Slotted<'_>, change: &Change<'_>) -> Result<(), 
         let gone = usize::from(data.u16()?);
         remove_pointers(page, item, data.bytes(gone * 2)?)?;
     }
-    page.delete_many(deleted.chunks_exact(2).map(|pair| u16::from_le_bytes([pair[0], pair[1]])))?;
+    page.delete_many(deleted.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair)))?;
     clear_garbage_flag(page);
     if is_vacuum {
         page.put_u16(CYCLE, 0);
@@ -126,7 +126,7 @@ pub(super) fn delete(page: &mut Slotted<'_>, change: &Change<'_>) -> Result<(), 
 fn remove_pointers(page: &mut Slotted<'_>, item: u16, positions: &[u8]) -> Result<(), Fault> {
     let tuple = page.item_mut(item)?;
     let pointers = Pointers::of(tuple)?;
-    let mut gone = positions.chunks_exact(2).map(|pair| usize::from(u16::from_le_bytes([pair[0], pair[1]]))).peekable();
+    let mut gone = positions.as_chunks().0.iter().map(|pair| usize::from(u16::from_le_bytes(*pair))).peekable();
     let left = pointers.count - gone.len().min(pointers.count);
     if left == 0 || pointers.start == 0 {
         return Err(Fault::Record("the record removes all heap pointers of an item"));

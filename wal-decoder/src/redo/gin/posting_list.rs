@@ -144,7 +144,7 @@ fn compress(page: &mut Slotted<'_>) -> Result<(), Fault> {
     let end = CONTENT + usize::from(page.u16_at(COUNT)) * POINTER_SIZE;
     let pointers = old[..SPECIAL].get(CONTENT..end).ok_or(Fault::Page("too many heap pointers for one page"))?;
     let mut writer = Writer { page, at: CONTENT };
-    writer.write_segment(pointers.chunks_exact(POINTER_SIZE).map(number_of))?;
+    writer.write_segment(pointers.as_chunks::<POINTER_SIZE>().0.iter().map(|pointer| number_of(pointer)))?;
     let end = writer.at;
     page.set_lower(end);
     page.put_u16(FLAGS, page.u16_at(FLAGS) | COMPRESSED);
@@ -188,7 +188,12 @@ pub(super) fn recompress(page: &mut Slotted<'_>, data: &[u8]) -> Result<(), Faul
             }
             action::ADD_ITEMS => {
                 let count = usize::from(data.u16()?);
-                let added = data.bytes(count * POINTER_SIZE)?.chunks_exact(POINTER_SIZE).map(number_of);
+                let added = data
+                    .bytes(count * POINTER_SIZE)?
+                    .as_chunks::<POINTER_SIZE>()
+                    .0
+                    .iter()
+                    .map(|pointer| number_of(pointer));
                 let segment = take_segment(&mut old).ok_or(DAMAGED)?;
                 writer.write_segment(merge(added, Numbers::of(segment)))?;
                 segment_number += 1;

@@ -80,7 +80,7 @@ pub fn with_guessed_types(query: &str, sqlstate: &str, message: &str) -> Option<
         let number = words[at].parameter().filter(|_| !is(at + 1, &["::"]))?;
         let is_offset = follows(1, &["+", "-"]);
         let name = match sqlstate {
-            INDETERMINATE_DATATYPE => Some("text").filter(|_| named == Some(number))?,
+            INDETERMINATE_DATATYPE => (named == Some(number)).then_some("text")?,
             _ if !TYPE_MISMATCHES.contains(&sqlstate) => return None,
             _ if follows(1, &["THEN", "ELSE"]) || is_offset && follows(2, &["current_date"]) => "integer",
             _ if is_offset && (follows(4, &["now"]) || follows(2, &["current_timestamp"])) => "interval",
