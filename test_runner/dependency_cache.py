@@ -13,13 +13,11 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
 from pathlib import Path
 
 # Each directory of compiled crates below the target directory, with the lock file of its workspace.
 PROFILES = {"checked": "Cargo.lock", "kubernetes/debug": "kubernetes/controller/Cargo.lock"}
 SETTINGS = ["Cargo.toml", ".cargo/config.toml"]
-UNIT_HASH = re.compile(r"-([0-9a-f]{16})(?:\.|$)")
 
 
 def cache_directory() -> Path:
@@ -34,24 +32,15 @@ def key() -> str:
     return digest.hexdigest()[:16]
 
 
-def external_files(profile: Path, lock_file: Path) -> Iterator[Path]:
-    """The files and directories of the crates that come from a registry."""
+def external_crates(profile: Path, lock_file: Path) -> list[Path]:
+    """The build directories of the crates that come from a registry."""
     external = set(re.findall(r'^name = "(.+)"\nversion = .*\nsource = ', lock_file.read_text(), re.MULTILINE))
-    units = (path.name.rpartition("-") for path in profile.glob(".fingerprint/*"))
-    hashes = {unit_hash for package, _, unit_hash in units if package in external}
-    for directory in [".fingerprint", "build", "deps"]:
-        for path in profile.glob(f"{directory}/*"):
-            if (found := UNIT_HASH.search(path.name)) and found[1] in hashes:
-                yield path
+    return [path for path in profile.glob("build/*") if path.name in external]
 
 
 def copy(source: Path, destination: Path) -> None:
     """Keeps the modification times, which Cargo compares."""
-    destination.parent.mkdir(parents=True, exist_ok=True)
-    if source.is_dir():
-        shutil.copytree(source, destination, symlinks=True)
-    else:
-        shutil.copy2(source, destination)
+    shutil.copytree(source, destination, symlinks=True)
 
 
 def save(target: Path) -> None:
@@ -62,7 +51,7 @@ def save(target: Path) -> None:
     cache.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=cache, prefix=".") as staging:
         for profile, lock_file in PROFILES.items():
-            for path in external_files(target / profile, Path(lock_file)):
+            for path in external_crates(target / profile, Path(lock_file)):
                 copy(path, Path(staging, "new") / path.relative_to(target))
         for earlier in cache.glob("[!.]*"):
             earlier.rename(Path(staging, earlier.name))
