@@ -160,6 +160,15 @@ fn remedy(cause: &str) -> Option<&'static str> {
 }
 
 impl Failure {
+    /// A prefix without objects has an empty listing, so status 404 means a wrong bucket or endpoint.
+    pub(crate) fn of_listing(error: object_store::Error) -> Self {
+        let cause = describe(&error);
+        match status(&cause) {
+            Some(404) => Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause },
+            _ => error.into(),
+        }
+    }
+
     /// Of a creation that must find the name free: only there a conflict says something about the object.
     pub(crate) fn of_creation(error: object_store::Error) -> Self {
         use object_store::Error;

@@ -104,7 +104,7 @@ impl ObjectStore {
         let prefix = self.path(folder)?;
         let result = self
             .attempts("list", folder, 0, || async {
-                Ok(self.inner.backend.store.list_with_delimiter(Some(&prefix)).await?)
+                self.inner.backend.store.list_with_delimiter(Some(&prefix)).await.map_err(Failure::of_listing)
             })
             .await?;
         Ok(result.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
@@ -130,7 +130,7 @@ impl ObjectStore {
             };
             let (mut list, mut page) = (list.take(limit), Vec::new());
             while let Some(meta) = in_time(silence, list.next()).await? {
-                page.push(meta.map_err(Failure::from)?);
+                page.push(meta.map_err(Failure::of_listing)?);
             }
             Ok(page)
         })
@@ -154,7 +154,8 @@ impl ObjectStore {
             page_token: token,
             ..PaginatedListOptions::default()
         };
-        let request = || async { Ok(store.list_paginated(prefix.as_deref(), options.clone()).await?) };
+        let request =
+            || async { store.list_paginated(prefix.as_deref(), options.clone()).await.map_err(Failure::of_listing) };
         let listed = self.attempts("list", folder, 0, request).await?;
         let mut page = self.without_late(listed.result.objects);
         page.retain(|meta| after.as_ref().is_none_or(|after| meta.location > *after));

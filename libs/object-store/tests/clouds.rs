@@ -67,6 +67,16 @@ async fn a_missing_bucket_is_not_a_missing_object() {
     }
 }
 
+/// A web server at a mistyped endpoint answers like this.
+#[tokio::test]
+async fn a_listing_that_is_not_found_is_refused() {
+    for cloud in [Cloud::Azure, Cloud::Google] {
+        let store = store(cloud, |_, _| status(404, "Not Found")).await;
+        assert!(matches!(store.list_all("d").await, Err(StoreError::Refused { .. })));
+        assert!(matches!(store.folders("d").await, Err(StoreError::Refused { .. })));
+    }
+}
+
 #[tokio::test]
 async fn a_locked_repository_accepts_new_objects_and_is_recognized() {
     for (cloud, code, body) in [

@@ -92,6 +92,7 @@ async fn refusals_say_what_to_change_and_are_not_retried() {
     }
     let store = store(|_, _| status(404, "<Error><Code>NoSuchKey</Code></Error>")).await;
     assert!(store.get("a", 100).await.unwrap_err().is_not_found());
+    assert!(matches!(store.list_all("d").await, Err(StoreError::Refused { .. })));
 }
 
 #[tokio::test]

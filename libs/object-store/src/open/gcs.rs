@@ -15,6 +15,8 @@ pub(super) fn backend(bucket: &Bucket<'_>, name: &str) -> Result<Backend, StoreE
     let endpoint = bucket.endpoint("OGEL_GCS_ENDPOINT", bucket.args.gcs_endpoint.as_deref())?;
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(name)
+        // Batches use the JSON API, whose errors lack the codes by which we recognize a retention policy.
+        .with_disable_bulk_delete(true)
         .with_retry(no_retries())
         .with_client_options(client_options(endpoint));
     if let Some(endpoint) = endpoint {
