@@ -94,10 +94,11 @@ def test_the_wal_step_by_step(watched: Project):
 
     def settled():
         seen = row(watched, "lsn")
-        return seen if seen["quorum_lag_bytes"] == seen["pageserver_lag_bytes"] == 0 else None
+        # A background process can wait for a page at any time.
+        return seen if seen["quorum_lag_bytes"] == seen["pageserver_lag_bytes"] == 0 and seen["waits_for"] == "" else None
     seen = wait_until(settled, "everything is ingested")
     assert lsn(seen["insert_lsn"]) >= lsn(seen["write_lsn"]) >= lsn(seen["quorum_lsn"]) >= lsn(seen["pageserver_last_record_lsn"])
-    assert seen["waits_for"] == "" and seen["commits_waiting"] == 0
+    assert seen["commits_waiting"] == 0
 
     def reported():
         seen = row(watched, "lsn")
