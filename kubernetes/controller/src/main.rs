@@ -57,7 +57,6 @@ enum Command {
 async fn main() -> anyhow::Result<()> {
     let command = Command::parse();
     #[allow(deprecated, reason = "the services use the same provider")]
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative adds a large C library")]
     let _is_already_installed = rustls::crypto::ring::default_provider().install_default();
     let client = kube::Client::try_default().await?;
     match command {
