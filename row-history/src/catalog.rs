@@ -63,6 +63,8 @@ pub struct KeyColumn {
     pub name: String,
     /// The equality operator of the index.
     pub operator: String,
+    /// The OID of the index.
+    index: u32,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -91,6 +93,11 @@ impl Table {
 
     pub fn is_ledger(&self) -> bool {
         self.path[0] == LEDGER_SCHEMA
+    }
+
+    /// `ALTER TYPE` of a key column creates the key's index again. Other rewrites of the table keep its OID.
+    pub(crate) fn has_key_index_of(&self, old: &Self) -> bool {
+        self.key.first().map(|key| key.index) == old.key.first().map(|key| key.index)
     }
 
     pub fn writable_columns(&self) -> impl Iterator<Item = &Column> {

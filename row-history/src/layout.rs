@@ -80,18 +80,22 @@ impl Layout {
                 true => own.number == column.number,
                 false => own.name == column.name && own.type_name == column.type_name,
             };
+            let is_key = comparison.key.contains(&(subscript - 1));
             match table.writable_columns().find(is_same) {
                 Some(own) => {
-                    if by_number && !reads_alike(column, own, is_rewritten) {
+                    let may_be_converted = by_number && is_rewritten && own.was_altered_since(column);
+                    // A converted key would select other rows, so a warning is not enough.
+                    let is_converted_key = may_be_converted && is_key && !table.has_key_index_of(&comparison.table);
+                    if is_converted_key || by_number && !reads_alike(column, own, is_rewritten) {
                         converted.push(columns.len());
-                    } else if by_number && is_rewritten && own.was_altered_since(column) {
+                    } else if may_be_converted && !is_key {
                         possibly_converted.push(own.name.clone());
                     }
                     columns.push(own.clone());
                     subscripts.push(subscript);
                 }
                 // The other columns do not identify a row.
-                None if by_number && !comparison.key.contains(&(subscript - 1)) => dropped.push(column.name.clone()),
+                None if by_number && !is_key => dropped.push(column.name.clone()),
                 None => return Err(missing_column(table, column, context)),
             }
         }

@@ -36,7 +36,8 @@ SELECT c.oid::int8, format('%I.%I', n.nspname, c.relname) AS name, ARRAY[n.nspna
         SELECT k.columns FROM pg_index i, LATERAL (
             SELECT count(*) AS usable,
                 json_agg(json_build_object(
-                    'name', a.attname, 'operator', format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname)
+                    'name', a.attname, 'operator', format('OPERATOR(%s.%s)', o.oprnamespace::regnamespace, o.oprname),
+                    'index', i.indexrelid::int8
                 ) ORDER BY u.position) AS columns
             FROM generate_series(0, i.indnkeyatts - 1) u(position)
             JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[u.position]

@@ -93,6 +93,30 @@ fn r4_a_conversion_that_keeps_the_type_is_refused() {
 }
 
 #[test]
+fn r4_another_change_does_not_hide_the_conversion_of_a_key() {
+    let schema = "CREATE TABLE t (v int, id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1, 0), (2, 2, 20)";
+    for change in ["ALTER TABLE t RENAME id TO number", "ALTER TABLE t ALTER v TYPE bigint"] {
+        for is_converted in [true, false] {
+            let Some(db) = Database::create(schema) else { return };
+            let update = db.commit("UPDATE t SET n = 0 WHERE id = 2");
+            db.sql(if is_converted {
+                "ALTER TABLE t ALTER id TYPE int USING 3 - id"
+            } else {
+                "CLUSTER t USING t_pkey"
+            });
+            db.sql(change);
+            if is_converted {
+                db.undo(&update, json!({})).fails("NOT_ALLOWED", "converted");
+                assert_eq!(db.rows("t"), ["1|2|0", "2|1|0"], "{change}");
+            } else {
+                db.undo(&update, json!({})).is("applied");
+                assert_eq!(db.rows("t"), ["1|1|0", "2|2|20"], "{change}");
+            }
+        }
+    }
+}
+
+#[test]
 fn r4_a_conversion_does_not_affect_the_columns_after_it() {
     let schema = "CREATE TABLE t (v int, id int PRIMARY KEY, n int); INSERT INTO t VALUES (10, 1, 5)";
     let Some(db) = Database::create(schema) else { return };
