@@ -88,9 +88,11 @@ impl<R: BufRead> Splitter<R> {
             match &self.text[start..] {
                 [byte, ..] if byte.is_ascii_whitespace() => self.position += 1,
                 [b'-', b'-', rest @ ..] => {
-                    self.position = self.text.len();
+                    // As in PostgreSQL, a carriage return also ends the comment.
+                    let length = rest.iter().position(|byte| *byte == b'\r').unwrap_or(rest.len());
+                    self.position = start + 2 + length;
                     if scan.tokens.is_empty() {
-                        return Ok(Some(Item::Comment(String::from_utf8_lossy(rest).trim().to_owned())));
+                        return Ok(Some(Item::Comment(String::from_utf8_lossy(&rest[..length]).trim().to_owned())));
                     }
                 }
                 [b'/', b'*', ..] => self.skip_quote(2, Quote::Comment { depth: 1 })?,
@@ -231,6 +233,11 @@ pub mod tests {
             all.extend(if let Item::Statement(statement) = item { Some(statement) } else { None });
         }
         all
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_comment() {
+        assert_eq!(statements("-- a\rSELECT 1 -- b\r; SELECT 2; -- c\r\nSELECT 3;\n").len(), 3);
     }
 
     #[test]

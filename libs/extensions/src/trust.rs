@@ -64,7 +64,7 @@ fn called(script: &str) -> BTreeSet<String> {
     let (mut names, mut word, mut goes_on, mut rest) = (BTreeSet::new(), String::new(), false, script);
     while let Some(next) = rest.chars().next() {
         let comment = match rest {
-            _ if rest.starts_with("--") => rest.find('\n').unwrap_or(rest.len()),
+            _ if rest.starts_with("--") => rest.find(['\n', '\r']).unwrap_or(rest.len()),
             _ if rest.starts_with("/*") => rest.find("*/").map_or(rest.len(), |end| end + 2),
             _ => 0,
         };
@@ -97,6 +97,7 @@ mod tests {
             SELECT pg_catalog.upper('x'), a + b, \"Own\"(1), ä(2), 3 * (4), now\n(), now /* well */ ();";
         let found: Vec<String> = called(script).into_iter().collect();
         assert_eq!(found, ["Own", "Shout", "length", "now", "own", "shout", "upper", "ä"]);
+        assert!(called("-- a\rSELECT abs(1)").contains("abs"));
         assert!(guard("SELECT now(), abs(1)").contains(r#"'{"abs","now"}'"#));
     }
 }

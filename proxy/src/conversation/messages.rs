@@ -21,17 +21,17 @@ pub fn sql_of(parse: &[u8]) -> Option<&[u8]> {
 pub fn may_deallocate(mut sql: &[u8]) -> bool {
     loop {
         sql = sql.trim_ascii_start();
-        let end: &[u8] = match sql {
-            [b'-', b'-', ..] => b"\n",
-            [b'/', b'*', ..] => b"*/",
-            [b';' | b'\x0b', ..] => return true,
+        let rest = match sql {
+            [b'-', b'-', text @ ..] => text.iter().position(|byte| matches!(byte, b'\n' | b'\r')).map(|at| &text[at..]),
+            [b'/', b'*', text @ ..] => {
+                let end = text.windows(2).position(|part| part == b"*/" || part == b"/*");
+                end.and_then(|at| text[at..].strip_prefix(b"*/"))
+            }
+            [b';' | b'\x0b', ..] => None,
             _ => break,
         };
-        let Some(length) = sql[2..].windows(end.len()).position(|part| part == end) else { return true };
-        if sql[2..2 + length].windows(2).any(|part| part == b"/*") {
-            return true;
-        }
-        sql = &sql[2 + length + end.len()..];
+        let Some(rest) = rest else { return true };
+        sql = rest;
     }
     let begins_with = |word: &[u8]| sql.get(..word.len()).is_some_and(|first| first.eq_ignore_ascii_case(word));
     begins_with(b"deallocate") || begins_with(b"discard")

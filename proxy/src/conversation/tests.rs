@@ -362,6 +362,8 @@ fn a_statement_that_pipelined_sql_has_deallocated_is_not_prepared_again() {
     for (sql, waits) in [
         ("BEGIN", false),
         (";DEALLOCATE a", true),
+        ("-- a\rDEALLOCATE a\n", true),
+        ("/* a /* b */ c */ DEALLOCATE a", true),
         ("-- a\n/* b */ (SELECT 1)", false),
         ("/* a */ -- b\n Discard ALL", true),
     ] {
