@@ -71,7 +71,12 @@ def other_steps(suites: list[Suite], recorded: dict[str, Result], random_s: floa
 
 def on_tree(recorded: Result, tree: str) -> Result:
     """What a recorded result says about this tree."""
-    return recorded if recorded.tree == tree else Result(recorded.suite, tree=tree, last_passed=recorded.last_passed)
+    if recorded.tree == tree:
+        return recorded
+    earlier_pass = recorded if recorded.result == PASSED else recorded.earlier_pass
+    if earlier_pass and earlier_pass.tree == tree:
+        return earlier_pass
+    return Result(recorded.suite, tree=tree, last_passed=recorded.last_passed, earlier_pass=earlier_pass)
 
 
 def fits(suite: Suite, recorded: Result, remaining_s: float) -> bool:
@@ -85,7 +90,7 @@ def after_run(step: Step, before: Result, succeeded: bool | None, seconds: float
     if succeeded is False:
         return replace(result, result=FAILED, failed_runs=before.failed_runs + 1)
     if succeeded and not step.is_sample and not step.pending_seeds(replace(result, result=PARTIAL)):
-        return replace(result, result=PASSED, last_passed=now)
+        return replace(result, result=PASSED, last_passed=now, earlier_pass=None)
     # Neither an interrupted run nor a sample that omits seeds of the failed run shows that the failure is gone.
     is_inconclusive = succeeded is None or len(before.seeds) > step.suite.required_seeds
     return replace(result, result=FAILED if is_inconclusive and before.result == FAILED else PARTIAL)

@@ -1,4 +1,4 @@
-"""The file of results, which has one line for each suite."""
+"""The file of results, which has a line for the latest run of each suite, after one for an earlier pass, if any."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Result:
     suite: str
     result: str = NOT_RUN
     commit: str = ""
-    # A hash of the commit's files, without the file of results. Only `last_passed` outlasts a change of it.
+    # A hash of the commit's files, without the file of results. The last two fields outlast a change of it.
     tree: str = ""
     parameters: str = ""
     # Those that have passed.
@@ -26,6 +26,8 @@ class Result:
     failed_runs: int = 0
     # When the whole suite last passed on any commit, in UTC.
     last_passed: str = ""
+    # That pass, unless it is this result. It has a line of its own.
+    earlier_pass: Result | None = None
 
 
 def ranges(numbers: Iterable[int]) -> list[range]:
@@ -48,20 +50,22 @@ def parse_seeds(text: str) -> frozenset[int]:
 
 def parse(text: str) -> dict[str, Result]:
     """Raises ValueError for a damaged file, such as one with merge conflicts."""
-    results = {}
+    results: dict[str, Result] = {}
     for number, line in enumerate(text.splitlines(), 1):
         if line in (HEADER, ""):
             continue
         try:
             fields = ["" if field == "-" else field for field in line.split("\t")]
             suite, result, commit, tree, parameters, seeds, seconds, failed_runs, last_passed = fields
-            if result not in (PASSED, FAILED, PARTIAL, NOT_RUN) or suite in results:
+            earlier = results.get(suite)
+            is_repeated = earlier is not None and (earlier.result != PASSED or result == PASSED)
+            if result not in (PASSED, FAILED, PARTIAL, NOT_RUN) or is_repeated:
                 raise ValueError("unknown result or repeated suite")
             numbers = parse_seeds(seeds), int(seconds), int(failed_runs)
         except ValueError as error:
             hint = "hint: resolve any merge conflict, or delete the line to run its suite again"
             raise ValueError(f"invalid line {number} in {PATH}: {error}\n{hint}") from error
-        results[suite] = Result(suite, result, commit, tree, parameters, *numbers, last_passed)
+        results[suite] = Result(suite, result, commit, tree, parameters, *numbers, last_passed, earlier)
     return results
 
 
@@ -70,4 +74,5 @@ def format_all(results: Iterable[Result]) -> str:
         fields = [one.suite, one.result, one.commit, one.tree, one.parameters, format_seeds(one.seeds)]
         return "\t".join(field or "-" for field in [*fields, str(one.seconds), str(one.failed_runs), one.last_passed])
 
-    return "\n".join([HEADER, *map(line, results), ""])
+    lines = [line(one) for result in results for one in (result.earlier_pass, result) if one]
+    return "\n".join([HEADER, *lines, ""])

@@ -143,6 +143,31 @@ def test_everything_runs_once_and_another_machine_continues(repository: Reposito
     assert len(set(other.ran("seeds"))) == 8
 
 
+def test_the_required_set_keeps_the_line_of_a_full_run(repository: Repository) -> None:
+    def lines() -> list[list[str]]:
+        text = (repository.path / results.PATH).read_text()
+        return [line.split("\t") for line in text.splitlines() if line.startswith("random\t")]
+
+    assert repository.qualify("--only", "random")[0] == 0
+    (full_run,) = lines()
+    for fix in ("first", "second"):
+        (repository.path / fix).touch()
+        repository.commit()
+        assert repository.qualify("--required")[0] == 0
+        kept, sample = lines()
+        assert (kept, sample[1:3]) == (full_run, ["partial", git(repository.path, "rev-parse", "HEAD")[:8]])
+    listed = repository.qualify("--list", "--commit", full_run[2])[1]
+    assert [one["result"] for one in listed if one["suite"] == "random"] == ["passed"]
+    assert repository.qualify("--only", "random")[0] == 0
+    assert [line[1:3] for line in lines()] == [["passed", sample[2]]]
+
+
+@pytest.mark.parametrize("states", [["passed", "passed"], ["failed", "passed"], ["passed", "failed", "partial"]])
+def test_conflicting_lines_of_a_suite_are_refused(states: list[str]) -> None:
+    with pytest.raises(ValueError, match=f"line {len(states) + 1} "):
+        results.parse(results.format_all(results.Result("random", state) for state in states))
+
+
 @pytest.mark.parametrize("fault", ["fail-b", "skip-b"])
 def test_a_broken_or_skipped_test_fails_and_only_it_is_repeated(repository: Repository, fault: str) -> None:
     (repository.control / fault).touch()
