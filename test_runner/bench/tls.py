@@ -16,10 +16,12 @@ from math import sqrt
 from statistics import geometric_mean, median
 
 from bench.time_slices import Clock, alternate
-from harness.cluster import pg_bin, wait_until
+from harness.cluster import pg_bin, row, wait_until
+from harness.read_counts import read_counts
 from harness.servers import Servers
 
 TABLES = """
+    CREATE EXTENSION ogel;
     CREATE TABLE log (n float);
     CREATE TABLE t AS SELECT sha512(int4send(n)) || sha512(int4send(-n)) || sha512(int8send(n)) AS filler
     FROM generate_series(1, {}) n"""
@@ -66,7 +68,7 @@ def commits(clients: int, servers: Servers) -> Iterator[Rate]:
 
 @contextmanager
 def cold_scan(servers: Servers) -> Iterator[Rate]:
-    """A restart deletes the file cache. The time includes all handshakes."""
+    """The host keeps no cache across the restart. The time includes all handshakes."""
     url = owner_url(servers)
     succeed(servers, "compute", "restart", "-p", "shop")
     os.sync()
@@ -76,6 +78,9 @@ def cold_scan(servers: Servers) -> Iterator[Rate]:
         return 1 / clock()
 
     yield rate
+    with servers.connect(url) as connection:
+        (pages,) = row(connection, "SELECT relpages FROM pg_class WHERE relname = 't'")
+        assert read_counts(connection)["pages"] >= pages, "the scan has read cached pages"
 
 
 WORKLOADS: dict[str, tuple[Callable[[Servers], AbstractContextManager[Rate]], float]] = {
@@ -86,7 +91,8 @@ WORKLOADS: dict[str, tuple[Callable[[Servers], AbstractContextManager[Rate]], fl
 
 
 def load(first: Servers, second: Servers, size_mb: int) -> None:
-    first.require_tls().start()
+    first.require_tls().env[""]["OGEL_KEEP_CACHE_S"] = "0"
+    first.start()
     succeed(first, "project", "create", "shop")
     for statement in (TABLES.format(size_mb * ROWS_PER_MB), "VACUUM (FREEZE, ANALYZE)"):
         first.sql(statement, owner_url(first))

@@ -56,7 +56,8 @@ class OgelBase:
         self.cluster = Cluster()
         self.dir = self.cluster.dir
         self.relay: subprocess.Popen[bytes] | None = None
-        self.environment: dict[str, str] = {}
+        # Every run starts with an empty file cache.
+        self.environment = {"OGEL_KEEP_CACHE_S": "0"}
         self.has_small_caches = options.caches != "default"
 
     def with_default_caches(self) -> OgelBase:
