@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# With OGEL_PG_PROFILE=1, as images and benchmarks are made, the patched server is compiled twice: the first one counts what a usual load
+# With OGEL_PG_PROFILE=1, as images and packages are made, the patched server is compiled twice: the first one counts what a usual load
 # makes it do, and the compiler lays out the second one by those counts, across its files (link-time optimisation). The same statements then
-# take about a fifth less processor time.
+# take less CPU time.
 #
 # Only the folders that a session spends its time in take part; code that the load never reaches is compiled as usual.
 
