@@ -123,6 +123,15 @@ def test_a_node_that_somebody_ended_is_started_again(cluster: Cluster):
     assert cluster.sql("SELECT a FROM t") == [(1,)]
 
 
+def test_a_restart_with_credentials_of_another_provider_stops_nothing(cluster: Cluster, monkeypatch):
+    before = cluster.node("pageserver")["process"]["pid"]
+    with monkeypatch.context() as shell:
+        shell.setenv("OGEL_S3_ACCESS_KEY_ID", "id")
+        done = cluster.run("restart")
+    assert done.returncode == 1 and "OGEL_S3_ACCESS_KEY_ID" in done.stderr, done.stderr
+    assert cluster.node("pageserver")["process"]["pid"] == before
+
+
 @pytest.mark.slow
 def test_a_restart_with_wrong_settings_leaves_the_database_there(make_cluster):
     cluster = make_cluster().up()

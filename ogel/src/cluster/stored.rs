@@ -38,16 +38,20 @@ pub fn open_store(layout: &Layout, environment: &Environment) -> anyhow::Result<
 
 /// The same with other encryption settings than those of the services.
 pub fn open_with_keys(layout: &Layout, environment: &Environment, keys: &KeySettings) -> anyhow::Result<ObjectStore> {
+    Ok(ObjectStore::open_with_keys(&remote_args(layout, environment)?, keys, Path::new("."), StoreMetrics::default())?)
+}
+
+/// The saved address of the store, with the credentials of this shell.
+pub fn remote_args(layout: &Layout, environment: &Environment) -> anyhow::Result<RemoteArgs> {
     let kept = |name| environment.value(name).map(str::to_owned);
-    let remote = RemoteArgs {
+    Ok(RemoteArgs {
         remote: kept("OGEL_REMOTE").or_else(|| Some(layout.remote_url())),
         s3_endpoint: kept("OGEL_S3_ENDPOINT"),
         s3_region: kept("OGEL_S3_REGION"),
         gcs_endpoint: kept("OGEL_GCS_ENDPOINT"),
         azure_endpoint: kept("OGEL_AZURE_ENDPOINT"),
         ..Shell::try_parse_from(["ogel"])?.remote
-    };
-    Ok(ObjectStore::open_with_keys(&remote, keys, Path::new("."), StoreMetrics::default())?)
+    })
 }
 
 /// One object of the copy.

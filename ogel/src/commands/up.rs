@@ -31,6 +31,7 @@ use crate::{
         listen::{self, ListenArgs},
         recovery,
         settings::Settings,
+        stored,
     },
     encryption, extensions,
     install::{self, Install},
@@ -197,6 +198,10 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
         let planned = plan(layout, &Install::find()?, before.clone(), args)?;
         args.listen.check(Some(file), Some(sql_port(&planned))).await?;
         encryption::plan(layout, &planned).await?;
+        // A follower's shell has the credentials of the store that it reads.
+        if planned.follows.is_none() {
+            stored::remote_args(layout, &planned.environment())?.check().context("nothing was stopped")?;
+        }
         let port = args.port.filter(|port| ![0, before.as_ref().map_or(0, sql_port)].contains(port));
         if port.is_some_and(|port| !ports::is_free(port)) {
             bail!("port {} of 127.0.0.1 is in use by another process; nothing was stopped", sql_port(&planned));

@@ -323,7 +323,8 @@ async fn stage(
             let _an_empty_one_does_no_harm = own_store.map(fs::remove_dir_all);
             return Err(error);
         }
-        staged => staged.context("could not complete the restore; hint: repeat the command to resume")?,
+        staged => staged
+            .context("could not complete the restore; hint: correct the cause, and repeat the command to resume")?,
     };
     attempt.staged = Some(staged.clone());
     attempt.save(layout)?;
