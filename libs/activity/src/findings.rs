@@ -110,9 +110,13 @@ impl Evidence {
 #[derive(Default)]
 pub(crate) struct Findings {
     evidence: BTreeMap<Cause, Evidence>,
+    /// The parts of the newest minute: one from the proxies, and one from each run of the compute.
+    parts: Vec<Minute>,
     /// The last minute in which each cause had sustained time, and that time.
     recent: BTreeMap<Cause, (i64, u64)>,
-    /// The longest one.
+    /// The last one, and its minute.
+    recent_exhaustion: Option<(i64, Exhaustion)>,
+    /// The longest one that counted for a finding.
     exhaustion: Option<Exhaustion>,
     scans: BTreeMap<Statement, Calls>,
 }
@@ -147,37 +151,56 @@ fn is_scan(calls: &Calls) -> bool {
 }
 
 impl Findings {
-    pub fn add(&mut self, minute: &Minute) {
-        let number = minute.minute;
+    pub fn add(&mut self, part: Minute) {
+        if self.parts.first().is_some_and(|first| first.minute != part.minute) {
+            self.close_minute();
+        }
+        self.parts.push(part);
+    }
+
+    fn close_minute(&mut self) {
+        let parts = std::mem::take(&mut self.parts);
+        let Some(number) = parts.first().map(|part| part.minute) else { return };
         let mut by_cause = BTreeMap::<Cause, (Time, Vec<(&Load, u64)>)>::new();
-        for load in &minute.load {
+        for load in parts.iter().flat_map(|part| &part.load) {
             for (cause, time) in causes(load).into_iter().filter(|(_, time)| time.ms > 0) {
                 let (total, loads) = by_cause.entry(cause).or_default();
                 total.add(time);
                 loads.push((load, time.ms));
             }
         }
+        let exhaustions = || parts.iter().filter_map(|part| part.exhaustion.as_ref());
+        let exhausted_ms = exhaustions().map(|one| u64::from(one.seconds) * 1000).sum();
+        if let Some(longest) = exhaustions().max_by_key(|one| one.seconds) {
+            self.recent_exhaustion = Some((number, longest.clone()));
+            let (total, _) = by_cause.entry(Cause::Connections).or_default();
+            total.add(Time { sustained_ms: exhausted_ms, ..Time::default() });
+        }
         for (cause, (total, loads)) in by_cause {
             if self.is_sustained(cause, number, total.sustained_ms) || total.ms >= BUSY_MS {
                 let evidence = self.evidence.entry(cause).or_default();
                 loads.into_iter().for_each(|(load, ms)| evidence.add_load(number, load, ms));
+                if cause == Cause::Connections {
+                    self.add_exhaustion(number, exhausted_ms);
+                }
             }
         }
-        if let Some(new) = &minute.exhaustion
-            && self.is_sustained(Cause::Connections, number, u64::from(new.seconds) * 1000)
-        {
-            let evidence = self.evidence.entry(Cause::Connections).or_default();
-            evidence.add(number, u64::from(new.seconds) * 1000);
-            evidence.classes.add(&WaitClass::Pool, 1);
-            if self.exhaustion.as_ref().is_none_or(|old| old.seconds <= new.seconds) {
-                self.exhaustion = Some(new.clone());
-            }
-        }
-        for calls in minute.calls.iter().filter(|calls| is_scan(calls)) {
+        for calls in parts.iter().flat_map(|part| &part.calls).filter(|calls| is_scan(calls)) {
             let evidence = self.evidence.entry(Cause::MissingIndex).or_default();
             evidence.add(number, calls.total_ms as u64);
             evidence.statements.add(&calls.statement, calls.total_ms as u64);
             self.scans.entry(calls.statement.clone()).or_default().add(calls);
+        }
+    }
+
+    /// The waits that an exhaustion causes can be reported in the next minute.
+    fn add_exhaustion(&mut self, minute: i64, ms: u64) {
+        let Some((_, new)) = self.recent_exhaustion.take().filter(|(last, _)| *last >= minute - 1) else { return };
+        let evidence = self.evidence.entry(Cause::Connections).or_default();
+        evidence.add(minute, ms);
+        evidence.classes.add(&WaitClass::Pool, 1);
+        if self.exhaustion.as_ref().is_none_or(|old| old.seconds <= new.seconds) {
+            self.exhaustion = Some(new);
         }
     }
 
@@ -200,6 +223,7 @@ impl Findings {
     }
 
     pub fn finish(mut self) -> Vec<Finding> {
+        self.close_minute();
         self.remove_scans_from_cpu();
         let mut all: Vec<_> =
             self.evidence.iter().filter_map(|(cause, evidence)| self.finding(*cause, evidence)).collect();

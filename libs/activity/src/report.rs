@@ -210,7 +210,7 @@ impl Builder {
     }
 
     /// Adds a minute. Minutes must come in order, and can come in several parts.
-    pub fn add(&mut self, minute: &Minute) {
+    pub fn add(&mut self, minute: Minute) {
         if !(self.first..self.end).contains(&minute.minute) {
             return;
         }
@@ -232,7 +232,7 @@ impl Builder {
                 self.classes.entry(session.statement.clone()).or_default().add(class, time.ms);
             }
         }
-        self.calls.add(minute);
+        self.calls.add(&minute);
         self.storage = self.storage.combine(minute.storage, u64::saturating_add);
         self.findings.add(minute);
     }

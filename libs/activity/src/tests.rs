@@ -6,7 +6,7 @@ use crate::{
     batch::{Cursor, ProcessAge},
     differences::{Differences, Totals},
     findings::Cause,
-    minute::{Calls, MAX_GROUPS, Statement, WaitClass},
+    minute::{Blocker, Calls, Exhaustion, Group, Load, MAX_GROUPS, Minute, Session, Statement, Time, WaitClass},
     recorder::Recorder,
     report::{Builder, Report},
     snapshot::{Process, Snapshot},
@@ -28,7 +28,7 @@ fn sample(recorder: &mut Recorder, second: i64, processes: Vec<Process>) {
 
 fn report(recorder: &Recorder, minutes: i64) -> Report {
     let mut builder = Builder::new((0, minutes));
-    recorder.batch(Cursor::default()).minutes.iter().for_each(|minute| builder.add(minute));
+    recorder.batch(Cursor::default()).minutes.into_iter().for_each(|minute| builder.add(minute));
     builder.finish()
 }
 
@@ -136,4 +136,34 @@ fn inherited_totals_are_not_counted_and_reset_ones_are() {
     assert_eq!(read([(50, 1000), (150, 3)], 200), [(1, 3)]);
     assert_eq!(read([(50, 1002), (250, 5)], 300), [(0, 2), (1, 5)]);
     assert_eq!(read([(50, 1002), (250, 5)], 400), []);
+}
+
+/// The proxies' waits and the compute's samples are separate parts of a minute.
+#[test]
+fn the_parts_of_a_minute_are_judged_together() {
+    let holder = Blocker { pid: None, state: "idle in transaction".into(), session: Session::default() };
+    let exhausted = |minute, seconds| {
+        let exhaustion = Some(Exhaustion { seconds, limit: 10, held: 10, holder: holder.clone() });
+        Minute { minute, exhaustion, ..Minute::default() }
+    };
+    let waited = |minute, ms, sustained_ms| {
+        let group = Group { class: WaitClass::Pool, ..Group::default() };
+        Minute {
+            minute,
+            load: vec![Load { group, time: Time { ms, sustained_ms, stalled_ms: 0 } }],
+            ..Minute::default()
+        }
+    };
+    let found = |parts: Vec<Minute>| {
+        let mut builder = Builder::new((0, 3));
+        parts.into_iter().for_each(|part| builder.add(part));
+        Vec::from_iter(builder.finish().findings.into_iter().map(|one| (one.cause, one.blocker.is_some())))
+    };
+    let (with_holder, without_holder) = ([(Cause::Connections, true)], [(Cause::Connections, false)]);
+    assert_eq!(found(vec![exhausted(0, 2), exhausted(1, 1)]), with_holder);
+    assert_eq!(found(vec![exhausted(0, 2), waited(1, 2500, 500), exhausted(1, 1)]), with_holder);
+    assert_eq!(found(vec![exhausted(0, 2), waited(1, 3000, 1000)]), with_holder);
+    assert_eq!(found(vec![exhausted(0, 2), waited(2, 5000, 3000)]), without_holder);
+    assert_eq!(found(vec![waited(0, 15_000, 0), waited(0, 15_000, 0)]), without_holder);
+    assert_eq!(found(vec![exhausted(0, 2), exhausted(2, 2)]), []);
 }

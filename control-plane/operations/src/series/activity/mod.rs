@@ -77,7 +77,7 @@ impl Series {
         let stored = self.minutes.with(move |connection| store::read(connection, &branch, range)).await?;
         let folded = ogel_service::task::spawn_blocking(move || {
             let mut report = Builder::new(range);
-            stored.minutes().for_each(|minute| report.add(&minute));
+            stored.minutes().for_each(|minute| report.add(minute));
             report.finish()
         });
         folded.await.map_err(Problem::internal)
