@@ -86,7 +86,8 @@ impl Layout {
                     let may_be_converted = by_number && is_rewritten && own.was_altered_since(column);
                     // A converted key would select other rows, so a warning is not enough.
                     let is_converted_key = may_be_converted && is_key && !table.has_key_index_of(&comparison.table);
-                    if is_converted_key || by_number && !reads_alike(column, own, is_rewritten) {
+                    let is_in_history = context.conversions.contains(&(comparison.table.oid, column.number));
+                    if is_in_history || is_converted_key || by_number && !reads_alike(column, own, is_rewritten) {
                         converted.push(columns.len());
                     } else if may_be_converted && !is_key {
                         possibly_converted.push(own.name.clone());

@@ -17,6 +17,7 @@
 
 pub mod catalog;
 pub mod compare;
+pub mod conversions;
 pub mod definitions;
 pub mod foreign_keys;
 pub mod later_columns;

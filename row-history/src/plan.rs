@@ -14,6 +14,7 @@ use crate::{
     PRINT_CHANGES, Refusal,
     catalog::{TABLES, Table},
     compare::{Comparison, by_key},
+    conversions::Conversions,
     foreign_keys::{Check, FOREIGN_KEYS, ForeignKey},
     later_columns::LaterValues,
     layout::Layout,
@@ -106,6 +107,7 @@ pub struct Context<'a> {
     pub is_undo: bool,
     pub keep_columns: &'a [String],
     pub later_values: &'a LaterValues,
+    pub conversions: &'a Conversions,
     /// All tables that the operation changes.
     pub tables: &'a [(Comparison, TableChanges)],
 }

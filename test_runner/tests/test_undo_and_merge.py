@@ -189,6 +189,40 @@ def test_restored_rows_follow_later_migrations(shop: Project, db: psycopg.Connec
     assert all(f".{column} " in warnings for column in ("plan", "active", "price", "gone"))
 
 
+CONVERT = "ALTER TABLE {} ALTER id TYPE int USING 3 - id"
+# The key of a table, and what is done to it. "undo" reverses the previous step.
+HIDDEN_CONVERSIONS = {
+    "before_drop": ("PRIMARY KEY", [CONVERT, "DROP TABLE {}", "undo"]),
+    "after_drop": ("PRIMARY KEY", ["DROP TABLE {}", "undo", CONVERT]),
+    "no_key": ("", [CONVERT, "ALTER TABLE {} RENAME id TO number"]),
+    "no_key_at_once": ("", [CONVERT + "; ALTER TABLE {} RENAME id TO number"]),
+}
+
+
+@pytest.mark.parametrize("is_converted", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("case", first_in_ci(*HIDDEN_CONVERSIONS))
+def test_r4_the_history_shows_a_hidden_conversion(
+    shop: Project, db: psycopg.Connection, case: str, is_converted: bool
+) -> None:
+    table, (key, steps) = f"{case}_{is_converted}", HIDDEN_CONVERSIONS[case]
+    db.execute(f"CREATE TABLE {table} (id int {key}, n int); INSERT INTO {table} VALUES (1, 0)")
+    xid = last = commit(db, f"INSERT INTO {table} VALUES (2, 0)")
+    for step in steps:
+        if step == "undo":
+            shop.undo(last)
+        elif CONVERT in step and not is_converted:
+            db.execute(f"VACUUM FULL {table}")
+            db.execute(step.replace(CONVERT, "SELECT").replace("{}", table))
+        else:
+            last = commit(db, step.replace("{}", table))
+    if is_converted:
+        assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(1, 0), (2, 0)])
+    else:
+        warnings = shop.undo(xid)["warnings"]
+        assert rows(db, table) == [(1, 0)]
+        assert any(table.lower() in warning for warning in warnings)
+
+
 @pytest.mark.slow
 def test_an_unknown_value_of_a_later_column_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE drawn AS SELECT 1 id")

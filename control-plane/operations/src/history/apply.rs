@@ -9,6 +9,7 @@ use row_history::{
     PRINT_CHANGES,
     catalog::{Catalog, ENUM_LABELS, EnumLabel, renamed_labels},
     compare::OLD,
+    conversions::Conversions,
     definitions,
     later_columns::LaterValues,
     ledger::{Entry, Operation, Reversal},
@@ -55,6 +56,7 @@ pub struct Change<'a> {
     /// The target's sequences are advanced to these values.
     pub sequences: Vec<Sequence>,
     pub later_values: LaterValues,
+    pub conversions: Conversions,
     pub source_name: &'a str,
     pub target_name: &'a str,
 }
@@ -303,6 +305,7 @@ impl<'a> Writer<'a> {
             is_undo: matches!(operation, Operation::Undo { .. }),
             keep_columns: &self.request.keep_columns,
             later_values,
+            conversions: &self.change.conversions,
             tables: &differences.tables,
         };
         self.enter("");

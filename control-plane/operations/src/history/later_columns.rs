@@ -1,10 +1,13 @@
-//! Reads from the history what `ADD COLUMN` gave to the existing rows of a table that was rewritten afterward.
+//! Reads from the history what a rewrite of a table has hidden: the value that `ADD COLUMN` gave to the existing rows,
+//! and the columns that were converted.
 
 use control_plane_catalog::problem::Problem;
+use futures::try_join;
 use ogel_api::storage::history::{CommittedTransaction, TableEvent, TransactionPage, TransactionsRequest};
 use ogel_ids::Lsn;
 use row_history::{
     catalog::Table,
+    conversions::{self, Conversions},
     later_columns::{LaterValues, cleared},
 };
 
@@ -12,6 +15,10 @@ use super::{
     MAX_TRANSACTIONS,
     states::{Request, State},
 };
+
+fn rewrites(transaction: &CommittedTransaction) -> bool {
+    transaction.tables.iter().any(|table| table.event == Some(TableEvent::Rewritten))
+}
 
 impl Request {
     /// The transactions that altered a table, oldest first. Empty if some may be missing.
@@ -60,7 +67,7 @@ impl Request {
         }
         for transaction in self.alterations(new, since, until).await? {
             let State { catalog, .. } = self.state(&self.branch, Some(transaction.lsn.to_string())).await?;
-            let is_rewritten = transaction.tables.iter().any(|table| table.event == Some(TableEvent::Rewritten));
+            let is_rewritten = rewrites(&transaction);
             for column in catalog.table(new.oid).iter().flat_map(|table| &table.columns) {
                 if wanted.contains(&column.number) && (column.missing.is_some() || !is_rewritten) {
                     found.insert((new.oid, column.number), column.clone());
@@ -70,6 +77,21 @@ impl Request {
             if wanted.is_empty() {
                 break;
             }
+        }
+        Ok(found)
+    }
+
+    /// `then` is the table at `since`, and `now` is its successor.
+    pub(super) async fn conversions(&self, [then, now]: [&Table; 2], since: Lsn) -> Result<Conversions, Problem> {
+        let mut found = Conversions::new();
+        if !conversions::are_possible(then, now) {
+            return Ok(found);
+        }
+        for transaction in self.alterations(now, since, None).await?.into_iter().filter(rewrites) {
+            let [before, after] =
+                [transaction.before_lsn, transaction.lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
+            let (before, after) = try_join!(before, after)?;
+            found.extend(conversions::find(then, [&before.catalog, &after.catalog]));
         }
         Ok(found)
     }

@@ -10,6 +10,7 @@ use ogel_ids::{Lsn, TimelineId};
 use ogel_service::http::ErrorCode;
 use row_history::{
     catalog::{Catalog, Selection, Table},
+    conversions::Conversions,
     later_columns::{self, LaterValues},
     ledger::{Entry, MergeBases, Operation, Reversal, lost_base, merged_tables, merged_undos},
     output::short_name,
@@ -207,6 +208,7 @@ impl Request {
             schema: SchemaChange::default(),
             sequences: sequences::used(&old, new),
             later_values: LaterValues::new(),
+            conversions: Conversions::new(),
             source_name,
             target_name,
         };

@@ -9,6 +9,7 @@ use ogel_api::{
 use ogel_ids::Lsn;
 use row_history::{
     catalog::{Catalog, Table},
+    conversions::{Conversions, successor},
     definitions::{self, Definition},
     later_columns::LaterValues,
     ledger::{Entry, Operation, Reversal},
@@ -25,6 +26,14 @@ use super::{
     output::Output,
     states::{Request, State},
 };
+
+/// What the history shows about the changed tables after the undone transaction.
+#[derive(Default)]
+struct Migrations {
+    later_values: LaterValues,
+    conversions: Conversions,
+    warnings: Vec<String>,
+}
 
 fn already_undone(xid: u64, entry: &Entry) -> Problem {
     let message = format!("transaction {xid} was already undone by transaction {}", entry.stamp.xid);
@@ -92,22 +101,30 @@ impl Request {
         Ok(change)
     }
 
-    /// Only rows that the undo inserts or deletes need them.
-    async fn values_of_later_columns(
+    async fn later_migrations(
         &self,
         differences: &Differences,
         present: &Catalog,
         since: Lsn,
-    ) -> Result<LaterValues, Problem> {
-        let mut values = LaterValues::new();
+    ) -> Result<Migrations, Problem> {
+        let mut found = Migrations::default();
         for (comparison, counts) in &differences.tables {
             let oid = comparison.table.oid;
             let then = differences.considered.iter().find_map(|[after, _]| after.as_ref().filter(|one| one.oid == oid));
-            if let (Some(then), Some(now), 1..) = (then, present.table(oid), counts.inserted + counts.deleted) {
-                values.extend(self.later_values([then, now], since, None).await?);
+            let Some((then, now)) = then.and_then(|then| Some((then, successor(then, present)?))) else { continue };
+            // Only rows that the undo inserts or deletes need these values.
+            if counts.inserted + counts.deleted > 0 {
+                found.later_values.extend(self.later_values([then, now], since, None).await?);
+            }
+            found.conversions.extend(self.conversions([then, now], since).await?);
+            if now.oid != oid {
+                found.warnings.push(format!(
+                    "{} was dropped and created again later; the undo assumes that its rows were copied unchanged",
+                    short_name(&now.name)
+                ));
             }
         }
-        Ok(values)
+        Ok(found)
     }
 
     pub async fn undo(self, request: ApplyRequest, output: Output) -> Result<HistoryLine, Problem> {
@@ -149,7 +166,8 @@ impl Request {
         if let Some(entry) = entries.first().filter(|_| differences.tables.is_empty() && schema.is_empty()) {
             return Err(already_undone(xid, entry));
         }
-        let later_values = self.values_of_later_columns(&differences, &present, lsn).await?;
+        let Migrations { later_values, conversions, warnings } =
+            self.later_migrations(&differences, &present, lsn).await?;
         let linked = sequences::linked(&differences.receiving_tables(), &schema.restored_relations());
         let sequences = before.session.connection.json(&linked).await?;
         let (source_name, target_name) = ("the undo", self.branch.name.as_str());
@@ -162,10 +180,12 @@ impl Request {
             schema,
             sequences,
             later_values,
+            conversions,
             source_name,
             target_name,
         };
         let mut report = self.apply(&change, (&mut before, &mut target), &request, &output).await?;
+        report.warnings.extend(warnings);
         if changes_schema && !self.is_whole() {
             report
                 .warnings

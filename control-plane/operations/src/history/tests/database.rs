@@ -12,6 +12,7 @@ use ogel_pgwire::{Address, Client, ConnectOptions};
 use ogel_test_postgres::shared_server;
 use row_history::{
     catalog::{Catalog, Selection},
+    conversions::Conversions,
     later_columns::LaterValues,
     ledger::{Operation, Reversal},
     pairing::Purpose,
@@ -206,6 +207,7 @@ async fn apply(
         schema: SchemaChange::default(),
         sequences,
         later_values: LaterValues::new(),
+        conversions: Conversions::new(),
         source_name: "the source",
         target_name: "main",
     };
