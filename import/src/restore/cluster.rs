@@ -27,9 +27,13 @@ pub fn connect_argument(arguments: &str) -> anyhow::Result<String> {
     let text = arguments.trim().trim_start_matches("-reuse-previous=on");
     let Some(Item::Statement(name)) = Splitter::new(text.as_bytes()).next()? else { anyhow::bail!(unsupported) };
     let is_quoted = name.tokens.len() == 1 && name.text.starts_with(b"\"");
+    ensure!(name.text.trim_ascii_end() == text.trim().trim_end_matches(';').trim_end().as_bytes(), unsupported);
     let value = if is_quoted { name.value(0) } else { text.trim().trim_end_matches(';').to_owned() };
     let Some(quoted) = value.strip_prefix("dbname='") else {
-        ensure!(!value.contains("://") && !value.contains('=') && (is_quoted || !value.contains(' ')), unsupported);
+        ensure!(
+            !value.contains("://") && !value.contains('=') && (is_quoted || !value.contains(char::is_whitespace)),
+            unsupported
+        );
         return Ok(value);
     };
     let (mut database, mut rest) = (String::new(), quoted.chars());
@@ -291,7 +295,10 @@ mod tests {
     fn connect_takes_only_a_database_name() {
         assert_eq!(connect_argument("Shop").unwrap(), "Shop");
         assert_eq!(connect_argument(r#"-reuse-previous=on "dbname='a \'b\' ""c""'""#).unwrap(), r#"a 'b' "c""#);
-        for other in ["shop postgres", "\"dbname='a' host='b'\"", "host=b", "postgres://b/a", ""] {
+        let with_sql = ["a\rCOMMIT;", "\"a\"; SELECT 1"];
+        for other in
+            ["shop postgres", "\"dbname='a' host='b'\"", "host=b", "postgres://b/a", ""].iter().chain(&with_sql)
+        {
             assert!(connect_argument(other).is_err(), "{other}");
         }
     }

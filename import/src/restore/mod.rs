@@ -188,6 +188,10 @@ impl<'a> Restore<'a> {
     fn meta_command(&mut self, command: &str) -> anyhow::Result<()> {
         let (name, arguments) = command.split_once(char::is_whitespace).unwrap_or((command, ""));
         match name {
+            // SQL or another command can follow a backslash or a carriage return.
+            "restrict" | "unrestrict" | "set" if command.contains(['\\', '\r']) => {
+                bail!("the psql command \\{name} must be on a line of its own, which ends with a line feed")
+            }
             "restrict" | "unrestrict" => Ok(()),
             "encoding" if arguments == "SQL_ASCII" => Ok(()),
             "set" if arguments.starts_with("ON_ERROR_STOP") => Ok(()),
