@@ -106,6 +106,21 @@ def test_clean_restart_keeps_everything_in_the_store(s3, make_isolated_project: 
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "value"), [("OGEL_S3_SECRET_ACCESS_KEY", ""), ("OGEL_REMOTE", "s3://no-such-bucket/x")]
+)
+@pytest.mark.parametrize("cluster_environment", [{}], ids=["unencrypted"])
+def test_a_restart_that_cannot_use_the_store_stops_nothing(s3, make_cluster, monkeypatch, name: str, value: str):
+    cluster = make_cluster().up()
+    before = cluster.node("pageserver")["process"]["pid"]
+    with monkeypatch.context() as shell:
+        shell.setenv(name, value)
+        assert cluster.run("restart", "--accept-environment").returncode == 1
+    assert cluster.node("pageserver")["process"]["pid"] == before
+    cluster.ogel("restart")
+
+
+@pytest.mark.slow
 def test_store_that_cannot_be_used_is_named(s3, make_cluster, monkeypatch):
     monkeypatch.setenv("OGEL_REMOTE", "s3://no-such-bucket/x")
     cluster = make_cluster()

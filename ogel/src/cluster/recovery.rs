@@ -4,7 +4,7 @@
 //! two copies. The local one is found without the file, which names the object store. The one in the object store
 //! remains current if the whole cluster directory is replaced.
 
-use std::{collections::BTreeSet, fs, io, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fs, io, path::PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use ogel_ids::TenantId;
@@ -20,8 +20,6 @@ use crate::{encryption, layout::Layout, progress::say};
 const COPY: &str = "ogel.json.copy";
 /// The number of the newest copy in the object store that this directory has written or accepted.
 const STORED_NUMBER: &str = "ogel.json.stored";
-/// A cluster also starts while its object store is unavailable.
-const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether a file in the cluster directory belongs to this module.
 pub fn is_own_file(name: &str) -> bool {
@@ -187,7 +185,7 @@ pub async fn check_stored_copy(
         let Some(store) = open_existing(layout, environment)? else { return Ok(None) };
         unseen_copy(layout, &store, file.tenant).await
     };
-    let (number, newer) = match timeout(STORE_TIMEOUT, read).await.context("no response").and_then(|read| read) {
+    let (number, newer) = match timeout(stored::TIMEOUT, read).await.context("no response").and_then(|read| read) {
         Ok(Some(unseen)) => unseen,
         Ok(None) => return Ok(()),
         Err(error) => {

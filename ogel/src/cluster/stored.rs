@@ -5,7 +5,7 @@
 //! control/cluster-TENANT/NNNNNNNN.json    the highest counts, and those before it are removed
 //! ```
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::Context;
 use clap::Parser;
@@ -16,12 +16,15 @@ use ogel_object_store::{
     item,
 };
 use ogel_process::ports;
+use tokio::time::timeout;
 
 use super::{Branch, Cluster, Platform, environment::Environment};
 use crate::{encryption, layout::Layout};
 
 /// How the names of these catalogs begin.
 pub const PREFIX: &str = "cluster-";
+/// A cluster also starts while its object store is unavailable.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_BYTES: u64 = 256 << 20;
 
 /// The keys of a bucket, which are not kept.
@@ -41,8 +44,22 @@ pub fn open_with_keys(layout: &Layout, environment: &Environment, keys: &KeySett
     Ok(ObjectStore::open_with_keys(&remote_args(layout, environment)?, keys, Path::new("."), StoreMetrics::default())?)
 }
 
+/// Fails if the services could not use the store with this shell's credentials. An outage is no reason to fail.
+pub async fn check_credentials(layout: &Layout, environment: &Environment) -> anyhow::Result<()> {
+    let remote = remote_args(layout, environment)?;
+    remote.check()?;
+    if remote.remote.is_some_and(|url| url.starts_with("file:")) {
+        return Ok(());
+    }
+    let store = open_with_keys(layout, environment, &KeySettings::default())?;
+    match timeout(TIMEOUT, store.identity()).await {
+        Ok(Err(error @ StoreError::Refused { .. })) => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
 /// The saved address of the store, with the credentials of this shell.
-pub fn remote_args(layout: &Layout, environment: &Environment) -> anyhow::Result<RemoteArgs> {
+fn remote_args(layout: &Layout, environment: &Environment) -> anyhow::Result<RemoteArgs> {
     let kept = |name| environment.value(name).map(str::to_owned);
     Ok(RemoteArgs {
         remote: kept("OGEL_REMOTE").or_else(|| Some(layout.remote_url())),

@@ -200,7 +200,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
         encryption::plan(layout, &planned).await?;
         // A follower's shell has the credentials of the store that it reads.
         if planned.follows.is_none() {
-            stored::remote_args(layout, &planned.environment())?.check().context("nothing was stopped")?;
+            stored::check_credentials(layout, &planned.environment()).await.context("nothing was stopped")?;
         }
         let port = args.port.filter(|port| ![0, before.as_ref().map_or(0, sql_port)].contains(port));
         if port.is_some_and(|port| !ports::is_free(port)) {
