@@ -159,7 +159,7 @@ def test_nothing_in_a_dump_runs_as_superuser_or_in_a_shell(ogel: Cluster, source
     assert ogel.sql("SELECT to_regclass('seen'), to_regrole('climber')") == [(None, None)]
 
     marker = ogel.dir / "marker"
-    hidden = [f"SELECT 1;\n\\set ON_ERROR_STOP on{end}CREATE TABLE hidden ();" for end in ("\r", " \\\\ ")]
+    hidden = [f"SELECT 1;\n\\set ON_ERROR_STOP on{end}CREATE TABLE hidden ();" for end in ("\r", "; ")]
     for command in [f"\\! touch {marker}", f"COPY (SELECT) TO PROGRAM 'touch {marker}';", *hidden]:
         status, result = run_import(ogel, written(tmp_path / "shell.sql", command))
         assert (status, result["progress"]["state"], marker.exists()) == (1, "failed", False), result

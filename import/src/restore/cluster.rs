@@ -25,7 +25,7 @@ const REPLACED: &str = "the project's owner replaces this superuser, and keeps i
 pub fn connect_argument(arguments: &str) -> anyhow::Result<String> {
     let unsupported = "\\connect must have only a database name";
     let text = arguments.trim().trim_start_matches("-reuse-previous=on");
-    let Some(Item::Statement(name)) = Splitter::new(text.as_bytes()).next()? else { anyhow::bail!(unsupported) };
+    let Ok(Some(Item::Statement(name))) = Splitter::new(text.as_bytes()).next() else { anyhow::bail!(unsupported) };
     let is_quoted = name.tokens.len() == 1 && name.text.starts_with(b"\"");
     ensure!(name.text.trim_ascii_end() == text.trim().trim_end_matches(';').trim_end().as_bytes(), unsupported);
     let value = if is_quoted { name.value(0) } else { text.trim().trim_end_matches(';').to_owned() };

@@ -188,8 +188,7 @@ impl<'a> Restore<'a> {
     fn meta_command(&mut self, command: &str) -> anyhow::Result<()> {
         let (name, arguments) = command.split_once(char::is_whitespace).unwrap_or((command, ""));
         match name {
-            // SQL or another command can follow a backslash or a carriage return.
-            "restrict" | "unrestrict" | "set" if command.contains(['\\', '\r']) => {
+            "restrict" | "unrestrict" | "set" if has_more_after(command, if name == "set" { 3 } else { 2 }) => {
                 bail!("the psql command \\{name} must be on a line of its own, which ends with a line feed")
             }
             "restrict" | "unrestrict" => Ok(()),
@@ -305,6 +304,12 @@ impl<'a> Restore<'a> {
             }
         })
     }
+}
+
+/// Whether SQL or another command can follow the first `words` of a psql command.
+fn has_more_after(command: &str, words: usize) -> bool {
+    let next = command.split_whitespace().nth(words);
+    command.contains(['\\', '\r']) || next.is_some_and(|word| !word.starts_with("--"))
 }
 
 fn describe(statement: &Statement) -> String {
