@@ -189,38 +189,53 @@ def test_restored_rows_follow_later_migrations(shop: Project, db: psycopg.Connec
     assert all(f".{column} " in warnings for column in ("plan", "active", "price", "gone"))
 
 
-CONVERT = "ALTER TABLE {} ALTER id TYPE int USING 3 - id"
-# The key of a table, and what is done to it. "undo" reverses the previous step.
+CONVERT, RENAME = "ALTER TABLE {} ALTER id TYPE int USING id + 1", "ALTER TABLE {} RENAME id TO number"
+KEYED, KEYLESS = "CREATE TABLE {} (id int PRIMARY KEY)", "CREATE TABLE {} (id int)"
+# A table, and the transactions after the one that is undone. "undo" reverses the previous one.
 HIDDEN_CONVERSIONS = {
-    "before_drop": ("PRIMARY KEY", [CONVERT, "DROP TABLE {}", "undo"]),
-    "after_drop": ("PRIMARY KEY", ["DROP TABLE {}", "undo", CONVERT]),
-    "no_key": ("", [CONVERT, "ALTER TABLE {} RENAME id TO number"]),
-    "no_key_at_once": ("", [CONVERT + "; ALTER TABLE {} RENAME id TO number"]),
+    "before_drop": (KEYED, [CONVERT, "DROP TABLE {}", "undo"]),
+    "after_drop": (KEYED, ["DROP TABLE {}", "undo", CONVERT]),
+    "renamed_after_drop": (
+        "CREATE TABLE {} (number int PRIMARY KEY)",
+        ["DROP TABLE {}", "undo", "ALTER TABLE {} RENAME number TO id", CONVERT, RENAME],
+    ),
+    "swapped": (
+        KEYED,
+        [
+            "CREATE TABLE {}_new (LIKE {} INCLUDING ALL); INSERT INTO {}_new TABLE {}",
+            CONVERT.replace("{}", "{}_new"),
+            "DROP TABLE {}; ALTER TABLE {}_new RENAME TO {}",
+        ],
+    ),
+    "no_key": (KEYLESS, [CONVERT, RENAME]),
+    "no_key_at_once": (KEYLESS, [f"{CONVERT}; {RENAME}"]),
+    "no_key_with_default": ("CREATE TABLE {} (); ALTER TABLE {} ADD id int DEFAULT 0", [CONVERT]),
 }
 
 
-@pytest.mark.parametrize("is_converted", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("is_converted", first_in_ci(True, False))
 @pytest.mark.parametrize("case", first_in_ci(*HIDDEN_CONVERSIONS))
 def test_r4_the_history_shows_a_hidden_conversion(
     shop: Project, db: psycopg.Connection, case: str, is_converted: bool
 ) -> None:
-    table, (key, steps) = f"{case}_{is_converted}", HIDDEN_CONVERSIONS[case]
-    db.execute(f"CREATE TABLE {table} (id int {key}, n int); INSERT INTO {table} VALUES (1, 0)")
-    xid = last = commit(db, f"INSERT INTO {table} VALUES (2, 0)")
+    """Without the conversion, the same transaction rewrites the table by adding a column with a volatile default."""
+    table, (definition, steps) = f"{case}_{is_converted}".lower(), HIDDEN_CONVERSIONS[case]
+    db.execute(f"{definition}; INSERT INTO {table} VALUES (1)".replace("{}", table))
+    xid = last = commit(db, f"INSERT INTO {table} VALUES (2)")
+    conversion = CONVERT.removeprefix("ALTER TABLE {} ")
+    rewritten = "{}_new" if case == "swapped" else "{}"
+    rewrite = conversion if is_converted else f"ADD lot float DEFAULT random(); ALTER TABLE {rewritten} DROP lot"
     for step in steps:
         if step == "undo":
             shop.undo(last)
-        elif CONVERT in step and not is_converted:
-            db.execute(f"VACUUM FULL {table}")
-            db.execute(step.replace(CONVERT, "SELECT").replace("{}", table))
         else:
-            last = commit(db, step.replace("{}", table))
+            last = commit(db, step.replace(conversion, rewrite).replace("{}", table))
     if is_converted:
-        assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(1, 0), (2, 0)])
+        assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(2,), (3,)])
     else:
         warnings = shop.undo(xid)["warnings"]
-        assert rows(db, table) == [(1, 0)]
-        assert any(table.lower() in warning for warning in warnings)
+        assert rows(db, table) == [(1,)]
+        assert any(table in warning for warning in warnings)
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ use ogel_api::storage::history::{CommittedTransaction, TableEvent, TransactionPa
 use ogel_ids::Lsn;
 use row_history::{
     catalog::Table,
-    conversions::{self, Conversions},
+    conversions::{self, Conversions, Rewrite},
     later_columns::{LaterValues, cleared},
 };
 
@@ -90,8 +90,16 @@ impl Request {
         for transaction in self.alterations(now, since, None).await?.into_iter().filter(rewrites) {
             let [before, after] =
                 [transaction.before_lsn, transaction.lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
-            let (before, after) = try_join!(before, after)?;
-            found.extend(conversions::find(then, [&before.catalog, &after.catalog]));
+            let (mut before, mut after) = try_join!(before, after)?;
+            for rewrite in Rewrite::find([then, now], [&before.catalog, &after.catalog]) {
+                let mut rows_differ = false;
+                if let Some([old, new]) = rewrite.row_hashes() {
+                    let (old, new) =
+                        try_join!(before.session.connection.value(&old), after.session.connection.value(&new))?;
+                    rows_differ = old != new;
+                }
+                found.extend(rewrite.conversions([then, now], rows_differ));
+            }
         }
         Ok(found)
     }
