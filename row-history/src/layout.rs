@@ -53,6 +53,17 @@ fn project(pairs: &str, subscripts: &[usize]) -> String {
     )
 }
 
+/// Without a key, an update is a deletion and an insertion. They cancel out if only omitted columns have changed. The
+/// constant column lets the sorts spill to disk, as in [`Comparison::pair_rows`].
+fn without_equal_rows(pairs: &str) -> String {
+    let rows = |side: &str| format!("SELECT {side} AS own, 0 FROM {pairs} p WHERE {side} IS NOT NULL");
+    let (old, new) = (rows("old_row"), rows("new_row"));
+    format!(
+        "(SELECT own AS old_row, NULL::text[] AS new_row FROM ({old} EXCEPT ALL {new}) deleted
+          UNION ALL SELECT NULL, own FROM ({new} EXCEPT ALL {old}) inserted)"
+    )
+}
+
 fn missing_column(table: &Table, column: &Column, context: &Context<'_>) -> Refusal {
     let Context { source, target, .. } = context;
     let hint = match context.is_undo {
@@ -110,7 +121,11 @@ impl Layout {
         columns.extend(table.columns.iter().filter(|column| column.is_generated).cloned());
         let position = |at: &usize| subscripts.iter().position(|subscript| *subscript == at + 1);
         let key = comparison.key.iter().filter_map(position).collect();
-        let pairs = if dropped.is_empty() { comparison.pairs() } else { project(&comparison.pairs(), &subscripts) };
+        let pairs = match (dropped.is_empty(), comparison.key.is_empty()) {
+            (true, _) => comparison.pairs(),
+            (false, false) => project(&comparison.pairs(), &subscripts),
+            (false, true) => without_equal_rows(&project(&comparison.pairs(), &subscripts)),
+        };
         Ok(Self { columns, extra, extra_values, key, converted, possibly_converted, kept, dropped, pairs })
     }
 }

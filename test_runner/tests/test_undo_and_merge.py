@@ -239,6 +239,14 @@ def test_r4_the_history_shows_a_hidden_conversion(
 
 
 @pytest.mark.slow
+def test_a_change_of_a_dropped_column_is_no_conflict_without_a_key(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE tally (n int, gone int); INSERT INTO tally VALUES (1, 0), (2, 0), (2, 0), (3, 0)")
+    xid = commit(db, "DELETE FROM tally WHERE n = 2; UPDATE tally SET gone = 1; INSERT INTO tally VALUES (3, 2)")
+    db.execute("ALTER TABLE tally DROP gone; UPDATE tally SET n = 10 WHERE n = 1")
+    assert (run(shop, "undo", xid)[0], sorted(rows(db, "tally"))) == (0, [(2,), (2,), (3,), (10,)])
+
+
+@pytest.mark.slow
 def test_an_unknown_value_of_a_later_column_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE drawn AS SELECT 1 id")
     xid = commit(db, "DELETE FROM drawn")

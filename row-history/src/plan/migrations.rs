@@ -13,8 +13,8 @@ use crate::{
 impl Plan<'_> {
     pub(super) fn converted(&self, at: usize) -> Refusal {
         Refusal(format!(
-            "cannot undo the changes to {}, because its column {} may have been converted by ALTER TABLE; hint: omit the \
-             table with --exclude-table; `ogel history XID --sql` prints the changes",
+            "cannot undo the changes to {}, because its column {} may have been converted by ALTER TABLE; hint: omit \
+             the table with --exclude-table; `ogel history XID --sql` prints the changes",
             short_name(&self.table().name),
             self.layout.columns[at].name
         ))
