@@ -308,10 +308,27 @@ impl<'a> Restore<'a> {
 
 /// Whether SQL or another command can follow the first `words` of a psql command.
 fn has_more_after(command: &str, words: usize) -> bool {
-    let next = command.split_whitespace().nth(words);
+    let is_separator = |letter: char| letter.is_whitespace() || matches!(letter, '=' | ';');
+    let next = command.split(is_separator).filter(|word| !word.is_empty()).nth(words);
     command.contains(['\\', '\r']) || next.is_some_and(|word| !word.starts_with("--"))
 }
 
 fn describe(statement: &Statement) -> String {
     format!("line {} of the SQL: {}", statement.line, statement.summary())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::has_more_after;
+
+    #[test]
+    fn a_setting_may_have_punctuation_or_a_comment_but_no_sql() {
+        let has_more = |rest: &str| has_more_after(&format!("set ON_ERROR_STOP{rest}"), 3);
+        for rest in ["", " on", " = 1", "=1", " 'on';", " on ;", " on -- stop; at once"] {
+            assert!(!has_more(rest), "{rest}");
+        }
+        for rest in [" on; COMMIT;", " on;COMMIT;", "=1 COMMIT;", " on\rCOMMIT;", r" on \\ COMMIT;"] {
+            assert!(has_more(rest), "{rest}");
+        }
+    }
 }
