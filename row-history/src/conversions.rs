@@ -28,6 +28,15 @@ pub fn are_possible(then: &Table, now: &Table) -> bool {
     then.oid != now.oid || then.file != now.file && then.columns.iter().any(is_altered)
 }
 
+/// The columns that count as converted if part of the history is missing. Without a key, all columns identify the rows,
+/// so every altered column counts.
+pub fn suspected(then: &Table, now: &Table) -> Conversions {
+    match then.oid == now.oid && then.file != now.file {
+        true => Rewrite { old: then, new: now }.conversions([then, now], then.key.is_empty()),
+        false => Conversions::new(),
+    }
+}
+
 /// A table before and after a transaction that rewrote it.
 pub struct Rewrite<'a> {
     old: &'a Table,

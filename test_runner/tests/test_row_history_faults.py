@@ -29,25 +29,58 @@ from test_restore import store_pages
 MakeCluster = Callable[..., Cluster]
 
 
-def test_r5_wal_that_a_restore_filled_in_requires_a_full_comparison(
-    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    monkeypatch.setenv("OGEL_REMOTE", store := f"file://{tmp_path / 'objects'}")
-    old = make_cluster().up()
-    with old.connect() as db:
-        db.execute("CREATE TABLE t AS SELECT generate_series(1, 100) a")
-        start = position(db)
-        db.execute("DELETE FROM t WHERE a > 10")
+def restored_without_last_wal(old: Cluster, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    """The store has all pages, but not the WAL of the unfinished segment."""
+    store = os.environ["OGEL_REMOTE"]
     store_pages(old)
     old.ogel("down", "--immediate")
     shutil.rmtree(old.dir)
     monkeypatch.delenv("OGEL_REMOTE")
     new = make_cluster()
     assert json.loads(new.run("--json", "restore", store).stdout)["without_last_wal"] == ["main/main"]
+    return new
+
+
+def test_r5_wal_that_a_restore_filled_in_requires_a_full_comparison(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("OGEL_REMOTE", f"file://{tmp_path / 'objects'}")
+    old = make_cluster().up()
+    with old.connect() as db:
+        db.execute("CREATE TABLE t AS SELECT generate_series(1, 100) a")
+        start = position(db)
+        db.execute("DELETE FROM t WHERE a > 10")
+    new = restored_without_last_wal(old, make_cluster, monkeypatch)
     refused = new.run("diff", f"@{start}")
     assert (refused.returncode, "--full" in refused.stderr) == (1, True)
     assert new.ogel("diff", f"@{start}", "--full")["tables"][0]["deleted"] == 90
     assert new.ogel("history")["is_incomplete"]
+
+
+@pytest.mark.slow
+def test_r4_missing_wal_does_not_hide_a_conversion(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setenv("OGEL_REMOTE", f"file://{tmp_path / 'objects'}")
+    old, names = make_cluster().up(), ("keyless", "keyed", "untouched")
+    with old.connect() as db:
+        db.execute("CREATE TABLE keyless (id int); CREATE TABLE untouched (id int)")
+        db.execute("CREATE TABLE keyed (id int PRIMARY KEY, note text)")
+        db.execute("INSERT INTO keyless VALUES (1)")
+        xids = {name: str(commit(db, f"INSERT INTO {name} VALUES (2)")) for name in names}
+        db.execute("SELECT pg_switch_wal()")
+        db.execute("ALTER TABLE keyless ALTER id TYPE int USING id + 1; ALTER TABLE keyless RENAME id TO number")
+        db.execute("ALTER TABLE keyed RENAME note TO remark")
+        db.execute("VACUUM FULL keyed")
+        segment, path = lsn(position(db)) >> 24 << 24, old.timeline_path()
+    wait_until(lambda: lsn(old.http("safekeeper-1", path)["backup_lsn"]) >= segment, "the segment is archived")
+    new = restored_without_last_wal(old, make_cluster, monkeypatch)
+    refused = new.run("undo", xids["keyless"], "--yes")
+    assert (refused.returncode, new.sql("TABLE keyless ORDER BY 1")) == (1, [(2,), (3,)])
+    assert "column number " in refused.stderr
+    warnings = [new.ogel("undo", xids[name], "--yes").get("warnings", []) for name in names[1:]]
+    assert [any("WAL" in warning for warning in own) for own in warnings] == [True, False]
+    assert new.sql("SELECT id FROM keyed UNION ALL TABLE untouched") == []
 
 
 @pytest.mark.slow

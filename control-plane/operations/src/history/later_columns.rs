@@ -9,10 +9,12 @@ use row_history::{
     catalog::Table,
     conversions::{self, Conversions, Rewrite},
     later_columns::{LaterValues, cleared},
+    output::short_name,
 };
 
 use super::{
     MAX_TRANSACTIONS,
+    output::Output,
     states::{Request, State},
 };
 
@@ -20,14 +22,22 @@ fn rewrites(transaction: &CommittedTransaction) -> bool {
     transaction.tables.iter().any(|table| table.event == Some(TableEvent::Rewritten))
 }
 
+/// The transactions that altered a table, oldest first.
+pub(super) struct Alterations {
+    transactions: Vec<CommittedTransaction>,
+    /// Some of the WAL no longer exists, so transactions may be missing.
+    pub is_incomplete: bool,
+}
+
 impl Request {
-    /// The transactions that altered a table, oldest first. Empty if some may be missing.
-    async fn alterations(
+    /// Reads all WAL from `since` to `until`, or to now.
+    pub(super) async fn alterations(
         &self,
         table: &Table,
-        since: Lsn,
-        until: Option<Lsn>,
-    ) -> Result<Vec<CommittedTransaction>, Problem> {
+        (since, until): (Lsn, Option<Lsn>),
+        output: &Output,
+    ) -> Result<Alterations, Problem> {
+        output.progress(format!("searching the history for migrations of {}", short_name(&table.name))).await;
         let mut request = TransactionsRequest {
             database: self.database.clone(),
             xid: None,
@@ -37,37 +47,34 @@ impl Request {
             min_rows: u64::MAX,
             limit: MAX_TRANSACTIONS,
         };
-        let mut found = Vec::new();
+        let mut found = Alterations { transactions: Vec::new(), is_incomplete: false };
         loop {
             let page: TransactionPage =
                 self.parts.storage.scan((self.tenant, self.branch.timeline), "transactions", &request).await?;
-            if page.is_incomplete {
-                return Ok(Vec::new());
-            }
-            found.extend(page.transactions.into_iter().filter(|one| one.changes_schema));
+            found.is_incomplete |= page.is_incomplete;
+            found.transactions.extend(page.transactions.into_iter().filter(|one| one.changes_schema));
             let Some(next) = page.next else { break };
             request.until = Some(next.to_string());
         }
-        found.reverse();
+        found.transactions.reverse();
         Ok(found)
     }
 
-    /// `old` is the table at `since`, and `new` is the same table at `until`, or now. A column is omitted if the
-    /// transaction that added it also rewrote the table.
+    /// `old` and `new` are the table before and after the `alterations`. A column is omitted if the transaction that
+    /// added it also rewrote the table, or may be missing.
     pub(super) async fn later_values(
         &self,
         [old, new]: [&Table; 2],
-        since: Lsn,
-        until: Option<Lsn>,
+        alterations: &Alterations,
     ) -> Result<LaterValues, Problem> {
         let mut wanted: Vec<i16> = cleared(old, new).iter().map(|column| column.number).collect();
         let mut found = LaterValues::new();
-        if wanted.is_empty() {
+        if alterations.is_incomplete {
             return Ok(found);
         }
-        for transaction in self.alterations(new, since, until).await? {
+        for transaction in &alterations.transactions {
             let State { catalog, .. } = self.state(&self.branch, Some(transaction.lsn.to_string())).await?;
-            let is_rewritten = rewrites(&transaction);
+            let is_rewritten = rewrites(transaction);
             for column in catalog.table(new.oid).iter().flat_map(|table| &table.columns) {
                 if wanted.contains(&column.number) && (column.missing.is_some() || !is_rewritten) {
                     found.insert((new.oid, column.number), column.clone());
@@ -81,13 +88,17 @@ impl Request {
         Ok(found)
     }
 
-    /// `then` is the table at `since`, and `now` is its successor.
-    pub(super) async fn conversions(&self, [then, now]: [&Table; 2], since: Lsn) -> Result<Conversions, Problem> {
-        let mut found = Conversions::new();
-        if !conversions::are_possible(then, now) {
-            return Ok(found);
-        }
-        for transaction in self.alterations(now, since, None).await?.into_iter().filter(rewrites) {
+    /// `then` is the table before the `alterations`, and `now` is its successor.
+    pub(super) async fn conversions(
+        &self,
+        [then, now]: [&Table; 2],
+        alterations: &Alterations,
+        output: &Output,
+    ) -> Result<Conversions, Problem> {
+        let mut found = if alterations.is_incomplete { conversions::suspected(then, now) } else { Conversions::new() };
+        for transaction in alterations.transactions.iter().filter(|one| rewrites(one)) {
+            let name = short_name(&now.name);
+            output.progress(format!("checking how transaction {} rewrote {name}", transaction.xid)).await;
             let [before, after] =
                 [transaction.before_lsn, transaction.lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
             let (mut before, mut after) = try_join!(before, after)?;

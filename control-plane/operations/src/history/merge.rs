@@ -122,7 +122,7 @@ impl Request {
                 None => (&mut base, tip.catalog.tables.iter().map(|table| table.oid).collect()),
             };
             oids.retain(|oid| compared.insert(*oid));
-            warnings.extend(self.restore_initial_values(old, &mut tip, &oids).await?);
+            warnings.extend(self.restore_initial_values(old, &mut tip, &oids, output).await?);
             let includes = |table: &Table| oids.contains(&table.oid);
             let compare = Compare { old, new: &mut tip, purpose: Purpose::Merge, includes: &includes };
             self.compare(compare, &mut differences, output).await?;
@@ -137,6 +137,7 @@ impl Request {
         base: &mut State,
         tip: &mut State,
         oids: &HashSet<u32>,
+        output: &Output,
     ) -> Result<Vec<String>, Problem> {
         let (since, until, mut warnings) = (base.session.look.lsn, tip.session.look.lsn, Vec::new());
         let selection = Selection::resolve(&self.tables, &self.exclude_tables, [&base.catalog, &tip.catalog])
@@ -145,8 +146,13 @@ impl Request {
             let Some(old) = base.catalog.table(table.oid).filter(|old| selection.contains(&[old, table])) else {
                 continue;
             };
-            let found = self.later_values([old, table], since, Some(until)).await?;
-            for column in later_columns::cleared(old, table).into_iter().cloned().collect::<Vec<_>>() {
+            let cleared: Vec<_> = later_columns::cleared(old, table).into_iter().cloned().collect();
+            if cleared.is_empty() {
+                continue;
+            }
+            let alterations = self.alterations(table, (since, Some(until)), output).await?;
+            let found = self.later_values([old, table], &alterations).await?;
+            for column in cleared {
                 if let Some(value) = later_columns::initial_value(table, &column, true, &found) {
                     for own in table.columns.iter_mut().filter(|own| own.number == column.number) {
                         own.missing.clone_from(&value);

@@ -9,9 +9,9 @@ use ogel_api::{
 use ogel_ids::Lsn;
 use row_history::{
     catalog::{Catalog, Table},
-    conversions::{Conversions, successor},
+    conversions::{self, Conversions, successor},
     definitions::{self, Definition},
-    later_columns::LaterValues,
+    later_columns::{LaterValues, cleared},
     ledger::{Entry, Operation, Reversal},
     output::short_name,
     pairing::Purpose,
@@ -106,6 +106,7 @@ impl Request {
         differences: &Differences,
         present: &Catalog,
         since: Lsn,
+        output: &Output,
     ) -> Result<Migrations, Problem> {
         let mut found = Migrations::default();
         for (comparison, counts) in &differences.tables {
@@ -113,10 +114,24 @@ impl Request {
             let then = differences.considered.iter().find_map(|[after, _]| after.as_ref().filter(|one| one.oid == oid));
             let Some((then, now)) = then.and_then(|then| Some((then, successor(then, present)?))) else { continue };
             // Only rows that the undo inserts or deletes need these values.
-            if counts.inserted + counts.deleted > 0 {
-                found.later_values.extend(self.later_values([then, now], since, None).await?);
+            let needs_values = counts.inserted + counts.deleted > 0 && !cleared(then, now).is_empty();
+            let may_be_converted = conversions::are_possible(then, now);
+            if !needs_values && !may_be_converted {
+                continue;
             }
-            found.conversions.extend(self.conversions([then, now], since).await?);
+            let alterations = self.alterations(now, (since, None), output).await?;
+            if needs_values {
+                found.later_values.extend(self.later_values([then, now], &alterations).await?);
+            }
+            if may_be_converted {
+                found.conversions.extend(self.conversions([then, now], &alterations, output).await?);
+            }
+            if may_be_converted && alterations.is_incomplete {
+                found.warnings.push(format!(
+                    "some later WAL no longer exists, so the undo cannot detect every conversion of a column of {}",
+                    short_name(&now.name)
+                ));
+            }
             if now.oid != oid {
                 found.warnings.push(format!(
                     "{} was dropped and created again later; the undo assumes that its rows were copied unchanged",
@@ -167,7 +182,7 @@ impl Request {
             return Err(already_undone(xid, entry));
         }
         let Migrations { later_values, conversions, warnings } =
-            self.later_migrations(&differences, &present, lsn).await?;
+            self.later_migrations(&differences, &present, lsn, &output).await?;
         let linked = sequences::linked(&differences.receiving_tables(), &schema.restored_relations());
         let sequences = before.session.connection.json(&linked).await?;
         let (source_name, target_name) = ("the undo", self.branch.name.as_str());
