@@ -181,7 +181,8 @@ impl Findings {
                 let evidence = self.evidence.entry(cause).or_default();
                 loads.into_iter().for_each(|(load, ms)| evidence.add_load(number, load, ms));
                 if cause == Cause::Connections {
-                    self.add_exhaustion(number, exhausted_ms);
+                    // The clients' waits cover the same seconds.
+                    self.add_exhaustion(number, exhausted_ms.saturating_sub(total.ms));
                 }
             }
         }

@@ -154,11 +154,12 @@ fn the_parts_of_a_minute_are_judged_together() {
             ..Minute::default()
         }
     };
-    let found = |parts: Vec<Minute>| {
+    let findings = |parts: Vec<Minute>| {
         let mut builder = Builder::new((0, 3));
         parts.into_iter().for_each(|part| builder.add(part));
-        Vec::from_iter(builder.finish().findings.into_iter().map(|one| (one.cause, one.blocker.is_some())))
+        builder.finish().findings
     };
+    let found = |parts| Vec::from_iter(findings(parts).into_iter().map(|one| (one.cause, one.blocker.is_some())));
     let (with_holder, without_holder) = ([(Cause::Connections, true)], [(Cause::Connections, false)]);
     assert_eq!(found(vec![exhausted(0, 2), exhausted(1, 1)]), with_holder);
     assert_eq!(found(vec![exhausted(0, 2), waited(1, 2500, 500), exhausted(1, 1)]), with_holder);
@@ -166,4 +167,6 @@ fn the_parts_of_a_minute_are_judged_together() {
     assert_eq!(found(vec![exhausted(0, 2), waited(2, 5000, 3000)]), without_holder);
     assert_eq!(found(vec![waited(0, 15_000, 0), waited(0, 15_000, 0)]), without_holder);
     assert_eq!(found(vec![exhausted(0, 2), exhausted(2, 2)]), []);
+    let seconds = |wait_ms| findings(vec![exhausted(0, 10), waited(0, wait_ms, 0)])[0].seconds.to_string();
+    assert_eq!([0, 4000, 12_000].map(seconds), ["10", "10", "12"]);
 }
