@@ -30,10 +30,11 @@ pub fn connect_argument(arguments: &str) -> anyhow::Result<String> {
     ensure!(name.text.trim_ascii_end() == text.trim().trim_end_matches(';').trim_end().as_bytes(), unsupported);
     let value = if is_quoted { name.value(0) } else { text.trim().trim_end_matches(';').to_owned() };
     let Some(quoted) = value.strip_prefix("dbname='") else {
-        ensure!(
-            !value.contains("://") && !value.contains('=') && (is_quoted || !value.contains(char::is_whitespace)),
-            unsupported
-        );
+        ensure!(!value.contains("://") && !value.contains('='), unsupported);
+        ensure!(is_quoted || !value.contains(char::is_whitespace), unsupported);
+        // psql would keep the database, substitute a variable, run a command or remove the quotes.
+        let is_special = value == "-" || value.starts_with(':') || value.contains(['\'', '"', '`', '\\']);
+        ensure!(is_quoted || !is_special, "{unsupported}, either plain or in double quotes");
         return Ok(value);
     };
     let (mut database, mut rest) = (String::new(), quoted.chars());
@@ -295,9 +296,10 @@ mod tests {
     fn connect_takes_only_a_database_name() {
         assert_eq!(connect_argument("Shop").unwrap(), "Shop");
         assert_eq!(connect_argument(r#"-reuse-previous=on "dbname='a \'b\' ""c""'""#).unwrap(), r#"a 'b' "c""#);
-        let with_sql = ["a\rCOMMIT;", "\"a\"; SELECT 1"];
+        assert_eq!(connect_argument(r#"":it's""#).unwrap(), ":it's");
+        let for_psql = ["a\rCOMMIT;", "\"a\"; SELECT 1", "'shop'", "-", ":DBNAME", "`pwd`", "a\"B\""];
         for other in
-            ["shop postgres", "\"dbname='a' host='b'\"", "host=b", "postgres://b/a", ""].iter().chain(&with_sql)
+            ["shop postgres", "\"dbname='a' host='b'\"", "host=b", "postgres://b/a", ""].iter().chain(&for_psql)
         {
             assert!(connect_argument(other).is_err(), "{other}");
         }
