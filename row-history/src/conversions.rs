@@ -5,6 +5,8 @@
 
 use std::collections::HashSet;
 
+use serde::Deserialize;
+
 use crate::{
     catalog::{Catalog, Column, Table},
     quote::{text_array, text_of},
@@ -20,6 +22,10 @@ pub fn successor<'a>(table: &Table, present: &'a Catalog) -> Option<&'a Table> {
 
 fn numbered<'a>(table: &'a Table, column: &Column) -> Option<&'a Column> {
     table.columns.iter().find(|own| own.number == column.number)
+}
+
+fn is_key(table: &Table, column: &Column) -> bool {
+    table.key.iter().any(|key| key.name == column.name)
 }
 
 /// Whether the history between two states of a table can contain a conversion.
@@ -56,33 +62,63 @@ impl<'a> Rewrite<'a> {
         self.old.writable_columns().filter_map(|old| Some([old, numbered(self.new, old)?]))
     }
 
-    /// Queries for a hash of the rows before and after, if only the rows can show a conversion. All columns identify
-    /// the rows of a table without a key, so a warning would not be enough.
-    pub fn row_hashes(&self) -> Option<[String; 2]> {
-        let is_unexplained = |[old, new]: [&Column; 2]| new.was_altered_since(old) && !new.was_retyped_since(old);
-        let query = |(side, table): (usize, &Table)| {
-            let row = text_array(self.columns().map(|versions| text_of(&versions[side].name)));
-            format!("SELECT sum(hashtextextended(({row})::text, 0)) FROM ONLY {} t", table.name)
+    /// The column of `then` that a column of the rewritten table continues.
+    fn original<'b>(&self, [then, now]: [&'b Table; 2], old: &Column) -> Option<&'b Column> {
+        let name = match self.old.oid {
+            oid if oid == then.oid => return numbered(then, old),
+            oid if oid == now.oid => &numbered(now, old)?.name,
+            _ => &old.name,
         };
-        (self.old.key.is_empty() && self.columns().any(is_unexplained))
-            .then(|| [(0, self.old), (1, self.new)].map(query))
+        then.columns.iter().find(|own| own.name == *name)
+    }
+
+    /// Queries for the [`RowHashes`] before and after, if only the rows can show the conversion of a column that
+    /// identifies the rows of `then`. A warning would not be enough for that.
+    pub fn row_hashes(&self, [then, now]: [&Table; 2]) -> Option<[String; 2]> {
+        let is_open = |[old, new]: &[&Column; 2]| {
+            let identifies = |column| then.key.is_empty() || is_key(then, column);
+            self.original([then, now], old).is_some_and(identifies)
+                && !is_key(self.old, old)
+                && new.was_altered_since(old)
+                && !new.was_retyped_since(old)
+        };
+        let open: Vec<_> = self.columns().filter(is_open).collect();
+        let query = |(side, table): (usize, &Table)| {
+            let row = text_array(open.iter().map(|versions| text_of(&versions[side].name)));
+            format!(
+                "SELECT json_build_object('by_xmin', sum(hashint8extended(hash, xid))::text,
+                                          'by_position', sum(hashint8extended(hash, place))::text)
+                 FROM (SELECT hash, xid, row_number() OVER (ORDER BY tid) AS place
+                       FROM (SELECT hashtextextended(({row})::text, 0) AS hash, t.xmin::text::int8 AS xid, t.ctid AS tid
+                             FROM ONLY {} t OFFSET 0) hashed) placed",
+                table.name
+            )
+        };
+        (!open.is_empty()).then(|| [(0, self.old), (1, self.new)].map(query))
     }
 
     /// `rows_differ` is whether the results of [`Self::row_hashes`] do.
-    pub fn conversions(&self, [then, now]: [&Table; 2], rows_differ: bool) -> Conversions {
-        let has_new_index =
-            |old: &Column| self.old.key_names().contains(&old.name.as_str()) && !self.new.has_key_index_of(self.old);
+    pub fn conversions(&self, tables: [&Table; 2], rows_differ: bool) -> Conversions {
+        let has_new_index = |old: &Column| is_key(self.old, old) && !self.new.has_key_index_of(self.old);
         let is_converted = |[old, new]: &[&Column; 2]| {
             new.was_retyped_since(old) || new.was_altered_since(old) && (rows_differ || has_new_index(old))
         };
-        let original = |[old, _]: [&Column; 2]| {
-            let name = match self.old.oid {
-                oid if oid == then.oid => return numbered(then, old),
-                oid if oid == now.oid => &numbered(now, old)?.name,
-                _ => &old.name,
-            };
-            then.columns.iter().find(|own| own.name == *name)
-        };
-        self.columns().filter(is_converted).filter_map(original).map(|column| (then.oid, column.number)).collect()
+        let originals = self.columns().filter(is_converted).filter_map(|[old, _]| self.original(tables, old));
+        originals.map(|column| (tables[0].oid, column.number)).collect()
+    }
+}
+
+/// Two hashes that tie each value to its row, because a conversion can exchange values, as `USING NOT active` does.
+#[derive(Deserialize)]
+pub struct RowHashes {
+    /// `VACUUM FULL` and `CLUSTER` keep the `xmin` of each row.
+    by_xmin: Option<String>,
+    /// `ALTER TABLE` keeps the order of the rows, unless it joins a synchronized scan.
+    by_position: Option<String>,
+}
+
+impl RowHashes {
+    pub fn differ_from(&self, other: &Self) -> bool {
+        self.by_xmin != other.by_xmin && self.by_position != other.by_position
     }
 }

@@ -210,6 +210,10 @@ HIDDEN_CONVERSIONS = {
     "no_key": (KEYLESS, [CONVERT, RENAME]),
     "no_key_at_once": (KEYLESS, [f"{CONVERT}; {RENAME}"]),
     "no_key_with_default": ("CREATE TABLE {} (); ALTER TABLE {} ADD id int DEFAULT 0", [CONVERT]),
+    "key_in_between": (
+        KEYLESS,
+        ["ALTER TABLE {} ADD pk serial PRIMARY KEY", f"{CONVERT}; {RENAME}", "ALTER TABLE {} DROP pk"],
+    ),
 }
 
 
@@ -236,6 +240,31 @@ def test_r4_the_history_shows_a_hidden_conversion(
         warnings = shop.undo(xid)["warnings"]
         assert rows(db, table) == [(1,)]
         assert any(table in warning for warning in warnings)
+
+
+@pytest.mark.slow
+def test_r4_a_key_of_the_undone_transaction_hides_no_conversion(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE indexed (id int, pk serial); INSERT INTO indexed VALUES (1)")
+    xid = commit(db, "INSERT INTO indexed VALUES (2); CREATE UNIQUE INDEX ON indexed (pk)")
+    db.execute(f"{CONVERT}; {RENAME}".replace("{}", "indexed"))
+    db.execute("ALTER TABLE indexed DROP pk")
+    assert (run(shop, "undo", xid, "--table", "indexed")[0], rows(db, "indexed")) == (1, [(2,), (3,)])
+
+
+@pytest.mark.slow
+def test_r4_exchanged_values_are_a_conversion_and_reordered_rows_are_not(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE flags (n int); ALTER TABLE flags ADD active bool DEFAULT true")
+    db.execute("CREATE INDEX flags_order ON flags (active); INSERT INTO flags VALUES (0, true)")
+    xids = [commit(db, f"INSERT INTO flags VALUES ({n}, false)") for n in (0, 1)]
+    db.execute("CLUSTER flags USING flags_order")
+    shop.undo(xids[1])
+    db.execute("ALTER TABLE flags ALTER active TYPE bool USING NOT active; ALTER TABLE flags RENAME active TO disabled")
+    shop.ogel("branch", "create", "flags")
+    refused = shop.run("undo", str(xids[0]), "--branch", "flags", "--yes")
+    assert (refused.returncode, shop.sql("TABLE flags ORDER BY 2", branch="flags")) == (1, [(0, False), (0, True)])
+    hint = refused.stderr.split("`")[1].replace("XID", str(xids[0])).split()
+    assert "--sql -b " in " ".join(hint)
+    assert "INSERT INTO" in shop.cluster.run(*hint[1:]).stdout
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ use ogel_api::storage::history::{CommittedTransaction, TableEvent, TransactionPa
 use ogel_ids::Lsn;
 use row_history::{
     catalog::Table,
-    conversions::{self, Conversions, Rewrite},
+    conversions::{self, Conversions, Rewrite, RowHashes},
     later_columns::{LaterValues, cleared},
     output::short_name,
 };
@@ -104,10 +104,10 @@ impl Request {
             let (mut before, mut after) = try_join!(before, after)?;
             for rewrite in Rewrite::find([then, now], [&before.catalog, &after.catalog]) {
                 let mut rows_differ = false;
-                if let Some([old, new]) = rewrite.row_hashes() {
-                    let (old, new) =
-                        try_join!(before.session.connection.value(&old), after.session.connection.value(&new))?;
-                    rows_differ = old != new;
+                if let Some([old, new]) = rewrite.row_hashes([then, now]) {
+                    let (old, new): (RowHashes, RowHashes) =
+                        try_join!(before.session.connection.json(&old), after.session.connection.json(&new))?;
+                    rows_differ = old.differ_from(&new);
                 }
                 found.extend(rewrite.conversions([then, now], rows_differ));
             }

@@ -113,6 +113,9 @@ impl Request {
             let oid = comparison.table.oid;
             let then = differences.considered.iter().find_map(|[after, _]| after.as_ref().filter(|one| one.oid == oid));
             let Some((then, now)) = then.and_then(|then| Some((then, successor(then, present)?))) else { continue };
+            // The comparison does not use a key that the undone transaction created.
+            let key = if comparison.key.is_empty() { Vec::new() } else { then.key.clone() };
+            let then = &Table { key, ..then.clone() };
             // Only rows that the undo inserts or deletes need these values.
             let needs_values = counts.inserted + counts.deleted > 0 && !cleared(then, now).is_empty();
             let may_be_converted = conversions::are_possible(then, now);

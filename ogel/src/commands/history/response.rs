@@ -23,14 +23,24 @@ pub struct Response {
     printed_at: Instant,
     /// The project, as the option `-p` takes it.
     project: String,
+    branch: String,
 }
 
 impl Response {
     pub async fn open(project: &Project, branch: &str, route: &str, request: &impl Serialize) -> anyhow::Result<Self> {
         let path = format!("/ogel/v1/projects/{}/branches/{branch}/{route}", project.id);
         let body = project.api.stream(&path, &serde_json::to_value(request)?).await?;
-        let project = project.typed().to_owned();
-        Ok(Self { body, buffer: Vec::new(), start: 0, searched: 0, step: None, printed_at: Instant::now(), project })
+        let (project, branch) = (project.typed().to_owned(), branch.to_owned());
+        Ok(Self {
+            body,
+            buffer: Vec::new(),
+            start: 0,
+            searched: 0,
+            step: None,
+            printed_at: Instant::now(),
+            project,
+            branch,
+        })
     }
 
     /// The next line that is neither progress nor an error.
@@ -67,9 +77,10 @@ impl Response {
         }
     }
 
-    /// Names the project in each command that a hint suggests.
+    /// Names the project in each command that a hint suggests, and the branch of a transaction.
     fn with_project(&self, message: &str) -> String {
         let parts = message.split('`').map(|part| match part.starts_with("ogel ") && !part.contains(" -p ") {
+            true if part.starts_with("ogel history XID") => format!("{part} -b {} -p {}", self.branch, self.project),
             true => format!("{part} -p {}", self.project),
             false => part.to_owned(),
         });
