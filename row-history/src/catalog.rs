@@ -29,6 +29,7 @@ pub struct Column {
     pub is_not_null: bool,
     /// True for an identity column too.
     pub has_default: bool,
+    default_oid: Option<u32>,
     /// The value of rows that are older than the column.
     pub missing: Option<String>,
     /// The transaction that last changed the column's row in `pg_attribute`.
@@ -51,7 +52,12 @@ impl Column {
         self.version != old.version
     }
 
-    /// Whether nothing but `ALTER TYPE` explains that. With `USING`, it can change the values and keep the type.
+    /// Whether that can have been `ALTER TYPE`, which always creates the column's default again.
+    pub fn may_be_retyped_since(&self, old: &Self) -> bool {
+        self.was_altered_since(old) && (old.default_oid.is_none() || self.default_oid != old.default_oid)
+    }
+
+    /// Whether nothing but `ALTER TYPE` explains a change. With `USING`, it can change the values and keep the type.
     pub fn was_retyped_since(&self, old: &Self) -> bool {
         !self.has_type_of(old)
             || self.was_altered_since(old) && self.properties == old.properties && !self.shares_version

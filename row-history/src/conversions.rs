@@ -5,12 +5,7 @@
 
 use std::collections::HashSet;
 
-use serde::Deserialize;
-
-use crate::{
-    catalog::{Catalog, Column, Table},
-    quote::{text_array, text_of},
-};
+use crate::catalog::{Catalog, Column, Table};
 
 /// The OID of a table and the number of its column, as in the undone transaction.
 pub type Conversions = HashSet<(u32, i16)>;
@@ -34,13 +29,12 @@ pub fn are_possible(then: &Table, now: &Table) -> bool {
     then.oid != now.oid || then.file != now.file && then.columns.iter().any(is_altered)
 }
 
-/// The columns that count as converted if part of the history is missing. Without a key, all columns identify the rows,
-/// so every altered column counts.
+/// The columns that count as converted if the history does not show all rewrites between two states of a table.
 pub fn suspected(then: &Table, now: &Table) -> Conversions {
-    match then.oid == now.oid && then.file != now.file {
-        true => Rewrite { old: then, new: now }.conversions([then, now], then.key.is_empty()),
-        false => Conversions::new(),
+    if then.oid != now.oid || then.file == now.file {
+        return Conversions::new();
     }
+    Rewrite { old: then, new: now }.doubtful([then, now])
 }
 
 /// A table before and after a transaction that rewrote it.
@@ -72,53 +66,41 @@ impl<'a> Rewrite<'a> {
         then.columns.iter().find(|own| own.name == *name)
     }
 
-    /// Queries for the [`RowHashes`] before and after, if only the rows can show the conversion of a column that
-    /// identifies the rows of `then`. A warning would not be enough for that.
-    pub fn row_hashes(&self, [then, now]: [&Table; 2]) -> Option<[String; 2]> {
-        let is_open = |[old, new]: &[&Column; 2]| {
-            let identifies = |column| then.key.is_empty() || is_key(then, column);
-            self.original([then, now], old).is_some_and(identifies)
-                && !is_key(self.old, old)
-                && new.was_altered_since(old)
-                && !new.was_retyped_since(old)
-        };
-        let open: Vec<_> = self.columns().filter(is_open).collect();
-        let query = |(side, table): (usize, &Table)| {
-            let row = text_array(open.iter().map(|versions| text_of(&versions[side].name)));
-            format!(
-                "SELECT json_build_object('by_xmin', sum(hashint8extended(hash, xid))::text,
-                                          'by_position', sum(hashint8extended(hash, place))::text)
-                 FROM (SELECT hash, xid, row_number() OVER (ORDER BY tid) AS place
-                       FROM (SELECT hashtextextended(({row})::text, 0) AS hash, t.xmin::text::int8 AS xid, t.ctid AS tid
-                             FROM ONLY {} t OFFSET 0) hashed) placed",
-                table.name
-            )
-        };
-        (!open.is_empty()).then(|| [(0, self.old), (1, self.new)].map(query))
+    fn select(&self, tables: [&Table; 2], is_wanted: impl Fn(&Column, [&Column; 2]) -> bool) -> Conversions {
+        let wanted =
+            |versions: [&Column; 2]| self.original(tables, versions[0]).filter(|column| is_wanted(column, versions));
+        self.columns().filter_map(wanted).map(|column| (tables[0].oid, column.number)).collect()
     }
 
-    /// `rows_differ` is whether the results of [`Self::row_hashes`] do.
-    pub fn conversions(&self, tables: [&Table; 2], rows_differ: bool) -> Conversions {
+    /// The conversions that the catalogs show.
+    pub fn conversions(&self, tables: [&Table; 2]) -> Conversions {
         let has_new_index = |old: &Column| is_key(self.old, old) && !self.new.has_key_index_of(self.old);
-        let is_converted = |[old, new]: &[&Column; 2]| {
-            new.was_retyped_since(old) || new.was_altered_since(old) && (rows_differ || has_new_index(old))
-        };
-        let originals = self.columns().filter(is_converted).filter_map(|[old, _]| self.original(tables, old));
-        originals.map(|column| (tables[0].oid, column.number)).collect()
+        self.select(tables, |_, [old, new]| {
+            new.was_retyped_since(old) || new.was_altered_since(old) && has_new_index(old)
+        })
     }
-}
 
-/// Two hashes that tie each value to its row, because a conversion can exchange values, as `USING NOT active` does.
-#[derive(Deserialize)]
-pub struct RowHashes {
-    /// `VACUUM FULL` and `CLUSTER` keep the `xmin` of each row.
-    by_xmin: Option<String>,
-    /// `ALTER TABLE` keeps the order of the rows, unless it joins a synchronized scan.
-    by_position: Option<String>,
-}
+    /// The columns whose conversion the catalogs do not rule out, and that identify the rows of `then`, so that a
+    /// warning would not be enough. The values cannot decide it, because a conversion can exchange them.
+    pub fn doubtful(&self, [then, now]: [&Table; 2]) -> Conversions {
+        self.select([then, now], |original, [old, new]| {
+            (then.key.is_empty() || is_key(then, original)) && !is_key(self.old, old) && new.may_be_retyped_since(old)
+        })
+    }
 
-impl RowHashes {
-    pub fn differ_from(&self, other: &Self) -> bool {
-        self.by_xmin != other.by_xmin && self.by_position != other.by_position
+    /// The history has neither the rows nor the other rewrites of an unlogged table.
+    pub fn is_logged(&self) -> bool {
+        self.old.is_logged && self.new.is_logged
+    }
+
+    /// Returns the `xmin` of a row after the rewrite, unless the table is empty.
+    pub fn any_xmin(&self) -> String {
+        format!("SELECT t.xmin FROM ONLY {} t LIMIT 1", self.new.name)
+    }
+
+    /// Returns a row if one had that `xmin` before the rewrite. That rules out a conversion: `VACUUM FULL` and
+    /// `CLUSTER` keep the `xmin` of each row, whereas a rewrite by `ALTER TABLE` replaces all.
+    pub fn had_xmin(&self, xmin: u32) -> String {
+        format!("SELECT 1 FROM ONLY {} t WHERE t.xmin = '{xmin}' LIMIT 1", self.old.name)
     }
 }

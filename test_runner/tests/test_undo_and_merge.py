@@ -214,7 +214,14 @@ HIDDEN_CONVERSIONS = {
         KEYLESS,
         ["ALTER TABLE {} ADD pk serial PRIMARY KEY", f"{CONVERT}; {RENAME}", "ALTER TABLE {} DROP pk"],
     ),
+    "unlogged": (KEYLESS, ["ALTER TABLE {} SET UNLOGGED", f"{CONVERT}; {RENAME}", "ALTER TABLE {} SET LOGGED"]),
+    "unlogged_with_default": (
+        "CREATE TABLE {} (); ALTER TABLE {} ADD id int DEFAULT 0",
+        ["ALTER TABLE {} SET UNLOGGED", CONVERT, "ALTER TABLE {} SET LOGGED"],
+    ),
 }
+# One transaction rewrites the table and alters a column that has neither a default nor a key.
+INDISTINGUISHABLE = {"no_key_at_once", "key_in_between", "unlogged"}
 
 
 @pytest.mark.parametrize("is_converted", first_in_ci(True, False))
@@ -236,6 +243,8 @@ def test_r4_the_history_shows_a_hidden_conversion(
             last = commit(db, step.replace(conversion, rewrite).replace("{}", table))
     if is_converted:
         assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(2,), (3,)])
+    elif case in INDISTINGUISHABLE:
+        assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(1,), (2,)])
     else:
         warnings = shop.undo(xid)["warnings"]
         assert rows(db, table) == [(1,)]
@@ -254,11 +263,13 @@ def test_r4_a_key_of_the_undone_transaction_hides_no_conversion(shop: Project, d
 @pytest.mark.slow
 def test_r4_exchanged_values_are_a_conversion_and_reordered_rows_are_not(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE flags (n int); ALTER TABLE flags ADD active bool DEFAULT true")
+    db.execute("ALTER TABLE flags ALTER active DROP DEFAULT")
     db.execute("CREATE INDEX flags_order ON flags (active); INSERT INTO flags VALUES (0, true)")
     xids = [commit(db, f"INSERT INTO flags VALUES ({n}, false)") for n in (0, 1)]
     db.execute("CLUSTER flags USING flags_order")
     shop.undo(xids[1])
-    db.execute("ALTER TABLE flags ALTER active TYPE bool USING NOT active; ALTER TABLE flags RENAME active TO disabled")
+    db.execute("""UPDATE flags SET n = n WHERE NOT active;
+        ALTER TABLE flags ALTER active TYPE bool USING NOT active; ALTER TABLE flags RENAME active TO disabled""")
     shop.ogel("branch", "create", "flags")
     refused = shop.run("undo", str(xids[0]), "--branch", "flags", "--yes")
     assert (refused.returncode, shop.sql("TABLE flags ORDER BY 2", branch="flags")) == (1, [(0, False), (0, True)])

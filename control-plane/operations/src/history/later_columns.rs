@@ -7,7 +7,7 @@ use ogel_api::storage::history::{CommittedTransaction, TableEvent, TransactionPa
 use ogel_ids::Lsn;
 use row_history::{
     catalog::Table,
-    conversions::{self, Conversions, Rewrite, RowHashes},
+    conversions::{self, Conversions, Rewrite},
     later_columns::{LaterValues, cleared},
     output::short_name,
 };
@@ -15,11 +15,17 @@ use row_history::{
 use super::{
     MAX_TRANSACTIONS,
     output::Output,
-    states::{Request, State},
+    states::{Request, Session, State},
 };
 
 fn rewrites(transaction: &CommittedTransaction) -> bool {
     transaction.tables.iter().any(|table| table.event == Some(TableEvent::Rewritten))
+}
+
+/// Whether the rewrite can have changed the values of existing rows.
+async fn has_new_rows(rewrite: &Rewrite<'_>, [before, after]: [&mut Session; 2]) -> Result<bool, Problem> {
+    let Some(xmin) = after.connection.value(&rewrite.any_xmin()).await? else { return Ok(false) };
+    Ok(!before.connection.has_row(&rewrite.had_xmin(xmin.parse().map_err(Problem::internal)?)).await?)
 }
 
 /// The transactions that altered a table, oldest first.
@@ -103,13 +109,13 @@ impl Request {
                 [transaction.before_lsn, transaction.lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
             let (mut before, mut after) = try_join!(before, after)?;
             for rewrite in Rewrite::find([then, now], [&before.catalog, &after.catalog]) {
-                let mut rows_differ = false;
-                if let Some([old, new]) = rewrite.row_hashes([then, now]) {
-                    let (old, new): (RowHashes, RowHashes) =
-                        try_join!(before.session.connection.json(&old), after.session.connection.json(&new))?;
-                    rows_differ = old.differ_from(&new);
+                found.extend(rewrite.conversions([then, now]));
+                let (doubtful, sessions) = (rewrite.doubtful([then, now]), [&mut before.session, &mut after.session]);
+                if !rewrite.is_logged() {
+                    found.extend(doubtful.into_iter().chain(conversions::suspected(then, now)));
+                } else if !doubtful.is_empty() && has_new_rows(&rewrite, sessions).await? {
+                    found.extend(doubtful);
                 }
-                found.extend(rewrite.conversions([then, now], rows_differ));
             }
         }
         Ok(found)
