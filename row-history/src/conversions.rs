@@ -88,14 +88,14 @@ impl<'a> Rewrite<'a> {
         })
     }
 
-    /// The history has neither the rows nor the other rewrites of an unlogged table.
+    /// The history does not have the rows of an unlogged table.
     pub fn is_logged(&self) -> bool {
         self.old.is_logged && self.new.is_logged
     }
 
-    /// Returns the `xmin` of a row after the rewrite, unless the table is empty.
-    pub fn any_xmin(&self) -> String {
-        format!("SELECT t.xmin FROM ONLY {} t LIMIT 1", self.new.name)
+    /// Queries for the `xmin` of any row before and after the rewrite.
+    pub fn any_xmin(&self) -> [String; 2] {
+        [self.old, self.new].map(|table| format!("SELECT t.xmin FROM ONLY {} t LIMIT 1", table.name))
     }
 
     /// Returns a row if one had that `xmin` before the rewrite. That rules out a conversion: `VACUUM FULL` and

@@ -190,6 +190,7 @@ def test_restored_rows_follow_later_migrations(shop: Project, db: psycopg.Connec
 
 
 CONVERT, RENAME = "ALTER TABLE {} ALTER id TYPE int USING id + 1", "ALTER TABLE {} RENAME id TO number"
+REFILL = "INSERT INTO {} TABLE {}_copy"
 KEYED, KEYLESS = "CREATE TABLE {} (id int PRIMARY KEY)", "CREATE TABLE {} (id int)"
 # A table, and the transactions after the one that is undone. "undo" reverses the previous one.
 HIDDEN_CONVERSIONS = {
@@ -214,6 +215,7 @@ HIDDEN_CONVERSIONS = {
         KEYLESS,
         ["ALTER TABLE {} ADD pk serial PRIMARY KEY", f"{CONVERT}; {RENAME}", "ALTER TABLE {} DROP pk"],
     ),
+    "emptied": (KEYLESS, [f"{CONVERT}; {RENAME}; CREATE TABLE {{}}_copy AS TABLE {{}}; DELETE FROM {{}}", REFILL]),
     "unlogged": (KEYLESS, ["ALTER TABLE {} SET UNLOGGED", f"{CONVERT}; {RENAME}", "ALTER TABLE {} SET LOGGED"]),
     "unlogged_with_default": (
         "CREATE TABLE {} (); ALTER TABLE {} ADD id int DEFAULT 0",
@@ -221,7 +223,7 @@ HIDDEN_CONVERSIONS = {
     ),
 }
 # One transaction rewrites the table and alters a column that has neither a default nor a key.
-INDISTINGUISHABLE = {"no_key_at_once", "key_in_between", "unlogged"}
+INDISTINGUISHABLE = {"no_key_at_once", "key_in_between", "emptied", "unlogged"}
 
 
 @pytest.mark.parametrize("is_converted", first_in_ci(True, False))
@@ -271,11 +273,11 @@ def test_r4_exchanged_values_are_a_conversion_and_reordered_rows_are_not(shop: P
     db.execute("""UPDATE flags SET n = n WHERE NOT active;
         ALTER TABLE flags ALTER active TYPE bool USING NOT active; ALTER TABLE flags RENAME active TO disabled""")
     shop.ogel("branch", "create", "flags")
-    refused = shop.run("undo", str(xids[0]), "--branch", "flags", "--yes")
-    assert (refused.returncode, shop.sql("TABLE flags ORDER BY 2", branch="flags")) == (1, [(0, False), (0, True)])
-    hint = refused.stderr.split("`")[1].replace("XID", str(xids[0])).split()
-    assert "--sql -b " in " ".join(hint)
-    assert "INSERT INTO" in shop.cluster.run(*hint[1:]).stdout
+    for branch, options in [("main", []), ("flags", ["--branch", "flags"])]:
+        refused = shop.run("undo", str(xids[0]), *options, "--yes")
+        assert (refused.returncode, shop.sql("TABLE flags ORDER BY 2", branch=branch)) == (1, [(0, False), (0, True)])
+        hint = refused.stderr.split("`")[1].replace("XID", str(xids[0])).split()
+        assert ("-b" in hint, "INSERT INTO" in shop.cluster.run(*hint[1:]).stdout) == (bool(options), True)
 
 
 @pytest.mark.slow

@@ -103,6 +103,11 @@ impl Project {
         if self.is_here() { String::new() } else { format!(" -p {}", self.typed()) }
     }
 
+    /// The option that selects a result of [`Self::branch`] in a hint.
+    pub fn branch_option(branch: &str) -> String {
+        if branch == DEFAULT { String::new() } else { format!(" -b {branch}") }
+    }
+
     /// Id of the branch with this name, or what stands for the default one.
     pub async fn branch(&self, named: Option<&str>) -> anyhow::Result<String> {
         let Some(name) = named else { return Ok(DEFAULT.into()) };

@@ -23,8 +23,12 @@ fn rewrites(transaction: &CommittedTransaction) -> bool {
 }
 
 /// Whether the rewrite can have changed the values of existing rows.
-async fn has_new_rows(rewrite: &Rewrite<'_>, [before, after]: [&mut Session; 2]) -> Result<bool, Problem> {
-    let Some(xmin) = after.connection.value(&rewrite.any_xmin()).await? else { return Ok(false) };
+async fn may_change_values(rewrite: &Rewrite<'_>, [before, after]: [&mut Session; 2]) -> Result<bool, Problem> {
+    if !rewrite.is_logged() {
+        return Ok(true);
+    }
+    let [old, new] = rewrite.any_xmin();
+    let Some(xmin) = after.connection.value(&new).await? else { return Ok(before.connection.has_row(&old).await?) };
     Ok(!before.connection.has_row(&rewrite.had_xmin(xmin.parse().map_err(Problem::internal)?)).await?)
 }
 
@@ -111,9 +115,7 @@ impl Request {
             for rewrite in Rewrite::find([then, now], [&before.catalog, &after.catalog]) {
                 found.extend(rewrite.conversions([then, now]));
                 let (doubtful, sessions) = (rewrite.doubtful([then, now]), [&mut before.session, &mut after.session]);
-                if !rewrite.is_logged() {
-                    found.extend(doubtful.into_iter().chain(conversions::suspected(then, now)));
-                } else if !doubtful.is_empty() && has_new_rows(&rewrite, sessions).await? {
+                if !doubtful.is_empty() && may_change_values(&rewrite, sessions).await? {
                     found.extend(doubtful);
                 }
             }

@@ -23,6 +23,7 @@ pub struct Response {
     printed_at: Instant,
     /// The project, as the option `-p` takes it.
     project: String,
+    /// The option that selects the branch.
     branch: String,
 }
 
@@ -30,7 +31,7 @@ impl Response {
     pub async fn open(project: &Project, branch: &str, route: &str, request: &impl Serialize) -> anyhow::Result<Self> {
         let path = format!("/ogel/v1/projects/{}/branches/{branch}/{route}", project.id);
         let body = project.api.stream(&path, &serde_json::to_value(request)?).await?;
-        let (project, branch) = (project.typed().to_owned(), branch.to_owned());
+        let (project, branch) = (project.typed().to_owned(), Project::branch_option(branch));
         Ok(Self {
             body,
             buffer: Vec::new(),
@@ -80,7 +81,7 @@ impl Response {
     /// Names the project in each command that a hint suggests, and the branch of a transaction.
     fn with_project(&self, message: &str) -> String {
         let parts = message.split('`').map(|part| match part.starts_with("ogel ") && !part.contains(" -p ") {
-            true if part.starts_with("ogel history XID") => format!("{part} -b {} -p {}", self.branch, self.project),
+            true if part.starts_with("ogel history XID") => format!("{part}{} -p {}", self.branch, self.project),
             true => format!("{part} -p {}", self.project),
             false => part.to_owned(),
         });
