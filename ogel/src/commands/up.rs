@@ -101,14 +101,15 @@ pub struct Args {
 struct EndsWhenInterrupted(JoinHandle<()>);
 
 impl EndsWhenInterrupted {
-    fn new() -> Self {
-        Self(ogel_service::task::spawn(async {
-            if tokio::signal::ctrl_c().await.is_ok() {
+    fn new() -> anyhow::Result<Self> {
+        let mut interrupts = signal(SignalKind::interrupt())?;
+        Ok(Self(ogel_service::task::spawn(async move {
+            if interrupts.recv().await.is_some() {
                 say("interrupted before the cluster was started; hint: start it with `ogel up`");
                 tokio::time::sleep(LAST_WORDS).await;
                 std::process::exit(INTERRUPTED.into());
             }
-        }))
+        })))
     }
 }
 
@@ -133,8 +134,10 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     args.follower.begin(layout, args.port).await?;
     let request = Request::Up { compute: !args.no_compute };
     let up: Started = loop {
+        // `ctrl_c()` would listen only from its first poll, which can follow the daemon's first message.
+        let mut interrupts = signal(SignalKind::interrupt())?;
         let (mut client, started) = {
-            let _while_nothing_runs = EndsWhenInterrupted::new();
+            let _while_nothing_runs = EndsWhenInterrupted::new()?;
             reach_daemon(layout, args).await?
         };
         tokio::select! {
@@ -143,7 +146,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
                 Err(error) if started.is_none() && error.is::<Ended>() => {}
                 answer => break answer?,
             },
-            _ = tokio::signal::ctrl_c() => {
+            _ = interrupts.recv() => {
                 // What this command began it also ends; a cluster that was running already stays as it is.
                 if let Some(child) = &started {
                     say("interrupted: stopping the processes that were started; hint: run `ogel up` to resume");
