@@ -22,6 +22,7 @@
 #include "access/heapam_xlog.h"
 #include "access/nbtxlog.h"
 #include "access/visibilitymapdefs.h"
+#include "access/xlog.h"
 #include "access/xlog_internal.h"
 #include "access/xlogutils.h"
 #include "catalog/pg_control.h"
@@ -229,6 +230,21 @@ apply(XLogReaderState *record)
 	next_redo[XLogRecGetRmid(record)] (record);
 }
 
+/*
+ * The writer and the page server give a page that becomes all-visible a new LSN
+ * (patch 0004).  PostgreSQL's redo does so only with wal_log_hints or checksums.
+ */
+static void
+apply_heap(XLogReaderState *record)
+{
+	bool		logs_hints = wal_log_hints;
+
+	if (XLogRecGetRmid(record) == RM_HEAP2_ID && (kind_of(record) & XLOG_HEAP_OPMASK) == XLOG_HEAP2_VISIBLE)
+		wal_log_hints = true;
+	apply(record);
+	wal_log_hints = logs_hints;
+}
+
 static void
 redo_pages(XLogReaderState *record)
 {
@@ -244,7 +260,7 @@ redo_pages(XLogReaderState *record)
 		RelFileLocator rlocator = XLogRecGetBlock(record, 0)->rlocator;
 
 		replay_smgr_set_endless_maps(rlocator, true);
-		apply(record);
+		apply_heap(record);
 		replay_smgr_set_endless_maps(rlocator, false);
 	}
 	else

@@ -169,6 +169,19 @@ def test_a_record_is_applied_whole_if_one_of_its_pages_is_in_memory(writing: Clu
         sides.reader.execute("SELECT bt_index_check('t_id', true)")
 
 
+def test_a_page_that_becomes_all_visible_gets_the_lsn_of_the_record(writing: Cluster) -> None:
+    """H64. With its earlier LSN, an evicted page could return without the flag, and a move passes it to the writer."""
+    with following(writing, f"CREATE EXTENSION IF NOT EXISTS pageinspect; CREATE TABLE t AS {rows(100)}") as sides:
+        sides.same("SELECT count(*) FROM t")
+        wait_for_older_snapshots(sides.writer)
+        sides.write("VACUUM t")
+        versions = "SELECT lsn::text FROM page_header(get_raw_page('t', 0))"
+        kept = sides.reader.execute(versions).fetchall()
+        sides.evict("t")
+        assert sides.same("SELECT pd_all_visible FROM pg_visibility('t', 0)") == [(True,)]
+        assert sides.same(versions) == kept
+
+
 def test_forks_grow_under_records_that_are_skipped(writing: Cluster) -> None:
     """H61. Replay has seen the table short and without maps; then it meets pages that are in memory."""
     with following(writing, f"CREATE TABLE t WITH (fillfactor = 50) AS {rows(10)}") as sides:
