@@ -12,6 +12,7 @@ use std::{
 use anyhow::{Context, bail};
 use ogel_api::platform::Why;
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{line, print};
 use crate::{
@@ -103,10 +104,11 @@ fn away(address: &str) -> String {
 
 /// Prints what is added to the logs until Ctrl-C.
 async fn follow(mut logs: Vec<(String, File)>) -> anyhow::Result<()> {
+    let mut interrupts = signal(SignalKind::interrupt())?;
     loop {
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(200)) => {}
-            _ = tokio::signal::ctrl_c() => return Ok(()),
+            _ = interrupts.recv() => return Ok(()),
         }
         for (name, file) in &mut logs {
             // Rotation truncates the file.

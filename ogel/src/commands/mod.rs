@@ -76,6 +76,7 @@ use std::{
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{client::Client, layout::advise, progress::say, protocol::Request};
 
@@ -105,16 +106,17 @@ async fn ask_to_the_end<T: DeserializeOwned>(
 /// What the daemon and the control plane have begun they finish, whoever goes away. So the first Ctrl-C says so and
 /// waits for the answer, which tells how to undo it; the second one does not wait.
 async fn to_the_end<T>(answer: impl Future<Output = anyhow::Result<T>>, changes: bool) -> anyhow::Result<Option<T>> {
+    let mut interrupts = signal(SignalKind::interrupt())?;
     let mut answer = pin!(answer);
     if changes {
         tokio::select! {
             value = &mut answer => return value.map(Some),
-            _ = tokio::signal::ctrl_c() => say("the operation cannot be cancelled; waiting for its result (press \
+            _ = interrupts.recv() => say("the operation cannot be cancelled; waiting for its result (press \
                  Ctrl-C again to stop waiting)"),
         }
     }
     tokio::select! {
         value = answer => value.map(Some),
-        _ = tokio::signal::ctrl_c() => Ok(None),
+        _ = interrupts.recv() => Ok(None),
     }
 }

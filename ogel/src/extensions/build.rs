@@ -10,7 +10,10 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use ogel_extensions::{advisories, files, recipes::Recipe, trust::trust};
-use tokio::process::Command;
+use tokio::{
+    process::Command,
+    signal::unix::{SignalKind, signal},
+};
 
 /// Between two words on how long it takes.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -149,6 +152,7 @@ impl Build<'_> {
         let began = log.metadata()?.len();
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0).kill_on_drop(true);
         let program = command.as_std().get_program().to_string_lossy().into_owned();
+        let mut interrupts = signal(SignalKind::interrupt())?;
         let mut child = command.spawn().with_context(|| format!("{}: could not run {program}", self.name))?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(nix::unistd::Pid::from_raw);
         let mut minutes = tokio::time::interval(PATIENCE);
@@ -161,7 +165,7 @@ impl Build<'_> {
                     waited += PATIENCE;
                     say(&format!("{}: {doing}, {} s so far", self.name, waited.as_secs()));
                 }
-                _ = tokio::signal::ctrl_c() => {
+                _ = interrupts.recv() => {
                     if let Some(group) = group {
                         let _it_may_have_ended = nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGTERM);
                     }
