@@ -17,7 +17,7 @@ use ogel_service::{
     privacy::{self, Others},
 };
 use tokio::{
-    signal::unix::{SignalKind, signal},
+    signal::unix::{self, SignalKind, signal},
     task::JoinHandle,
 };
 
@@ -121,6 +121,11 @@ impl Drop for EndsWhenInterrupted {
 
 /// Starts the daemon when none runs, and asks it to bring everything up.
 pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<ExitCode> {
+    start(layout, args, json, None).await
+}
+
+/// `listener` has recorded any Ctrl-C since a restart stopped the cluster.
+async fn start(layout: &Layout, args: &Args, json: bool, listener: Option<unix::Signal>) -> anyhow::Result<ExitCode> {
     if !args.restoring {
         restore::refuse_unfinished(layout)?;
     }
@@ -133,9 +138,9 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     }
     args.follower.begin(layout, args.port).await?;
     let request = Request::Up { compute: !args.no_compute };
+    // `ctrl_c()` would listen only from its first poll, which can follow the daemon's first message.
+    let mut interrupts = listener.map_or_else(|| signal(SignalKind::interrupt()), Ok)?;
     let up: Started = loop {
-        // `ctrl_c()` would listen only from its first poll, which can follow the daemon's first message.
-        let mut interrupts = signal(SignalKind::interrupt())?;
         let (mut client, started) = {
             let _while_nothing_runs = EndsWhenInterrupted::new()?;
             reach_daemon(layout, args).await?
@@ -210,8 +215,8 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
             bail!("port {} of 127.0.0.1 is in use by another process; nothing was stopped", sql_port(&planned));
         }
     }
+    let mut interrupts = signal(SignalKind::interrupt())?;
     {
-        let mut interrupts = signal(SignalKind::interrupt())?;
         say("stopping the cluster");
         let mut stopping = pin!(stop_daemon(layout, false));
         tokio::select! {
@@ -227,7 +232,7 @@ pub async fn restart(layout: &Layout, args: &Args, json: bool) -> anyhow::Result
             }
         }
     }
-    let started = run(layout, args, json).await;
+    let started = start(layout, args, json, Some(interrupts)).await;
     let (Err(error), Some(before)) = (&started, before) else { return started };
     let Some(mut cluster) = Cluster::load(layout)?
         .filter(|now| now.local.settings != before.local.settings && !before.local.branches.is_empty())
