@@ -186,6 +186,9 @@ class Client:
                 if setting in TOLD:
                     self.told[setting] = value
                 return None
+            # The proxy sends this only if the compute takes more than a second to start.
+            case "N" if b"Mthe database is starting" in body.split(b"\0"):
+                return None
             case "E" | "N":
                 fields = [field for field in body.split(b"\0") if field[:1] and field[:1] in COMPARED]
                 return (tag, *(field.decode(errors="replace") for field in fields))
