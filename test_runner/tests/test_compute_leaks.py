@@ -204,6 +204,7 @@ def test_a_silent_name_server_holds_no_session(
         with pytest.raises(psycopg.errors.QueryCanceled):
             connection.execute("SELECT count(*) FROM t")
         proxy.divert()
+        connection.execute("SET statement_timeout = '60s'")
         assert connection.execute("SELECT count(*) FROM t").fetchone() == (60000,)
 
 

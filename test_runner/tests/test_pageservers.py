@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from harness import metrics
-from harness.cluster import RELEASE, row, wait_until
+from harness.cluster import RELEASE, lsn, row, wait_until
 from harness.servers import HTTP_PORTS, MAIN, Servers
 
 PLANE = "control-plane-1"
@@ -292,11 +292,16 @@ def test_a_pageserver_with_another_store_captures_no_project(make_servers: MakeS
 
 @pytest.mark.slow
 def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):
-    env = {"pageserver-1": {"OGEL_DISK_BUDGET_MB": "8"}, "control-plane": {"OGEL_MINUTE_S": "1"}}
-    servers = make_servers(pageservers=1, env=env).start()
-    servers.sql("CREATE TABLE noise AS SELECT sha512(i::text::bytea) FROM generate_series(1, 100000) i")
-    servers.stop(PLANE)
-    servers.start("pageserver-2", PLANE)
+    servers = make_servers(pageservers=1, env={"control-plane": {"OGEL_MINUTE_S": "1"}}).start()
+    servers.sql("CREATE TABLE noise AS SELECT sha512(i::text::bytea) FROM generate_series(1, 300000) i")
+    written, path = lsn(servers.sql("SELECT pg_current_wal_flush_lsn()")[0][0]), f"/v1/tenant/{MAIN}/timeline/{MAIN}"
+    wait_until(lambda: lsn(servers.http("pageserver-1", path)["last_record_lsn"]) >= written, "the WAL is ingested")
+    servers.http("pageserver-1", f"{path}/checkpoint", "POST")
+    # The files fill the budget without exceeding it, because evicting one of so few would make enough room.
+    used_mb = servers.http("pageserver-1", "/v1/node")["disk"]["used_bytes"] / 2**20
+    servers.env["pageserver-1"] = {"OGEL_DISK_BUDGET_MB": str(round(used_mb / 0.93))}
+    servers.stop(PLANE, "pageserver-1")
+    servers.start("pageserver-1", "pageserver-2", PLANE)
 
     def has_moved() -> bool:
         try:
@@ -306,7 +311,7 @@ def test_a_full_pageserver_gives_a_project_away(make_servers: MakeServers):
 
     wait_until(has_moved, "main moves")
     assert served(servers)["move"]["reason"] == "full"
-    assert servers.sql("SELECT count(*) FROM noise") == [(100000,)]
+    assert servers.sql("SELECT count(*) FROM noise") == [(300000,)]
 
 
 @pytest.mark.slow
