@@ -15,6 +15,7 @@ import pytest
 
 from harness.api import Api
 from harness.cluster import Cluster, freeze, lsn, pg_bin, pgbench, wait_until
+from harness.other_sessions import vacuum
 from harness.page_proxy import PageProxy
 from harness.preload import preloaded
 from harness.replica import Replica
@@ -226,7 +227,8 @@ def test_lag_is_told_with_the_query_that_causes_it_and_the_writer_keeps_nothing_
         report.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
         report.execute("SELECT count(*) AS long_report FROM held")
         forgetful.sql("DELETE FROM held WHERE a < 1000")
-        forgetful.sql("VACUUM held")
+        with forgetful.connect() as writer:
+            vacuum(writer, "held")
         assert forgetful.sql("SELECT reltuples, relallvisible = relpages FROM pg_class WHERE relname = 'held'") == [
             (1, True)
         ]
