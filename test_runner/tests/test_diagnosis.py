@@ -228,10 +228,13 @@ def stage_outage(shop: Project, history: History, cause: str, nodes: list[str], 
 def stage_cold_cache(shop: Project, history: History) -> list[str]:
     """The table has more pages than a resumed compute reloads, and the suspension discards the file cache.
 
-    A single session can finish within two seconds, which is too short for a finding.
+    A single session can finish within two seconds, which is too short for a finding. All sessions run the same
+    statement, because a minute names only its largest groups of statement and wait.
     """
     lookup, sessions = "PERFORM note FROM archive WHERE id = n * 7919 % 60000", 16
-    loops = [f"DO $$ BEGIN FOR n IN {n}..60000 BY {sessions} LOOP {lookup}; END LOOP; END $$" for n in range(sessions)]
+    shop.sql("CREATE SEQUENCE starts")
+    first = f"(nextval('starts') % {sessions})::int"
+    loops = [f"DO $$ BEGIN FOR n IN {first}..60000 BY {sessions} LOOP {lookup}; END LOOP; END $$"] * sessions
 
     def is_found_after_lookups() -> bool:
         suspend(shop)
