@@ -1,8 +1,10 @@
 # Every command of the project is one target. `make` alone lists the common ones, and `make help-all` all of them.
 SHELL := /bin/bash
 CARGO ?= cargo
+# Below `make -j2`, Cargo would inherit that job limit, or warn that it cannot reach make's job server.
+WITHOUT_JOBSERVER = env -u MAKEFLAGS -u MFLAGS
 # For commands that compile the whole workspace.
-LIMITED_CARGO = pgxn/limit-memory $(CARGO)
+LIMITED_CARGO = $(WITHOUT_JOBSERVER) pgxn/limit-memory $(CARGO)
 TARGET := $(if $(CARGO_TARGET_DIR),$(CARGO_TARGET_DIR),target)
 # The Cargo profile. Tests and lints share `checked`, which has assertions; tests of images and packages use `release`.
 # The name PROFILE is taken by PostgreSQL's makefiles.
@@ -80,9 +82,7 @@ build: prepare ## Build PostgreSQL, the extension and the services
 	@OGEL_PG_PROGRESS=lines pgxn/side-by-side $(MAKE) ext build-rust
 
 # The Rust tests leave about one core idle, which checks the controller.
-test: prepare ## Run the lints and tests that CI runs
-	@$(EACH_MAJOR) pgxn/pg estimate $$([ $$major = $(PG_MAJOR) ] && echo all || echo patched); done
-	@$(call say-how-long,40)
+test: announce-test tools prepare ## Run the lints and tests that CI runs
 	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) postgres-all-and-ext lint build-tests venvs console-check
 	@test_runner/deny --if-built
 	@$(MAKE) --no-print-directory -j2 OGEL_PROFILE=$(OGEL_PROFILE) test-rust lint-kubernetes
@@ -166,7 +166,7 @@ test-major-upgrade: postgres-all ext build-rust ## Upgrades from PostgreSQL 17 t
 
 # Part of `test` and `verify`. The controller is a separate workspace.
 lint-kubernetes:
-	cd kubernetes/controller && $(CARGO) fmt --check && env -u MAKEFLAGS -u MFLAGS $(CARGO) clippy --locked --target-dir $(abspath $(TARGET))/kubernetes -- -D warnings
+	cd kubernetes/controller && $(WITHOUT_JOBSERVER) $(CARGO) fmt --check && $(WITHOUT_JOBSERVER) $(CARGO) clippy --locked --target-dir $(abspath $(TARGET))/kubernetes -- -D warnings
 
 test-chart: ## Render the Helm chart with typical and with invalid values; needs Helm
 	OGEL_TEST_REQUIRE_HELM=1 $(PYTHON) -m pytest test_runner/tests/test_chart.py $(PYTEST_ARGS)
@@ -411,7 +411,16 @@ $(addprefix bench-,archive backup misses updates wal-stream restart sparse endur
 # Steps of the targets above.
 
 check-system:
-	@pgxn/check-system $(RELEASE) $(CARGO)
+	@$(WITHOUT_JOBSERVER) pgxn/check-system $(RELEASE) $(CARGO)
+
+tools:
+	@test_runner/install-tools
+
+# On one core, the builds take 76 minutes and the tests 64. The tests use at most four cores.
+announce-test:
+	@cores=$$(nproc); tests=$$((64 / (cores < 4 ? cores : 4))); \
+	if [ -e $(OGEL) ]; then echo "test: about $$tests minutes on this machine, plus the time to compile your changes" >&2; \
+	else echo "test: the first run takes about $$((tests + 76 / $$(pgxn/limit-memory --jobs))) minutes on this machine, $$tests of them for the tests" >&2; fi
 
 # Installs the packages that PostgreSQL needs. They include the linker, so this precedes Cargo too.
 prepare: check-system
@@ -435,10 +444,8 @@ postgres-all: postgres
 
 # A release build omits the checkers; the targets that run them build them.
 # `--examples` makes Cargo enable the features that tests need, so binaries and tests share their compiled dependencies.
-# Cargo must not inherit the job limit of `make -j2`.
 build-rust build-tests: check-system
-	@env -u MAKEFLAGS -u MFLAGS \
-		$(LIMITED_CARGO) build --profile $(OGEL_PROFILE) --workspace --bins $(if $(filter build-tests,$@),--lib --tests) \
+	@$(LIMITED_CARGO) build --profile $(OGEL_PROFILE) --workspace --bins $(if $(filter build-tests,$@),--lib --tests) \
 		$(if $(filter checked,$(OGEL_PROFILE)),--examples,--exclude fleet-sim --exclude quorum-sim --exclude quorum-model --exclude walcheck)
 
 build-store-model:
@@ -459,7 +466,7 @@ venvs:
 
 lint: $(CONSOLE_PACKAGES)
 	$$(test_runner/venv path lint) test_runner/lint.py
-	$(CARGO) fmt --all --check
+	$(WITHOUT_JOBSERVER) $(CARGO) fmt --all --check
 	$(LIMITED_CARGO) clippy --profile $(OGEL_PROFILE) --workspace --all-targets -- -D warnings
 
 endif

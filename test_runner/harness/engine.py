@@ -6,8 +6,8 @@ import ipaddress
 import json
 import os
 import shutil
-import signal
 import subprocess
+import sys
 import tarfile
 import tempfile
 from pathlib import Path
@@ -21,6 +21,8 @@ IMAGES = "ogelbase-test"
 TARGETS = ["safekeeper", "pageserver", "control-plane", "proxy", "compute"]
 # Left out of the distribution's slim image too.
 NOT_IN_SLIM = ["doc", "man", "locale", "info", "groff", "lintian"]
+SYSCTL = Path("/proc/sys")
+SYSTEM_PROGRAMS = "/usr/sbin"
 
 
 class Engine:
@@ -36,7 +38,6 @@ class Engine:
         self.env["PATH"] = f"{Path(self.docker).parent}:{self.env['PATH']}"
         self.daemon: subprocess.Popen | None = None
         self.folder = cache_folder() / "docker"
-        self.firewall: str | None = None
         if not self._answers():
             self._start()
         self.compose = self._find_compose()
@@ -55,40 +56,34 @@ class Engine:
     def _start(self) -> None:
         if os.geteuid() != 0:
             unavailable("no Docker engine answers, and only root can start one")
-        dockerd = shutil.which("dockerd", path=f"/usr/sbin:{os.environ['PATH']}")
+        dockerd = shutil.which("dockerd", path=f"{SYSTEM_PROGRAMS}:{os.environ['PATH']}")
         if dockerd is None:
             unavailable("no Docker engine answers, and there is no dockerd to start (apt-get install docker.io)")
         self.folder.mkdir(parents=True, exist_ok=True)
         self.env["DOCKER_HOST"] = f"unix://{self.folder}/docker.sock"
         if self._answers():  # one that another run has started
             return
-        self.firewall = subprocess.run(["iptables-save"], capture_output=True, text=True).stdout
         log = self.folder / "dockerd.log"
         command = [dockerd, "--data-root", f"{self.folder}/data", "--exec-root", f"{self.folder}/exec", "--pidfile", f"{self.folder}/dockerd.pid",
                    "-H", self.env["DOCKER_HOST"]]
         with log.open("w") as output:
-            self.daemon = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
+            guard = [sys.executable, "-P", Path(__file__).with_name("engine_guard.py"), SYSCTL]
+            self.daemon = subprocess.Popen([*guard, *command], stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True)
         wait_until(lambda: self._answers() or self.daemon.poll() is not None, "dockerd answers or ends", timeout_s=60)
         if self.daemon.poll() is not None:
-            self._restore_firewall()
             unavailable(f"dockerd does not run here: {log.read_text(errors='replace')[-600:]}")
         # The engine forbids forwarding for everybody else on the machine, other tests' bridges included.
         subprocess.run(["iptables", "-P", "FORWARD", "ACCEPT"], check=False)
         for family in ("iptables", "ip6tables"):
-            setting = Path(f"/proc/sys/net/bridge/bridge-nf-call-{family}")
+            setting = SYSCTL / f"net/bridge/bridge-nf-call-{family}"
             if setting.exists():
                 setting.write_text("0")
 
     def stop(self) -> None:
-        """Ends the engine if it is ours; its images stay in the cache."""
+        """Ends the engine if it is ours, which restores the network settings; its images stay in the cache."""
         if self.daemon is not None:
-            self.daemon.send_signal(signal.SIGTERM)
-            self.daemon.wait(60)
-            self._restore_firewall()
-
-    def _restore_firewall(self) -> None:
-        if self.firewall is not None:
-            subprocess.run(["iptables-restore"], input=self.firewall, text=True, check=False)
+            self.daemon.communicate(timeout=60)
+            assert self.daemon.returncode == 0, f"could not restore the network settings: see {self.folder}/dockerd.log"
 
     def run(self, *args: str, check: bool = True, timeout_s: float = 600, **options) -> subprocess.CompletedProcess[str]:
         done = subprocess.run([self.docker, *args], env=self.env, capture_output=True, text=True, timeout=timeout_s, **options)

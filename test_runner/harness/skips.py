@@ -1,6 +1,6 @@
 """A pytest plugin for CI: a skipped test fails unless its reason is allowed here.
 
-Helm, which Debian lacks, is the only tool that may be missing. Install any other in `.ci/run`.
+Helm, which Debian lacks, is the only tool that may be missing. Install any other in `test_runner/install-tools`.
 """
 
 import os
