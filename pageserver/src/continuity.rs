@@ -1,13 +1,13 @@
 //! Detects that the safekeepers have lost committed WAL, as after the restore of a disk snapshot (H140).
 //!
-//! The pageserver ingests only committed WAL, the archive contains only committed WAL, and a safekeeper's commit
-//! position was true when it was set. A majority has flushed committed WAL and never truncates it. So if the WAL of a
-//! majority ends before one of these positions, it was rolled back.
+//! The pageserver ingests only committed WAL, the archive contains only committed WAL, a branch begins in ingested WAL,
+//! and a safekeeper's commit position was true when it was set. A majority has flushed committed WAL and never
+//! truncates it. So if the WAL of a majority ends before one of these positions, it was rolled back.
 //!
 //! The opposite is detected too: the layers end before the oldest WAL that still exists, because the object store and
 //! the pageserver's disk have lost later ones (H143).
 
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use anyhow::{Context, ensure};
 use futures::future::join_all;
@@ -23,7 +23,7 @@ use crate::{
         wal_of,
     },
     remote::archived_wal::ArchivedWal,
-    timeline::Timeline,
+    timeline::{Ancestor, Timeline},
 };
 
 /// How long a safekeeper is awaited after a majority has responded. It may be the only one that has later commits.
@@ -38,13 +38,13 @@ const UNDEFINED_FILE: &str = "58P01";
 pub struct ContinuityState {
     /// The result of the last survey.
     pub loss: Option<WalLoss>,
-    /// The highest committed position that the last survey found.
+    /// The highest committed position that the last survey found. Its WAL may no longer exist.
     pub committed_lsn: Lsn,
     /// The end of the archived WAL when it was last listed.
     archive_end: Lsn,
     /// Committed WAL at this position was found neither in the archive nor on a safekeeper.
     missing_lsn: Option<Lsn>,
-    /// The epoch of the connections to the safekeepers in which a primary has last passed the complete check.
+    /// The epoch of the connections to the safekeepers in which the complete check has last run.
     pub(crate) verified_epoch: Option<u64>,
 }
 
@@ -59,6 +59,31 @@ impl Timeline {
         let archive = ArchivedWal::list(store, (self.tenant, self.id), self.wal_segment_size.into()).await?;
         self.continuity.lock().archive_end = archive.end();
         Ok(archive)
+    }
+
+    /// The complete examination for a recovery, which includes the ancestors' WAL up to each branch point.
+    pub async fn examine(&self, safekeepers: &[Endpoint]) -> Result<Continuity, StoreError> {
+        for ancestor in self.ancestors_to_ingest() {
+            ancestor.timeline.archived_wal().await?;
+            let found = ancestor.timeline.survey_with_probe(safekeepers).await;
+            let lacks_wal = match found.loss {
+                Some(WalLoss::WalMissing) => ancestor.timeline.continuity().missing_lsn < Some(ancestor.lsn),
+                loss => loss.is_some() && found.committed_lsn < ancestor.lsn,
+            };
+            if lacks_wal {
+                let incomplete_ancestor = Some(ancestor.timeline.id);
+                return Ok(Continuity { loss: Some(WalLoss::BranchPointLost), incomplete_ancestor, ..found });
+            }
+        }
+        self.archived_wal().await?;
+        Ok(self.survey_with_probe(safekeepers).await)
+    }
+
+    /// The ancestors that have not ingested up to their branch points, oldest first.
+    pub(crate) fn ancestors_to_ingest(&self) -> Vec<Arc<Ancestor>> {
+        let mut ancestors: Vec<_> = self.ancestors().filter(|one| one.timeline.last_record_lsn() < one.lsn).collect();
+        ancestors.reverse();
+        ancestors
     }
 
     /// [`Timeline::survey`], which also finds out whether the WAL that is still to be ingested exists.
@@ -80,6 +105,7 @@ impl Timeline {
     pub async fn survey(&self, safekeepers: &[Endpoint]) -> Continuity {
         let (key, members) = ((self.tenant, self.id), safekeepers.len());
         let known = self.last_record_lsn().max(self.continuity().archive_end);
+        let last_branch_point = self.branches().into_values().max().unwrap_or_default();
         let mut polled = poll(safekeepers, key, GRACE, true).await;
         let safekeeper_commit_lsn = polled.positions.iter().map(|one| one.commit_lsn).max().unwrap_or_default();
         let committed_lsn = known.max(safekeeper_commit_lsn);
@@ -89,14 +115,15 @@ impl Timeline {
         }
         let mut state = self.continuity.lock();
         let is_wal_missing = state.missing_lsn.is_some_and(|lsn| self.last_record_lsn() <= lsn);
-        let loss = loss(&polled, committed_lsn, members).or(is_wal_missing.then_some(WalLoss::WalMissing));
+        let proven_lsn = committed_lsn.max(last_branch_point);
+        let loss = loss(&polled, proven_lsn, members).or(is_wal_missing.then_some(WalLoss::WalMissing));
         if loss == Some(WalLoss::RolledBack) && state.loss != loss && !self.is_retired() {
             tracing::error!(
-                tenant = %self.tenant, timeline = %self.id, %committed_lsn,
+                tenant = %self.tenant, timeline = %self.id, committed_lsn = %proven_lsn,
                 "a majority of the safekeepers lacks committed WAL; no primary can start"
             );
         }
-        (state.loss, state.committed_lsn) = (loss, committed_lsn);
+        (state.loss, state.committed_lsn) = (loss, proven_lsn);
         Continuity {
             loss,
             committed_lsn,
@@ -104,6 +131,7 @@ impl Timeline {
             safekeeper_flush_lsn: polled.positions.iter().map(|one| one.flush_lsn).max().unwrap_or_default(),
             has_quorum: 2 * polled.positions.len() > members,
             unavailable: members - polled.positions.len() - polled.without,
+            incomplete_ancestor: None,
         }
     }
 }

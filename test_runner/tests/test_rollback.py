@@ -4,10 +4,11 @@ import json
 import os
 import shutil
 import signal
+import sqlite3
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -191,6 +192,114 @@ def test_h140_commits_that_only_the_archive_or_one_safekeeper_has_are_kept(shop:
 
     commit_and_roll_back(SAFEKEEPERS[:2], lambda: wait_until(is_committed_on_third, "the third has the commit"))
     assert wait_until(lambda: shop.run("psql", "-XAtc", COUNT).stdout.strip(), "the others catch up") == "102"
+
+
+def save_machine(project: Project, snapshot: Path) -> None:
+    project.cluster.ogel("down")
+    copy(project.cluster.dir, snapshot)
+    start(project)
+
+
+def crash_and_roll_back(project: Project, snapshot: Path) -> None:
+    for name in ["pageserver", "host", "control-plane", *SAFEKEEPERS]:
+        project.cluster.chaos("kill", name)
+    project.cluster.ogel("down")
+    copy(snapshot, project.cluster.dir)
+    start(project)
+
+
+def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster = shop.cluster
+    for name in ("parent", "saved", "restarted", "archived"):
+        shop.ogel("branch", "create", name)
+    save_machine(shop, tmp_path / "snapshot")
+
+    add_rows(shop, 1, "parent")
+    shop.ogel("branch", "create", "child", "--from", "parent")
+    add_rows(shop, 2, "saved")
+    shop.ogel("snapshot", "create", "before", "--from", "saved")
+    add_rows(shop, 3, "restarted")
+    written = lsn(shop.sql("SELECT pg_current_wal_flush_lsn()::text", branch="restarted")[0][0])
+    shop.restart_compute(branch="restarted")
+    path = shop.timeline_path("restarted")
+    wait_until(lambda: lsn(cluster.http("pageserver", path)["remote_consistent_lsn"]) >= written, "a flush follows")
+    add_rows(shop, 4)
+    ((position,),) = shop.sql("SELECT pg_current_wal_flush_lsn()::text")
+    shop.sql("DELETE FROM t")
+    shop.ogel("branch", "reset", "main", "--to", position)
+    add_rows(shop, 10)
+    ((xid,),) = shop.sql("WITH d AS (DELETE FROM t WHERE a > 50) SELECT pg_current_xact_id()::text", branch="archived")
+    for name in ("main", "archived"):
+        suspend(shop, name)
+    for name in SAFEKEEPERS:
+        cluster.http(name, "/v1/tails", "POST")
+    # These keep only what a branch, a snapshot, a term or the reset has caused to be flushed.
+    for name in ("parent", "saved", "restarted", "main-before-1"):
+        for tail in store.glob(f"tenants/*/timelines/{shop.timeline(name)}/tails/*"):
+            tail.unlink()
+    crash_and_roll_back(shop, tmp_path / "snapshot")
+
+    copies = [("branch", "create", "early", "--from"), ("snapshot", "create", "early", "--from"), ("history", "-b")]
+    for command in copies:
+        done = shop.run(*command, "archived")
+        assert (done.returncode, "ogel recover" in done.stderr) == (1, True), done.stderr
+    assert all(one["is_recovered"] for one in recover(cluster, "--force").values())
+    shop.ogel("snapshot", "restore", "before", "restored")
+    add_rows(shop, 1000, "parent")
+    rows = {"main": 114, "parent": 1101, "child": 101, "saved": 102, "restored": 102, "restarted": 103, "archived": 50}
+    assert {name: shop.sql(COUNT, branch=name)[0][0] for name in rows} == rows
+
+    assert int(xid) in [one["xid"] for one in shop.ogel("history", "-b", "archived")["transactions"]]
+    shop.ogel("undo", xid, "-b", "archived", "--yes")
+    assert shop.sql(COUNT, branch="archived") == [(100,)]
+
+
+def test_h140_terms_of_lost_wal_fence_no_compute(shop: Project, store: Path, tmp_path: Path) -> None:
+    cluster, layers = shop.cluster, local_directory(shop) / "layers"
+    save_machine(shop, tmp_path / "snapshot")
+    shop.sql(COUNT)
+    # Flushes now fail, but the manifest still receives each term.
+    layers.rename(tmp_path / "layers")
+    suspend(shop)
+    add_rows(shop, 1)
+    edits = f"tenants/*/timelines/{shop.timeline()}/manifest/*"
+    wait_until(lambda: sum(b"terms" in path.read_bytes() for path in store.glob(edits)) >= 2, "both terms are stored")
+    crash_and_roll_back(shop, tmp_path / "snapshot")
+
+    assert recover(cluster) == {}
+    shop.sql("CREATE TABLE later AS SELECT generate_series(1, 50000)")
+    state = cluster.http("pageserver", shop.timeline_path())
+    assert state["term_history"][-1]["term"] == cluster.http("safekeeper-1", shop.timeline_path())["term"]
+    shop.restart_compute()
+    assert shop.sql("SELECT count(*) FROM later") == [(50000,)]
+
+
+def test_h140_a_branch_whose_branch_point_is_lost_is_given_up_only_by_force(shop: Project, tmp_path: Path) -> None:
+    """0.5.0 stored every branch before its parent's WAL, which this test imitates with a temporary one."""
+    cluster, child = shop.cluster, "cd" * 16
+    shop.ogel("branch", "create", "dev")
+    save_machine(shop, tmp_path / "snapshot")
+    add_rows(shop, 1)
+    source = {"branch": {"ancestor": shop.timeline(), "is_temporary": True}}
+    path = shop.timeline_path().replace(shop.timeline(), child)
+    cluster.http("pageserver", path, "PUT", json.dumps({"source": source}).encode(), "application/json")
+    crash_and_roll_back(shop, tmp_path / "snapshot")
+    cluster.ogel("down")
+    with closing(sqlite3.connect(cluster.dir / "control-plane/catalog.sqlite")) as catalog, catalog:
+        catalog.execute("UPDATE branch SET timeline = ? WHERE name = 'dev'", [child])
+    start(shop)
+
+    assert_refused(shop)
+    found = recover(cluster, status=1)
+    assert {name: (one["cause"], one["is_recovered"]) for name, one in found.items()} == {
+        "main": ("rolled_back", True),
+        "dev": ("branch_point_lost", False),
+    }
+    add_rows(shop, 1000)
+    assert recover(cluster, "--force")["dev"]["is_recovered"]
+    assert shop.sql(COUNT, branch="dev") == [(100,)]
 
 
 def test_h140_wal_of_two_histories_is_not_mixed_in_a_store(shop: Project, store: Path, tmp_path: Path) -> None:

@@ -147,6 +147,7 @@ fn describe(project: &str, branch: &BranchRecovery) -> Vec<String> {
         Some(WalLoss::RolledBack) => format!("{state}, because its safekeepers were rolled back"),
         Some(WalLoss::QuorumLost) => format!("{state}, because a majority of the safekeepers lacks it"),
         Some(WalLoss::WalMissing) => format!("{state}, because the object store has lost WAL that it needs"),
+        Some(WalLoss::BranchPointLost) => format!("{state}, because the WAL up to its branch point is lost"),
         None => "not checked".to_owned(),
     };
     let mut lines = vec![format!("{kind} {project}/{}: {finding}", branch.name)];
@@ -154,6 +155,9 @@ fn describe(project: &str, branch: &BranchRecovery) -> Vec<String> {
         let time = branch.last_commit.as_ref().map(|time| format!("; the last one is from {time}"));
         lines.push(format!("keeps: all commits up to LSN {kept}{}", time.unwrap_or_default()));
         lines.push(match (branch.discarded_lsn, branch.unavailable_safekeepers) {
+            _ if branch.cause == Some(WalLoss::BranchPointLost) => {
+                "loses: the commits from there to its branch point, and all of its own".to_owned()
+            }
             (Some(end), _) => format!("loses: the WAL from there to {end}, and any later commits"),
             (None, 0) => "loses: any later commits; no safekeeper or archived WAL shows one".to_owned(),
             (None, _) => "loses: any later commits, including those that an unavailable safekeeper has".to_owned(),

@@ -1,8 +1,8 @@
-//! A branch comes into being: metadata only, whatever the size of what it branches from.
+//! Creates a branch, without copying any data of its parent.
 //!
-//! Order: the parent's record of the branch is durable first, so that nothing gives up what the branch needs (H27);
-//! then the branch's own metadata; then it is acknowledged. A crash in between leaves a record without a branch, which
-//! is taken out at the next start.
+//! These become durable in order: the parent's layers up to the branch point (H140); the parent's record of the branch,
+//! which retains that point (H27); and the branch's manifest. A crash in between leaves a record without a branch,
+//! which the next start removes.
 
 use std::collections::BTreeMap;
 
@@ -51,11 +51,35 @@ impl Pageserver {
         source: TimelineId,
         point: Point,
     ) -> Result<(InUse, bool), BranchError> {
+        self.branch((tenant, id), source, point, false).await
+    }
+
+    /// [`Self::create_branch`] for a branch that is deleted after any crash, and therefore waits for no flush.
+    pub async fn create_temporary_branch(
+        &self,
+        tenant: TenantId,
+        id: TimelineId,
+        source: TimelineId,
+        point: Point,
+    ) -> Result<(InUse, bool), BranchError> {
+        self.branch((tenant, id), source, point, true).await
+    }
+
+    async fn branch(
+        &self,
+        (tenant, id): (TenantId, TimelineId),
+        source: TimelineId,
+        point: Point,
+        is_temporary: bool,
+    ) -> Result<(InUse, bool), BranchError> {
         let parent = self.attached(tenant, source).await.map_err(BranchError::Source)?;
         if let Some(existing) = self.existing_branch(&parent, id).await? {
             return Ok((existing, false));
         }
         let origin = resolve(self, parent.clone(), point).await?;
+        if !is_temporary && origin.timeline.lifecycle() != TimelineState::Deleting {
+            self.flush_to(&origin.timeline, origin.lsn).await.map_err(BranchError::Storage)?;
+        }
         let entry = self.tenants.get(tenant);
         let _one_at_a_time = entry.branching.lock().await;
         // Only this process makes timelines of the tenant: what was made meanwhile is open.
@@ -70,6 +94,11 @@ impl Pageserver {
         let branch = self.record_branch(id, &origin).await.map_err(BranchError::Storage)?;
         tracing::info!(%tenant, timeline = %id, ancestor = %origin.timeline.id, lsn = %origin.lsn, "branch created");
         Ok((branch, true))
+    }
+
+    /// Must precede each durable reference to a position: a branch point, an upgrade or a lease.
+    pub(crate) async fn flush_to(&self, timeline: &InUse, lsn: Lsn) -> anyhow::Result<()> {
+        timeline.flush_to(lsn, self.wait_lsn_timeout, &self.shutdown).await
     }
 
     async fn existing_branch(&self, parent: &InUse, id: TimelineId) -> Result<Option<InUse>, BranchError> {

@@ -38,6 +38,7 @@ impl Pageserver {
             Some(origin) => origin,
             None => resolve(self, timeline, point).await?,
         };
+        self.flush_to(&origin.timeline, origin.lsn).await.map_err(LeaseError::Record)?;
         let lease = Lease { lsn: origin.lsn, expires_s: now_s().saturating_add(length.min(MAX_LEASE).as_secs()) };
         origin.timeline.drop_expired_leases().await.map_err(LeaseError::Record)?;
         let begin = Edit::LeaseAdded { id: id.to_owned(), lease };

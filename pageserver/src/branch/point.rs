@@ -86,6 +86,15 @@ pub enum PointError {
         /// The position if it is wrong.
         other: Ambiguity,
     },
+    /// The safekeepers lack commits.
+    #[error(
+        "cannot read the current state of the branch, because its safekeepers were rolled back: WAL was committed up \
+         to {committed_lsn}"
+    )]
+    RolledBack {
+        /// A majority ends before this position.
+        committed_lsn: Lsn,
+    },
     /// The safekeepers do not tell what was acknowledged.
     #[error(transparent)]
     NoMajority(#[from] NoMajority),
@@ -128,6 +137,7 @@ pub async fn resolve(pageserver: &Pageserver, timeline: InUse, point: Point) -> 
 
 /// Waits until everything that was acknowledged before the call is ingested. Returns how far that is at least.
 pub async fn catch_up(pageserver: &Pageserver, timeline: &Timeline) -> Result<Lsn, PointError> {
+    pageserver.check_reader(timeline).await?;
     let bound = acknowledged_bound(pageserver.safekeepers(), timeline.tenant, timeline.id).await?;
     let deadline = tokio::time::Instant::now() + pageserver.wait_lsn_timeout;
     loop {

@@ -118,8 +118,13 @@ fn lacks_timeline(error: &anyhow::Error) -> bool {
 
 async fn position(options: &ConnectOptions, with_commit: bool) -> anyhow::Result<Position> {
     let mut client = Client::connect(options).await?;
-    let commit_lsn = if with_commit { lsn_of(&mut client, "IDENTIFY_SYSTEM", "xlogpos").await? } else { Lsn::INVALID };
+    let commit_lsn = if with_commit { commit_lsn(&mut client).await? } else { Lsn::INVALID };
     Ok(Position { commit_lsn, flush_lsn: lsn_of(&mut client, "SHOW ogel.flush_lsn", "setting").await? })
+}
+
+/// The position up to which a safekeeper knows its WAL to be committed.
+pub(crate) async fn commit_lsn(client: &mut Client) -> anyhow::Result<Lsn> {
+    lsn_of(client, "IDENTIFY_SYSTEM", "xlogpos").await
 }
 
 async fn lsn_of(client: &mut Client, query: &str, column: &str) -> anyhow::Result<Lsn> {

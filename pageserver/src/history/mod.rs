@@ -1,7 +1,7 @@
 //! Row history from the WAL: where two positions can show different rows, and which transactions committed.
 //!
 //! Layers cannot answer either question: they count pages that were only pruned or frozen, and their images have no
-//! transaction IDs. The WAL is therefore read again from the safekeepers.
+//! transaction IDs. The WAL is therefore read again from the safekeepers or the archive.
 //!
 //! - `scan`: streams the WAL of a timeline and its ancestors.
 //! - `states`: finds positions by bisecting the stored running states.

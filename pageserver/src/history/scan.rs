@@ -3,6 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use anyhow::Context;
+use bytes::Bytes;
 use ogel_ids::Lsn;
 use ogel_pgwire::{ConnectOptions, Endpoint, WireError};
 use tokio::time::{Instant, timeout_at};
@@ -14,13 +15,16 @@ use wal_decoder::{
 
 use super::HistoryError;
 use crate::{
-    branch::wal_of,
+    branch::{quorum_position::commit_lsn, wal_of},
     nearest,
+    remote::archived_wal::is_outage,
     timeline::{InUse, Timeline},
 };
 
 /// The next safekeeper is asked if one sends no WAL for this long.
 const SILENCE: Duration = Duration::from_secs(15);
+/// Archived WAL is decoded in pieces of this size, between which other tasks run.
+const CHUNK_BYTES: usize = 128 << 10;
 
 /// Receives each event with the extent of its record.
 pub type Visitor<'a> = &'a mut (dyn FnMut(Range<Lsn>, RowEvent) + Send);
@@ -66,20 +70,28 @@ async fn scan_own(
     let system_id = Some(timeline.system_identifier);
     let decoder = StreamDecoder::new(timeline.pg_version, range.start, timeline.wal_segment_size, system_id);
     let mut stream = Stream { timeline, decoder: decoder.context("could not decode the WAL")?, end: range.end, visit };
-    let mut failures = Vec::new();
+    let (mut failures, mut is_outdated) = (Vec::new(), false);
     for position in 0..safekeepers.len() {
         match stream.read(safekeepers, position).await? {
-            Ok(()) => return Ok(()),
+            Ok(()) if stream.is_complete() => return Ok(()),
+            Ok(()) => is_outdated = true,
             Err(error) => failures.push(error),
         }
     }
-    let reasons = failures.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let mut reasons: Vec<_> = failures.iter().map(ToString::to_string).collect();
     let is_expired = stream.decoder.fed_until() < timeline.cutoff() || timeline.is_retired();
-    if is_expired && failures.iter().any(|error| matches!(error, WireError::Server(_))) {
-        tracing::debug!(timeline = %timeline.id, reasons, "the safekeepers no longer have the WAL for row history");
-        return Err(HistoryError::MissingWal);
+    let is_gone = is_expired && failures.iter().any(|error| matches!(error, WireError::Server(_)))
+        || is_outdated && timeline.survey(safekeepers).await.loss.is_some()
+        || timeline.continuity().loss.is_some();
+    match stream.read_archive().await? {
+        Ok(()) => return Ok(()),
+        Err(error) if is_gone && !is_outage(&error) => {
+            tracing::debug!(timeline = %timeline.id, ?reasons, %error, "the WAL for row history no longer exists");
+            return Err(HistoryError::MissingWal);
+        }
+        Err(error) => reasons.push(format!("{error:#}")),
     }
-    Err(HistoryError::Safekeepers(reasons))
+    Err(HistoryError::Safekeepers(reasons.join("; ")))
 }
 
 struct Stream<'a> {
@@ -90,7 +102,29 @@ struct Stream<'a> {
 }
 
 impl Stream<'_> {
-    /// Continues from one safekeeper. After the inner error, another safekeeper can take over.
+    fn is_complete(&self) -> bool {
+        self.decoder.fed_until() >= self.end
+    }
+
+    /// Continues from the archive, which has the WAL that a recovery has kept (H140).
+    async fn read_archive(&mut self) -> anyhow::Result<anyhow::Result<()>> {
+        let archive = match self.timeline.archived_wal().await {
+            Ok(archive) => archive,
+            Err(error) => return Ok(Err(error.into())),
+        };
+        while !self.is_complete() {
+            let mut wal = match archive.read(self.timeline.store().store(), self.decoder.fed_until()).await {
+                Ok(wal) => wal,
+                Err(error) => return Ok(Err(error)),
+            };
+            while !wal.is_empty() && !self.is_complete() {
+                self.feed(wal.split_to(wal.len().min(CHUNK_BYTES))).await?;
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Continues from one safekeeper, as far as it has the WAL. After the inner error, another one can take over.
     async fn read(&mut self, safekeepers: &[Endpoint], position: usize) -> anyhow::Result<Result<(), WireError>> {
         let options = |safekeeper: &Endpoint| {
             ConnectOptions::new(safekeeper.clone())
@@ -100,34 +134,47 @@ impl Stream<'_> {
                 .setting("ogel.timeline", self.timeline.id)
         };
         let command = format!("START_REPLICATION PHYSICAL {} TIMELINE 1", self.decoder.fed_until());
-        let opened = match nearest::connect(safekeepers, position, options).await {
-            Ok((_, client)) => client.copy_both(&command).await,
-            Err(error) => Err(error),
+        let mut client = match nearest::connect(safekeepers, position, options).await {
+            Ok((_, client)) => client,
+            Err(error) => return Ok(Err(error)),
         };
-        let (mut reader, _writer) = match opened {
+        let mut end = self.end;
+        // A safekeeper that was rolled back would wait for the remaining WAL, but never receives it.
+        if self.timeline.is_retired() || self.timeline.continuity().loss.is_some() {
+            end = end.min(commit_lsn(&mut client).await.unwrap_or(end));
+            if end <= self.decoder.fed_until() {
+                return Ok(Ok(()));
+            }
+        }
+        let (mut reader, _writer) = match client.copy_both(&command).await {
             Ok(halves) => halves,
             Err(error) => return Ok(Err(error)),
         };
         let mut deadline = Instant::now() + SILENCE;
-        while self.decoder.fed_until() < self.end {
+        while self.decoder.fed_until() < end {
             let message = match timeout_at(deadline, reader.receive()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => return Ok(Err(WireError::Closed)),
                 Ok(Err(error)) => return Ok(Err(error)),
                 Err(_) => return Ok(Err(WireError::TimedOut("waiting for WAL"))),
             };
-            let Some((start, mut wal)) = wal_of(message) else { continue };
+            let Some((start, wal)) = wal_of(message) else { continue };
             if Lsn(start) != self.decoder.fed_until() {
                 return Ok(Err(WireError::Malformed("the WAL stream has a gap")));
             }
-            wal.truncate(usize::try_from(self.end.0 - start).unwrap_or(usize::MAX));
-            self.decoder.feed(wal);
-            self.decode().context("could not decode the WAL")?;
-            // Ingest and page requests share this thread.
-            tokio::task::yield_now().await;
+            self.feed(wal).await?;
             deadline = Instant::now() + SILENCE;
         }
         Ok(Ok(()))
+    }
+
+    async fn feed(&mut self, mut wal: Bytes) -> anyhow::Result<()> {
+        wal.truncate(usize::try_from(self.end.bytes_since(self.decoder.fed_until())).unwrap_or(usize::MAX));
+        self.decoder.feed(wal);
+        self.decode().context("could not decode the WAL")?;
+        // Ingest and page requests share this thread.
+        tokio::task::yield_now().await;
+        Ok(())
     }
 
     fn decode(&mut self) -> anyhow::Result<()> {

@@ -172,6 +172,12 @@ impl Manifest {
         self.ancestor.is_none() || self.is_upgrade()
     }
 
+    /// Removes the terms of which the layers have no WAL. A safekeeper announces each again before its WAL, unless a
+    /// rollback has lost it; such a term would fence the primaries of the remaining history (H140).
+    pub fn forget_unstored_terms(&mut self) {
+        self.term_history.retain(|start| start.lsn < self.disk_consistent_lsn);
+    }
+
     /// LSNs below the cutoff that stay readable, in order.
     pub fn retained(&self) -> BTreeSet<Lsn> {
         self.branches.values().copied().chain(self.leases.values().map(|lease| lease.lsn)).collect()

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ogel_ids::Lsn;
 use ogel_pgwire::{Connection, ServerMessage, WireError, sqlstate};
+use ogel_storage_api::continuity::{OUTDATED_WAL, RECOVERY_HINT};
 use wal_decoder::key::PAGE_SIZE;
 
 use super::{
@@ -77,6 +78,7 @@ fn no_moment(error: &LeaseError) -> ServerMessage {
         LeaseError::Point(PointError::AmbiguousTime { .. }) => {
             (sqlstate::INVALID_PARAMETER_VALUE, "Specify an LSN instead of the time.")
         }
+        LeaseError::Point(PointError::RolledBack { .. }) => (OUTDATED_WAL, RECOVERY_HINT),
         _ => (sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "Fix the reported cause, then try again."),
     };
     ServerMessage::error(code, error.to_string()).with_hint(hint)

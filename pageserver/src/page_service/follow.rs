@@ -1,12 +1,18 @@
 //! Replicas (`docs/protocols.md` §5): the basebackup at a start point, and the lease on the history from there on.
 
 use ogel_pgwire::{Connection, ServerMessage, sqlstate};
+use ogel_storage_api::continuity::{OUTDATED_WAL, RECOVERY_HINT};
 
 use super::{
     answer::{Failure, send_tar, slru_segments},
     command::FollowStep,
 };
-use crate::{basebackup, branch::point::catch_up, pageserver::Pageserver, timeline::InUse};
+use crate::{
+    basebackup,
+    branch::point::{PointError, catch_up},
+    pageserver::Pageserver,
+    timeline::InUse,
+};
 
 /// Carries out one command of the replica of `timeline` whose lease has this id.
 pub async fn serve(
@@ -39,7 +45,10 @@ async fn begin(
     lease: String,
 ) -> Result<(), Failure> {
     // The replica opens at the head, which must have all that was acknowledged (H25).
-    catch_up(pageserver, &timeline).await.map_err(|error| not_now(&error.into()))?;
+    catch_up(pageserver, &timeline).await.map_err(|error| match error {
+        PointError::RolledBack { .. } => ServerMessage::error(OUTDATED_WAL, error.to_string()).with_hint(RECOVERY_HINT),
+        other => not_now(&other.into()),
+    })?;
     let (leased, has_ended) = (timeline.clone(), pageserver.follows_copies);
     let choose = move || if has_ended { leased.lease_end(&lease).map(Some) } else { leased.lease_start_point(&lease) };
     let Some(point) = blocking(choose).await? else {

@@ -202,11 +202,17 @@ impl Pageserver {
     ) -> Result<(TimelineStore, Manifest), Trouble> {
         let stored = TimelineStore::load(claim, id).await?;
         if let Some(records) = &self.local_records
-            && let Some(manifest) = self.upload_lost_state(records, (claim, id), stored.as_ref()).await?
+            && let Some(mut manifest) = self.upload_lost_state(records, (claim, id), stored.as_ref()).await?
         {
+            manifest.forget_unstored_terms();
             return Ok(TimelineStore::begin_log(claim, manifest).await?);
         }
-        Ok(TimelineStore::continue_log(claim, stored.ok_or(Trouble::Unknown)?).await?)
+        let mut stored = stored.ok_or(Trouble::Unknown)?;
+        // Only the base of a new log can differ from what is stored.
+        if stored.last.generation != claim.generation {
+            stored.manifest.forget_unstored_terms();
+        }
+        Ok(TimelineStore::continue_log(claim, stored).await?)
     }
 
     /// The newest claim of a tenant, which is never older than the last one of this data directory (H144).

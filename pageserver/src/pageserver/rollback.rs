@@ -1,4 +1,5 @@
-//! Refuses a primary whose safekeepers were rolled back, and looks for such timelines in the background (H140).
+//! Refuses the current state of a timeline whose safekeepers were rolled back, and looks for such timelines in the
+//! background (H140).
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,7 +9,7 @@ use ogel_storage_api::continuity::{Rollback, Rollbacks, WalLoss};
 use tokio::time::timeout;
 
 use super::{Pageserver, TimelineSlot};
-use crate::timeline::Timeline;
+use crate::{branch::point::PointError, timeline::Timeline};
 
 /// Computes must start during an outage of the object store, so the archive is awaited only for this time.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,22 +29,44 @@ pub struct OutdatedWal {
 
 impl Pageserver {
     /// Checks the position at which an elected primary would append its first record.
-    ///
-    /// A rollback restarts the safekeeper, which ends its connection to this process. So the archive and the
-    /// safekeepers are asked only once after each change of these connections.
     pub(crate) async fn check_primary(&self, timeline: &Timeline, start_lsn: Lsn) -> Result<(), OutdatedWal> {
-        let (epoch, state) = (self.news.epoch(), timeline.continuity());
-        let is_verified = epoch.is_some() && state.verified_epoch == epoch && state.loss.is_none();
-        if is_verified && timeline.last_record_lsn() <= start_lsn {
+        let outdated = || {
+            let committed_lsn = timeline.continuity().committed_lsn.max(timeline.last_record_lsn());
+            let is_outdated = committed_lsn.record_end(timeline.wal_segment_size.into()) > start_lsn;
+            is_outdated.then_some(OutdatedWal { start_lsn, committed_lsn })
+        };
+        if !self.is_verified(timeline) || outdated().is_some() {
+            self.verify(timeline).await;
+        }
+        outdated().map_or(Ok(()), Err)
+    }
+
+    /// Checks that the safekeepers' position covers all commits, before a reader takes it for the current state.
+    pub(crate) async fn check_reader(&self, timeline: &Timeline) -> Result<(), PointError> {
+        // A follower's safekeepers have only the WAL of the last backup.
+        if self.follows_copies || self.is_verified(timeline) {
             return Ok(());
         }
+        self.verify(timeline).await;
+        let state = timeline.continuity();
+        match state.loss {
+            Some(WalLoss::RolledBack) => Err(PointError::RolledBack { committed_lsn: state.committed_lsn }),
+            _ => Ok(()),
+        }
+    }
+
+    /// A rollback restarts the safekeeper, which ends its connection to this process. So the archive and the
+    /// safekeepers are asked only once after each change of these connections.
+    fn is_verified(&self, timeline: &Timeline) -> bool {
+        let (epoch, state) = (self.news.epoch(), timeline.continuity());
+        epoch.is_some() && state.verified_epoch == epoch && state.loss.is_none()
+    }
+
+    async fn verify(&self, timeline: &Timeline) {
+        let epoch = self.news.epoch();
         let is_listed = matches!(timeout(LISTING_TIMEOUT, timeline.archived_wal()).await, Ok(Ok(_)));
         let survey = timeline.survey(&self.safekeepers).await;
-        if survey.committed_lsn.record_end(timeline.wal_segment_size.into()) > start_lsn {
-            return Err(OutdatedWal { start_lsn, committed_lsn: survey.committed_lsn });
-        }
         timeline.continuity.lock().verified_epoch = epoch.filter(|_| is_listed && survey.has_quorum);
-        Ok(())
     }
 
     /// The open timelines that the last surveys found rolled back.

@@ -98,6 +98,12 @@ impl ArchivedWal {
     }
 }
 
+/// Whether [`ArchivedWal::read`] failed without showing that the WAL is missing or corrupt. An object that is gone
+/// after it was listed has been replaced by a longer one, which another listing finds.
+pub fn is_outage(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<StoreError>().is_some_and(|error| !matches!(error, StoreError::Undecryptable { .. }))
+}
+
 /// The segment number of the WAL object with this key, and the end of its WAL.
 fn extent(key: &str, segment_size_bytes: u64) -> Option<(u64, Lsn)> {
     let number = wal::segment_of(key, segment_size_bytes)?;

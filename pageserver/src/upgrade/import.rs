@@ -92,6 +92,7 @@ impl Pageserver {
         };
         let (staging, written) = ogel_service::task::spawn_blocking(write).await.map_err(anyhow::Error::from)??;
 
+        self.flush_to(&upgrade.ancestor.timeline, upgrade.ancestor.lsn).await?;
         let entry = self.tenants.get(upgrade.ancestor.timeline.tenant);
         let _one_at_a_time = entry.branching.lock().await;
         if let Some(existing) = self.finished_upgrade(upgrade).await? {

@@ -301,21 +301,26 @@ impl FakeSafekeeper {
 
 async fn serve(connection: &mut Connection, wal: Arc<Mutex<Wal>>, changed: watch::Receiver<()>) -> anyhow::Result<()> {
     connection.welcome("17.11").await?;
-    let Some(FrontendMessage::Query(text)) = connection.read_message().await? else { return Ok(()) };
-    if text == "SHOW ogel.flush_lsn" {
-        let end = wal.lock().end().to_string();
+    let timeline = connection.startup().setting("ogel.timeline").map(str::to_owned);
+    let other = wal.lock().other.clone().filter(|(id, _)| timeline == Some(id.to_string()));
+    let text = loop {
+        let Some(FrontendMessage::Query(text)) = connection.read_message().await? else { return Ok(()) };
+        let column = match text.as_str() {
+            "SHOW ogel.flush_lsn" => "setting",
+            "IDENTIFY_SYSTEM" => "xlogpos",
+            _ => break text,
+        };
+        let end = other.as_ref().map_or(&wal, |(_, wal)| wal).lock().end().to_string();
         let writer = connection.writer();
-        writer.row_description(&[ogel_pgwire::Column::text("setting")]);
+        writer.row_description(&[ogel_pgwire::Column::text(column)]);
         writer.data_row(&[Some(end.as_bytes())]);
         writer.command_complete("SHOW");
         writer.ready_for_query();
-        return Ok(writer.flush().await?);
-    }
+        writer.flush().await?;
+    };
     if text == "TIMELINE_STATUS 1" && wal.lock().reports {
         return report(connection, &wal, changed).await;
     }
-    let timeline = connection.startup().setting("ogel.timeline").map(str::to_owned);
-    let other = wal.lock().other.clone().filter(|(id, _)| timeline == Some(id.to_string()));
     if timeline != Some(TIMELINE.to_string()) && other.is_none() {
         // A timeline that nobody writes to.
         let writer = connection.writer();

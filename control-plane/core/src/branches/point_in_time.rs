@@ -97,7 +97,7 @@ impl PointInTime {
         }
         let reservation = self.temporary.reserve(&project.id, &endpoint.id)?;
         let pending = self.pending.begin(project.tenant, Some(&endpoint.id)).await?;
-        let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state.timeline, at)).await?;
+        let made = self.storage.make(project.tenant, pending.timeline, &Source::Temporary(state.timeline, at)).await?;
         let served = (pending.timeline, PgMajor::of_num(made.pg_version_num));
         if let Some(policy) = project.direct_ports.clone().filter(|_| is_direct) {
             return reservation.hold(

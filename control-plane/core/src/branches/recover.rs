@@ -33,6 +33,8 @@ struct Attempt<'a> {
     project: &'a Project,
     options: RecoverProject,
     report: BranchRecovery,
+    /// The ancestor whose WAL ends before the subject begins.
+    incomplete_ancestor: Option<TimelineId>,
 }
 
 /// The old timeline stays for as long as the new one reads it.
@@ -76,7 +78,8 @@ impl Restorer {
         let (project, subjects) = found.await?;
         let mut recovery = ProjectRecovery { project: project.name.clone(), intact: 0, branches: Vec::new() };
         for subject in subjects {
-            let mut attempt = Attempt { project: &project, options, report: BranchRecovery::default() };
+            let mut attempt =
+                Attempt { project: &project, options, report: BranchRecovery::default(), incomplete_ancestor: None };
             let error = self.recover_one(subject, &mut attempt).await.err().map(|problem| problem.message);
             match (attempt.report.cause, error) {
                 (None, None) => recovery.intact += 1,
@@ -102,6 +105,7 @@ impl Restorer {
             return Err(replaced_timeline(report));
         }
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
+        attempt.incomplete_ancestor = found.incomplete_ancestor;
         match found.loss {
             None if found.has_quorum => {
                 return self.storage.check_ingest(attempt.project.tenant, timeline, found.safekeeper_commit_lsn).await;
@@ -110,6 +114,12 @@ impl Restorer {
                 return Err(Problem::not_now(
                     "could not check the WAL: no majority of the safekeepers can serve it; hint: start the \
                      safekeepers, with empty directories if their disks are lost",
+                ));
+            }
+            Some(WalLoss::BranchPointLost) if !attempt.options.force => {
+                return Err(Problem::not_now(
+                    "the WAL that leads to its branch point no longer exists; hint: start all safekeepers, or restore \
+                     a backup; --force continues from the last commit before that point, and gives up all later ones",
                 ));
             }
             Some(WalLoss::WalMissing) if !attempt.options.force => {
@@ -127,7 +137,8 @@ impl Restorer {
             Some(_) => {}
         }
         // In a dry run, it is not known how much of the WAL before a gap can be ingested.
-        let is_known = found.loss != Some(WalLoss::WalMissing) || !attempt.options.dry_run;
+        let has_gap = matches!(found.loss, Some(WalLoss::WalMissing | WalLoss::BranchPointLost));
+        let is_known = !has_gap || !attempt.options.dry_run;
         report.kept_lsn = is_known.then_some(found.committed_lsn);
         report.discarded_lsn = Some(found.safekeeper_flush_lsn).filter(|end| *end > found.committed_lsn);
         match subject {
@@ -188,6 +199,7 @@ impl Restorer {
     async fn continue_timeline(&self, old: TimelineId, attempt: &mut Attempt<'_>) -> Result<PendingTimeline, Problem> {
         let (tenant, report) = (attempt.project.tenant, &mut attempt.report);
         self.storage.depose(tenant, old).await?;
+        let old = attempt.incomplete_ancestor.unwrap_or(old);
         let Salvage { stored_lsn, last_commit, error } = self.storage.salvage(tenant, old).await?;
         if let Some(error) = error.as_ref().filter(|_| !attempt.options.force) {
             return Err(Problem::not_now(format!(

@@ -70,6 +70,8 @@ pub enum Source {
     Template(PgMajor),
     /// Another timeline, at an LSN, at a time (RFC 3339), or as it is.
     Branch(TimelineId, Option<String>),
+    /// The same for a timeline that never enters the catalog.
+    Temporary(TimelineId, Option<String>),
     /// What a host has imported into the pageserver.
     Upgrade,
 }
@@ -110,6 +112,7 @@ impl Storage {
             Source::Template(version) => (pageserver::Source::Template, version.unless_default()),
             Source::Upgrade => (pageserver::Source::Upgrade, None),
             Source::Branch(ancestor, at) => (timelines::branch_source(*ancestor, at.as_deref()), None),
+            Source::Temporary(ancestor, at) => (timelines::temporary_source(*ancestor, at.as_deref()), None),
         };
         // The pageserver is asked first and alone, so that a refusal keeps its kind: a moment that cannot be had is the
         // client's fault, an outage is not.

@@ -221,7 +221,16 @@ fn check_distinct(stores: &[Store<'_>]) -> anyhow::Result<()> {
 
 /// The source of a branch. `at` is an LSN or a time, none is the head.
 pub fn branch_source(ancestor: TimelineId, at: Option<&str>) -> Source {
+    Source::Branch(branch_point(ancestor, at))
+}
+
+/// [`branch_source`] for a branch that is deleted after any crash.
+pub fn temporary_source(ancestor: TimelineId, at: Option<&str>) -> Source {
+    Source::Branch(BranchSource { is_temporary: true, ..branch_point(ancestor, at) })
+}
+
+fn branch_point(ancestor: TimelineId, at: Option<&str>) -> BranchSource {
     let lsn = at.and_then(|text| text.parse::<Lsn>().ok());
     let time = at.filter(|_| lsn.is_none()).map(str::to_owned);
-    Source::Branch(BranchSource { ancestor, lsn, time })
+    BranchSource { ancestor, lsn, time, is_temporary: false }
 }

@@ -26,6 +26,8 @@ pub enum WalLoss {
     QuorumLost,
     /// The layers end before the oldest WAL that the safekeepers and the object store still have.
     WalMissing,
+    /// The timeline begins after the last WAL of an ancestor that still exists.
+    BranchPointLost,
 }
 
 /// `GET …/timeline/TL/continuity`
@@ -43,6 +45,9 @@ pub struct Continuity {
     pub has_quorum: bool,
     /// The number of safekeepers that did not respond, or could not open the timeline.
     pub unavailable: usize,
+    /// With `branch_point_lost`, that ancestor. The other fields then describe the ancestor.
+    #[serde(default)]
+    pub incomplete_ancestor: Option<TimelineId>,
 }
 
 /// `POST …/timeline/TL/salvage`
@@ -52,7 +57,7 @@ pub struct Salvage {
     pub stored_lsn: Lsn,
     /// The time of the last commit that the pageserver has ingested (RFC 3339).
     pub last_commit: Option<String>,
-    /// Why committed WAL after `stored_lsn` could not be ingested.
+    /// Why committed WAL after `stored_lsn` cannot be read. A temporary failure fails the request instead.
     pub error: Option<String>,
 }
 

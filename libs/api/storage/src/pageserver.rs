@@ -41,6 +41,9 @@ pub struct BranchSource {
     /// The newest commit up to this time (RFC 3339).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
+    /// The branch is deleted after any crash, so its creation does not wait until the ancestor's state is stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
 }
 
 /// A position in another timeline.

@@ -12,7 +12,10 @@ use ogel_service::http::{
     described::{delete, get, post},
     uninterrupted,
 };
-use ogel_storage_api::pageserver::{BranchSource, MadeTimeline, Moment, MomentKind, NewTimeline, Source};
+use ogel_storage_api::{
+    continuity::RECOVERY_HINT,
+    pageserver::{BranchSource, MadeTimeline, Moment, MomentKind, NewTimeline, Source},
+};
 use pageserver::{
     branch::{
         self, Timestamp,
@@ -95,9 +98,13 @@ async fn create_from(
         Source::Template => pageserver.create(tenant, id, pg_version).await.map_err(|error| {
             ApiError::conflict(format!("{error:#}"), "fix the reported cause, then repeat the request")
         })?,
-        Source::Branch(BranchSource { ancestor, lsn, time }) => {
+        Source::Branch(BranchSource { ancestor, lsn, time, is_temporary }) => {
             let point = moment(lsn, time.as_deref())?;
-            pageserver.create_branch(tenant, id, ancestor, point).await.map_err(|error| no_branch(&error))?
+            let created = match is_temporary {
+                true => pageserver.create_temporary_branch(tenant, id, ancestor, point).await,
+                false => pageserver.create_branch(tenant, id, ancestor, point).await,
+            };
+            created.map_err(|error| no_branch(&error))?
         }
         Source::Upgrade => match pageserver.attached(tenant, id).await.map_err(|error| unavailable(&error))? {
             timeline if timeline.is_upgrade() => (timeline, false),
@@ -257,7 +264,13 @@ async fn lsn_by_time(
     let timeline = attached(&pageserver, &tenant, &timeline).await?;
     let in_future = at > Timestamp::now();
     let resolved = match in_future {
-        true => point::resolve(&pageserver, timeline.clone(), Point::Head).await,
+        true => match point::resolve(&pageserver, timeline.clone(), Point::Head).await {
+            // The purge of a deleted branch needs its last commit, and such a branch is never recovered.
+            Err(PointError::RolledBack { .. }) => {
+                point::resolve(&pageserver, timeline.clone(), Point::Lsn(timeline.last_record_lsn())).await
+            }
+            head => head,
+        },
         false => point::resolve(&pageserver, timeline.clone(), Point::Time(at)).await,
     };
     match resolved {
@@ -293,6 +306,7 @@ pub(super) fn refused(error: &PointError) -> ApiError {
             ApiError::conflict(error, "choose a later point in time").with_code(ErrorCode::BeforeHistory)
         }
         PointError::AmbiguousTime { .. } => ApiError::conflict(error, "specify an LSN instead of the time"),
+        PointError::RolledBack { .. } => ApiError::conflict(error, RECOVERY_HINT),
         PointError::NoMajority(missing) if missing.is_lasting() => {
             ApiError::conflict(error, "create the timeline on the safekeepers, or replace those that have lost it")
         }

@@ -37,8 +37,7 @@ async fn continuity(
     let (tenant_id, timeline_id) = ids(&tenant, &timeline)?;
     pageserver.repair_store(tenant_id, timeline_id).await.map_err(|error| unavailable(&error))?;
     let timeline = find(&pageserver, &tenant, &timeline).await?;
-    timeline.archived_wal().await.map_err(not_listed)?;
-    Ok(Json(timeline.survey_with_probe(pageserver.safekeepers()).await))
+    timeline.examine(pageserver.safekeepers()).await.map(Json).map_err(not_listed)
 }
 
 async fn salvage(
@@ -46,5 +45,9 @@ async fn salvage(
     Path((tenant, timeline)): Path<(String, String)>,
 ) -> Result<Json<Salvage>, ApiError> {
     let timeline = find(&pageserver, &tenant, &timeline).await?;
-    timeline.salvage(pageserver.safekeepers(), &pageserver.shutdown).await.map(Json).map_err(not_listed)
+    let failed = |error| {
+        let message = format!("could not store the committed WAL: {error:#}");
+        ApiError::unavailable(message, "repair the cause, and repeat the command; nothing was given up")
+    };
+    timeline.salvage(pageserver.safekeepers(), &pageserver.shutdown).await.map(Json).map_err(failed)
 }

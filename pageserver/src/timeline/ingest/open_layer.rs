@@ -72,6 +72,7 @@ impl Timeline {
                 || open.opened.elapsed() >= limits.age
                 || limits.is_burst_over(size_bytes, quiet_for)
                 || self.checkpoint_request.take()
+                || self.has_term_start_after(open.start)
                 || (crowded
                     && size_bytes >= limits.share_bytes(self.environment.open_timelines.load(Ordering::Relaxed))))
     }

@@ -1,15 +1,15 @@
 //! Collects all committed WAL of a timeline whose safekeepers cannot continue it, and writes it to layers (H140).
 //!
-//! A branch usually relies on its parent's safekeepers for the WAL that is not in layers yet. After this it does not.
+//! A recovery may give up the WAL that is reported as unreadable. Any other failure is an error, so that the operator
+//! can repair its cause.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use ogel_ids::{Lsn, Term};
-use ogel_object_store::StoreError;
 use ogel_pgwire::Endpoint;
 use ogel_service::Shutdown;
 use ogel_storage_api::continuity::{Salvage, WalLoss};
@@ -19,17 +19,19 @@ use tokio::{
     time::timeout,
 };
 
-use super::{FollowError, MAX_CHUNK_BYTES, decode::Decoder, flushed};
+use super::{FollowError, MAX_CHUNK_BYTES, decode::Decoder, flush};
 use crate::{
-    remote::archived_wal::ArchivedWal,
-    timeline::{Timeline, WaitError},
+    remote::archived_wal::{ArchivedWal, is_outage},
+    timeline::{InUse, Timeline, WaitError},
 };
 
 /// Long enough to try every safekeeper.
 const INGEST_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-type Request = (ArchivedWal, oneshot::Sender<anyhow::Result<()>>);
+/// Why committed WAL cannot be read, if there is such WAL.
+type Unreadable = Option<String>;
+type Request = (ArchivedWal, oneshot::Sender<anyhow::Result<Unreadable>>);
 
 /// Only the ingest task may add to the open layer or freeze it, so it does the work.
 #[derive(Default)]
@@ -47,41 +49,59 @@ impl SalvageRequests {
     }
 }
 
-impl Timeline {
+impl InUse {
     /// Ingests what any safekeeper has committed, then the archived WAL beyond it, and flushes the result.
-    pub async fn salvage(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> Result<Salvage, StoreError> {
+    pub async fn salvage(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> anyhow::Result<Salvage> {
+        // A timeline ingests nothing until its ancestors have reached their branch points.
+        for ancestor in self.ancestors_to_ingest() {
+            let unreadable = ancestor.timeline.salvage_own(safekeepers, shutdown).await?;
+            ensure!(
+                ancestor.timeline.last_record_lsn() >= ancestor.lsn,
+                "the ancestor {} ends before the branch point {}: {}",
+                ancestor.timeline.id,
+                ancestor.lsn,
+                unreadable.as_deref().unwrap_or("it has no later WAL")
+            );
+        }
+        let error = self.salvage_own(safekeepers, shutdown).await?;
+        let last_commit = self.head().state.newest_commit.map(|time| time.to_string());
+        Ok(Salvage { stored_lsn: self.disk_consistent_lsn(), last_commit, error })
+    }
+
+    async fn salvage_own(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> anyhow::Result<Unreadable> {
         let archive = self.archived_wal().await?;
         let found = self.survey_with_probe(safekeepers).await;
         let commit_lsn = found.safekeeper_commit_lsn;
-        let from_safekeeper = match found.loss {
-            Some(WalLoss::WalMissing) => Err(anyhow!("neither the safekeepers nor the object store have it")),
-            _ => self.ingest_until(commit_lsn, shutdown).await,
+        let on_safekeepers = match found.loss {
+            Some(WalLoss::WalMissing) => Some("neither the safekeepers nor the object store have it".to_owned()),
+            _ => self.ingest_until(commit_lsn, shutdown).await?,
         };
-        let from_archive = self.ingest_and_flush(&archive).await;
-        let outcome = from_archive.and(if self.last_record_lsn() >= commit_lsn { Ok(()) } else { from_safekeeper });
-        Ok(Salvage {
-            stored_lsn: self.disk_consistent_lsn(),
-            last_commit: self.head().state.newest_commit.map(|time| time.to_string()),
-            error: outcome.err().map(|error| format!("{error:#}")),
-        })
+        if self.disk_consistent_lsn() >= self.last_record_lsn().max(archive.end()).max(commit_lsn) {
+            return Ok(None);
+        }
+        // If this succeeds, the ingest task works, so it was not the cause of a timeout above.
+        let in_archive = self.ingest_and_flush(archive).await?;
+        Ok(in_archive.or(on_safekeepers.filter(|_| self.last_record_lsn() < commit_lsn)))
     }
 
-    async fn ingest_until(&self, lsn: Lsn, shutdown: &Shutdown) -> anyhow::Result<()> {
+    async fn ingest_until(&self, lsn: Lsn, shutdown: &Shutdown) -> anyhow::Result<Unreadable> {
         loop {
             let before = self.last_record_lsn();
             match self.wait_for(lsn.max(before), Term(u64::MAX), INGEST_TIMEOUT, shutdown).await {
                 Err(WaitError::TimedOut { reached, .. }) if reached > before => {}
-                waited => return Ok(waited?),
+                Err(error @ WaitError::TimedOut { .. }) => {
+                    let uploads = self.store.status();
+                    ensure!(uploads.queued == 0, "{}", uploads.error.as_deref().unwrap_or("uploads are pending"));
+                    return Ok(Some(error.to_string()));
+                }
+                waited => return Ok(waited.map(|()| None)?),
             }
         }
     }
 
-    async fn ingest_and_flush(&self, archive: &ArchivedWal) -> anyhow::Result<()> {
-        if self.disk_consistent_lsn() >= self.last_record_lsn().max(archive.end()) {
-            return Ok(());
-        }
+    async fn ingest_and_flush(&self, archive: ArchivedWal) -> anyhow::Result<Unreadable> {
         let (sender, mut result) = oneshot::channel();
-        self.salvage_requests.pending.lock().push((archive.clone(), sender));
+        self.salvage_requests.pending.lock().push((archive, sender));
         self.salvage_requests.arrival.notify_one();
         let began = Instant::now();
         loop {
@@ -89,8 +109,13 @@ impl Timeline {
                 return result.unwrap_or_else(|_| Err(anyhow!("the timeline was closed")));
             }
             let status = self.ingest_status();
+            if status.stopped {
+                // This fails unless the WAL was the cause.
+                self.flush_stopped().await?;
+                return Ok(status.error);
+            }
             let is_ignored = began.elapsed() > INGEST_TIMEOUT && !self.salvage_requests.pending.lock().is_empty();
-            if status.stopped || self.is_ending() || is_ignored {
+            if self.is_ending() || is_ignored {
                 bail!("the timeline does not ingest WAL: {}", status.error.as_deref().unwrap_or("it is not open"));
             }
         }
@@ -99,22 +124,22 @@ impl Timeline {
 
 /// Carries out the pending requests. Fails only if the timeline can ingest nothing more.
 pub(super) async fn serve(timeline: &Arc<Timeline>) -> Result<(), FollowError> {
-    let requests = std::mem::take(&mut *timeline.salvage_requests.pending.lock());
-    for (archive, sender) in requests {
+    loop {
+        let Some((archive, sender)) = timeline.salvage_requests.pending.lock().pop() else { return Ok(()) };
         let ingested = match ingest_archive(timeline, &archive).await {
-            // A part of a record may be in the open layer, which therefore must not be flushed.
+            // The requester finds the timeline stopped.
             Err(FollowError::Ingest(error)) if error.is_final() => {
-                let _requester_is_gone = sender.send(Err(anyhow!("{error}")));
+                timeline.salvage_requests.pending.lock().push((archive, sender));
                 return Err(error.into());
             }
             ingested => ingested,
         };
-        let _requester_is_gone = sender.send(ingested.and(flush(timeline).await).map_err(|error| anyhow!("{error}")));
+        let result = flush(timeline).await.and(ingested);
+        let _requester_is_gone = sender.send(result.map_err(|error| anyhow!("{error}")));
     }
-    Ok(())
 }
 
-async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Result<(), FollowError> {
+async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Result<Unreadable, FollowError> {
     let mut position = timeline.last_record_lsn();
     let mut decoder = Decoder::new(timeline.clone(), position)?;
     let mut downloaded = Vec::new().into_iter();
@@ -123,7 +148,11 @@ async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Resu
             downloaded = archive.read_several(timeline.store().store(), position).await.into_iter();
             continue;
         };
-        let mut wal = wal.map_err(FollowError::Disk)?;
+        let mut wal = match wal {
+            Ok(wal) => wal,
+            Err(error) if is_outage(&error) => return Err(FollowError::Disk(error)),
+            Err(error) => return Ok(Some(format!("{error:#}"))),
+        };
         while !wal.is_empty() {
             let chunk = wal.split_to(wal.len().min(MAX_CHUNK_BYTES));
             let end = Lsn(position.0 + chunk.len() as u64);
@@ -134,11 +163,5 @@ async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Resu
             }
         }
     }
-    Ok(())
-}
-
-async fn flush(timeline: &Arc<Timeline>) -> Result<(), FollowError> {
-    timeline.freeze();
-    let timeline = timeline.in_use();
-    flushed(ogel_service::task::spawn_blocking(move || timeline.flush_frozen()).await)
+    Ok(None)
 }

@@ -14,6 +14,11 @@ impl Timeline {
         fence(&self.terms.borrow(), term)
     }
 
+    /// Whether a term begins in the ingested WAL after `lsn`. The manifest names that position, so it is flushed soon.
+    pub(super) fn has_term_start_after(&self, lsn: Lsn) -> bool {
+        self.terms.borrow().last().is_some_and(|last| lsn < last.lsn && last.lsn <= self.last_record_lsn())
+    }
+
     /// Whether a safekeeper with this history lacks WAL that was ingested here, and may have other WAL in its place.
     pub(super) fn has_diverged(&self, announced: &[TermStart]) -> bool {
         has_diverged(&self.terms.borrow(), self.last_record_lsn(), announced)

@@ -9,7 +9,7 @@ use ogel_ids::Lsn;
 use ogel_service::Shutdown;
 use tokio::sync::Notify;
 
-use crate::timeline::Timeline;
+use crate::timeline::{InUse, Timeline};
 
 /// Why a checkpoint was not made.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +59,23 @@ impl CheckpointRequest {
     }
 }
 
+impl InUse {
+    /// Writes the ingested WAL up to `lsn` to layers. Edits become durable in order, so an edit that is recorded
+    /// afterward never refers to WAL that only the safekeepers have (H140).
+    pub(crate) async fn flush_to(&self, lsn: Lsn, timeout: Duration, shutdown: &Shutdown) -> anyhow::Result<()> {
+        match self.checkpoint_to(lsn, timeout, shutdown).await {
+            Err(CheckpointError::Stopped(_)) => self.flush_stopped().await,
+            flushed => Ok(flushed.map(drop)?),
+        }
+    }
+
+    /// Writes the records before the one at which ingestion has stopped.
+    pub(in crate::timeline) async fn flush_stopped(&self) -> anyhow::Result<()> {
+        let (_only_writer, timeline) = (self.ingest_running.lock().await, self.clone());
+        ogel_service::task::spawn_blocking(move || timeline.flush_all()).await?.map(drop)
+    }
+}
+
 impl Timeline {
     /// Has everything that is ingested now written to files, soon.
     pub(crate) fn ask_for_checkpoint(&self) {
@@ -68,7 +85,10 @@ impl Timeline {
 
     /// Has everything that is ingested now written to files; returns how far they go.
     pub async fn checkpoint(&self, timeout: Duration, shutdown: &Shutdown) -> Result<Lsn, CheckpointError> {
-        let asked = self.last_record_lsn();
+        self.checkpoint_to(self.last_record_lsn(), timeout, shutdown).await
+    }
+
+    async fn checkpoint_to(&self, asked: Lsn, timeout: Duration, shutdown: &Shutdown) -> Result<Lsn, CheckpointError> {
         let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         loop {
