@@ -60,7 +60,7 @@ groups:
           summary: A project has been moving for an hour. `ogel pageserver list` shows what the move is waiting for
           runbook: docs/coordination.md#pageserver-moves
       - alert: DamagedData
-        expr: safekeeper_refused_timelines > 0 or pageserver_damaged_pages_total > 0 or pageserver_stopped_timelines_total > 0
+        expr: safekeeper_refused_timelines > 0 or increase(pageserver_damaged_pages_total[1h]) > 0 or pageserver_stopped_timelines_total > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has found corrupt or unusable data and refuses to serve it"

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from urllib.error import HTTPError
 
+import psycopg
 import pytest
 
 from harness.cluster import NO_CACHES, Cluster, lsn, wait_until
@@ -43,10 +44,10 @@ def counter(project: Project, name: str) -> float:
 
 
 def layer_with_row(directory: Path, number: int) -> tuple[Path, int]:
-    """Returns the layer that contains a row, and the row's offset in it."""
-    marker = hashlib.sha512(str(number).encode()).digest()[16:48]
+    """Returns the layer that contains a row, and the offset of a byte of the row, whatever its value."""
+    marker = hashlib.sha512(str(number).encode()).digest()[17:48]
     offsets = ((path, path.read_bytes().find(marker)) for path in directory.glob("*.layer"))
-    return next((path, offset) for path, offset in offsets if offset >= 0)
+    return next((path, offset - 1) for path, offset in offsets if offset >= 0)
 
 
 def flip_bit(path: Path, offset: int) -> None:
@@ -142,6 +143,18 @@ def corrupted(make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPa
         flip_bit(*layer_with_row(layers_directory(project, root), 500))
     project.cluster.up()
     return project
+
+
+def test_the_report_of_corrupt_pages_ends_after_the_repair(corrupted: Project) -> None:
+    def is_reported() -> bool:
+        return "pages are corrupt" in corrupted.cluster.run("status").stdout
+
+    with pytest.raises(psycopg.Error):
+        corrupted.sql(DIGEST)
+    wait_until(is_reported, "the status reports the corruption")
+    flip_bit(*layer_with_row(layers_directory(corrupted, "remote"), 500))
+    wait_until(lambda: not is_reported(), "the report ends", 60)
+    assert corrupted.sql(DIGEST)[0][0] == 1000
 
 
 @pytest.mark.slow

@@ -71,8 +71,8 @@ fn ingest_error(timeline: &Timeline) -> Option<String> {
 }
 
 fn read_error(timeline: &Timeline) -> Option<String> {
-    let (page, error) = timeline.damaged_pages().named.into_iter().next()?;
-    Some(format!("{page}: {error}; hint: see docs/troubleshooting.md#data-corruption"))
+    let (page, failed) = timeline.damaged_pages().named.into_iter().next()?;
+    Some(format!("{page}: {}; hint: see docs/troubleshooting.md#data-corruption", failed.error))
 }
 
 impl Pageserver {
@@ -80,6 +80,11 @@ impl Pageserver {
     pub(super) async fn run_monitor(self: Arc<Self>) {
         self.environment.seen_time.save().await;
         while timeout(INTERVAL, self.shutdown.wait()).await.is_err() {
+            for timeline in self.active_timelines().into_iter().filter(|one| one.take_damaged_pages_retry()) {
+                // The object store may not respond. The result then shows in a later round.
+                let retry = ogel_service::task::spawn_blocking(move || timeline.retry_damaged_pages());
+                let _page_reads_reports_the_result = timeout(INTERVAL, retry).await;
+            }
             self.report_timelines();
             self.retry_key_removals().await;
             self.environment.seen_time.save().await;

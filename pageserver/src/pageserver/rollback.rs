@@ -96,7 +96,7 @@ impl Pageserver {
     }
 
     /// Does not mark them as in use, which would keep idle ones open.
-    fn active_timelines(&self) -> Vec<Arc<Timeline>> {
+    pub(super) fn active_timelines(&self) -> Vec<Arc<Timeline>> {
         let timelines = self.timelines.read();
         let active = timelines.values().filter_map(|slot| match slot {
             TimelineSlot::Active(timeline) if !timeline.is_ending() => Some(timeline.clone()),

@@ -9,7 +9,6 @@ use wal_decoder::{
 
 use super::{PageId, ReadError};
 use crate::{
-    keyspace::Key,
     layer::{Io, bring_near, file::fetch_packed, reconstruct::Reconstruction},
     timeline::Timeline,
 };
@@ -18,17 +17,19 @@ impl Timeline {
     /// Makes `pages` the blocks of a fork from `first` on, as of `at`. Zeros where nothing is stored. Blocks.
     pub fn read_blocks(&self, rel: RelFork, first: u32, at: Lsn, pages: &mut [Page]) -> Result<(), ReadError> {
         let blocks = (first..=u32::MAX).take(pages.len());
-        let mut reads: Vec<_> =
-            blocks.clone().map(|block| Reconstruction::new(Key::rel_page(rel, block), at)).collect();
+        let ids: Vec<_> = blocks.map(|block| PageId::Relation(PageRef { rel, block })).collect();
+        self.read_uncached(&ids, at, pages)
+    }
+
+    pub(super) fn read_uncached(&self, ids: &[PageId], at: Lsn, pages: &mut [Page]) -> Result<(), ReadError> {
+        let mut reads: Vec<_> = ids.iter().map(|id| Reconstruction::new(id.key(), at)).collect();
         let layers = self.pin_layers();
         self.check_readable(at)?;
         let located = layers.lineage().locate(&mut reads, Io::MayBlock);
         let fetched = located.and_then(|()| Ok(fetch_packed(&mut reads, Io::MayBlock)?));
-        let made = fetched.and_then(|()| {
-            let mut all = blocks.zip(&reads).zip(pages);
-            all.try_for_each(|((block, read), page)| make(PageId::Relation(PageRef { rel, block }), read, page))
-        });
-        made.inspect_err(|error| self.note(error))
+        let made = fetched
+            .and_then(|()| ids.iter().zip(&reads).zip(pages).try_for_each(|((id, read), page)| make(*id, read, page)));
+        made.inspect_err(|error| self.note(error, &reads, at))
     }
 }
 
