@@ -125,11 +125,17 @@ def roll_back_volumes(s: Scenario) -> None:
 
 
 def recover_and_verify(s: Scenario, *options: str) -> None:
-    """Runs `ogel recover` until it succeeds, and compares all branches with the model."""
+    recover(s, *options)
+    for branch in s.model.branches:
+        s.verify(branch)
+
+
+def recover(s: Scenario, *options: str) -> None:
+    """Runs `ogel recover` until it succeeds."""
     deployment = s.deployment
     recovered: set[str] = set()
 
-    def recover() -> bool:
+    def succeeds() -> bool:
         done = deployment.cluster.run("--json", "recover", *options)
         s.log(f"ogel recover exits with status {done.returncode}")
         if done.returncode != 0:
@@ -139,13 +145,12 @@ def recover_and_verify(s: Scenario, *options: str) -> None:
                 recovered.update(one["name"] for one in project["branches"] if one["is_recovered"])
         return done.returncode == 0
 
-    wait_until(recover, "all branches are intact or recovered")
+    wait_until(succeeds, "all branches are intact or recovered")
     for branch in s.model.branches:
         if branch.name in recovered:
             branch.slot = None
             if s.model.subscriber is branch:
                 s.model.subscriber = None
-        s.verify(branch)
 
 
 @operation(2)

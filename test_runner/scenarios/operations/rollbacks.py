@@ -62,6 +62,13 @@ def remove_wal(s: Scenario, branch: Branch) -> None:
         wait_until(lambda: not any(s.deployment.cluster.dir.glob(files)), "the safekeepers remove the segment")
 
 
+def settle_subscriber(s: Scenario) -> None:
+    """The publisher would not send a row again that was applied only after a copy of the disks, and then lost."""
+    if subscriber := s.model.subscriber:
+        s.catch_up(subscriber)
+        s.sql(subscriber, "SELECT pg_logical_emit_message(true, 'flush', '')")
+
+
 def restore(s: Scenario, names: list[str], saved: Path) -> None:
     """The storage services that keep their directories continue to run, even if the store changes under them."""
     deployment, storage = s.deployment, [*s.deployment.pageservers, *SAFEKEEPERS]
@@ -94,10 +101,8 @@ def roll_back(s: Scenario, removes_wal: bool) -> None:
         names = sorted({*names, *deployment.pageservers})
     saved, branch = s.dir / s.name("saved"), s.pick(model.working_branches())
     saved.mkdir()
-    if loses_layers and (subscriber := model.subscriber):
-        # The publisher would not send a row again that was applied only after the copy, and then lost.
-        s.catch_up(subscriber)
-        s.sql(subscriber, "SELECT pg_logical_emit_message(true, 'flush', '')")
+    if loses_layers:
+        settle_subscriber(s)
     with at_rest(s), deployment.frozen(*services):
         for name in names:
             copy(directory_of(s, name), saved / name)
