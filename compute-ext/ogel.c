@@ -46,6 +46,7 @@
 #include "owner_cron.h"
 #include "owner_event_triggers.h"
 #include "owner_grants.h"
+#include "owner_row_security.h"
 #include "owner_settings.h"
 #include "page_address.h"
 #include "page_token.h"
@@ -292,6 +293,8 @@ _PG_init(void)
 	shmem_startup_hook = shmem_startup;
 	crc_lanes_init();
 	smgr_select_install(ogel_smgr_install());
+	/* First, because it runs some COPY statements without the earlier hooks. */
+	owner_row_security_install();
 	utility_install();
 	backpressure_install();
 	base_backup_install();

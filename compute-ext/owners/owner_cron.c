@@ -74,6 +74,12 @@ process_started(void)
 	post_parse_analyze_hook = check_launcher_query;
 }
 
+bool
+owner_cron_is_enabled(void)
+{
+	return cron_for_owners;
+}
+
 /* An owner is about to create the extension. */
 void
 owner_cron_require(void)

@@ -10,6 +10,7 @@
 
 extern void owner_cron_define(void);
 extern void owner_cron_install(void);
+extern bool owner_cron_is_enabled(void);
 extern void owner_cron_require(void);
 
 #endif							/* OGEL_OWNER_CRON_H */

@@ -31,7 +31,8 @@ const ACLS: &str = "
     UNION ALL SELECT spcacl, spcowner, '', format('TABLESPACE %I', spcname) FROM pg_tablespace
     UNION ALL SELECT paracl, 10, '', format('PARAMETER %I', parname) FROM pg_parameter_acl";
 
-/// What the `leaver` can access and the `heir` cannot, although both can read and write all tables.
+/// What the `leaver` can access and the `heir` cannot, although both can read and write all tables. Also lists the
+/// tables in which the leaver's views and functions would see other rows.
 const LOST_ACCESS: &str = "
     SELECT pg_describe_object(tableoid, oid, 0) FROM pg_user_mapping WHERE umuser = id
         AND (has_code OR umserver IN (SELECT ftserver FROM pg_foreign_table))
@@ -39,6 +40,14 @@ const LOST_ACCESS: &str = "
     UNION ALL SELECT pg_describe_object('pg_policy'::regclass, oid, 0) FROM pg_policy, unnest(polroles) AS subject
         WHERE NOT leaver.rolbypassrls AND subject <> 0 GROUP BY pg_policy.oid
         HAVING bool_or(pg_has_role(id, subject, 'USAGE')) AND NOT bool_or(pg_has_role(heir.oid, subject, 'USAGE'))
+    UNION ALL SELECT 'row-level security on ' || t.oid::regclass FROM pg_class AS t
+        WHERE relrowsecurity AND NOT leaver.rolbypassrls AND (has_code OR t.oid IN (
+            SELECT refobjid FROM pg_depend JOIN pg_rewrite AS r ON (r.tableoid, r.oid) = (classid, objid)
+            JOIN pg_class AS v ON v.oid = ev_class WHERE v.relowner = id))
+        AND (relowner <> id AND NOT relforcerowsecurity
+                AND pg_has_role(id, relowner, 'USAGE') <> pg_has_role(heir.oid, relowner, 'USAGE')
+            OR EXISTS (SELECT FROM pg_policy, unnest(polroles) AS subject WHERE polrelid = t.oid AND subject <> 0
+                AND pg_has_role(heir.oid, subject, 'USAGE') AND NOT pg_has_role(id, subject, 'USAGE')))
     UNION ALL SELECT privilege || ' on ' || oid::regclass FROM pg_class, unnest(ARRAY['TRUNCATE', 'MAINTAIN']) AS privilege
         WHERE has_code AND relowner <> id
         AND has_table_privilege(id, oid, privilege) AND NOT has_table_privilege(heir.oid, oid, privilege)

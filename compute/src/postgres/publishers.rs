@@ -32,7 +32,8 @@ pub async fn prepare(socket: &Path, settings: &BTreeMap<String, String>) {
 pub async fn let_owners_replicate(client: &mut Client) -> Result<(), WireError> {
     let query = format!(
         "SELECT DISTINCT format('ALTER ROLE %I REPLICATION', rolname) FROM pg_authid JOIN pg_auth_members ON member = pg_authid.oid
-         WHERE current_setting('{OWNERS_PUBLISH}', true) = 'on' AND rolbypassrls AND NOT (rolreplication OR rolsuper)
+         WHERE current_setting('{OWNERS_PUBLISH}', true) = 'on' AND NOT (rolreplication OR rolsuper)
+             AND rolcreaterole AND pg_has_role(pg_authid.oid, 'pg_checkpoint', 'USAGE')
              AND roleid = 'pg_read_all_data'::regrole AND admin_option AND grantor = 10"
     );
     for statement in client.simple_query(&query).await?.rows.into_iter().filter_map(|mut row| row.pop()?) {

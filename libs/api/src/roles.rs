@@ -10,7 +10,7 @@ pub const SESSION_ROLE: &str = "ogel_session_";
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RoleAccess {
-    /// Reads and writes all data, bypasses row-level security, and creates roles and databases.
+    /// Reads and writes all data, subject to row-level security, and creates roles and databases.
     #[default]
     Owner,
     /// An owner that acts as the owner of the first database, and so can alter its objects.

@@ -1,0 +1,257 @@
+/*-------------------------------------------------------------------------
+ *
+ * owner_row_security.c
+ *	  Lets a project owner read and write all rows with row_security = off.
+ *
+ * Owners obey row-level security, and a project has no superuser that could
+ * dump it.  pg_dump and our tools set row_security = off, with which PostgreSQL
+ * raises an error instead of applying a policy.  For a project owner that is a
+ * member of the owner of the table or of the database, the statement succeeds
+ * instead, without the policy.  So does the initial copy of logical replication,
+ * whose stream contains all rows anyway.
+ *
+ * pg_cron's policies never apply to owners.  It records the jobs of all roles as
+ * the owner of the extension, and expects that to be a superuser.
+ *
+ * The rewriter adds no policy to a table that is checked as a superuser, so such
+ * tables are marked that way after parse analysis.  The mark is removed before
+ * planning.  Privileges and user mappings are therefore still the caller's.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_authid_d.h"
+#include "catalog/pg_database.h"
+#include "commands/copy.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/planner.h"
+#include "owner_cron.h"
+#include "owner_roles.h"
+#include "owner_row_security.h"
+#include "parser/analyze.h"
+#include "parser/parse_relation.h"
+#include "replication/walsender.h"
+#include "tcop/utility.h"
+#include "utils/acl.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/rls.h"
+#include "utils/syscache.h"
+
+static post_parse_analyze_hook_type next_analyze_hook = NULL;
+static planner_hook_type next_planner_hook = NULL;
+static ProcessUtility_hook_type next_utility_hook = NULL;
+
+/* Every table that this backend has marked.  A cached statement can keep its mark indefinitely. */
+static List *marked_tables = NIL;
+
+/* A function that the planner inlines would keep its marks, so it gets none. */
+static int	planner_depth = 0;
+
+/* The caller of an owner's SECURITY DEFINER function does not get the exemption. */
+static bool
+asks_for_all_rows(void)
+{
+	return (!row_security || am_db_walsender) && GetUserId() == GetOuterUserId();
+}
+
+/* Keeps ordinary statements cheap. */
+static bool
+may_need_exemption(void)
+{
+	return IsTransactionState() && planner_depth == 0 && (asks_for_all_rows() || owner_cron_is_enabled());
+}
+
+static bool
+needs_exemption(Oid table)
+{
+	Oid			user = GetUserId();
+	Oid			owner;
+
+	if (check_enable_rls(table, InvalidOid, true) != RLS_ENABLED || !is_project_owner(user))
+		return false;
+	owner = GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(table));
+	if (owner_cron_is_enabled() && superuser_arg(owner) && strcmp(get_namespace_name(get_rel_namespace(table)), "cron") == 0)
+		return true;
+	return asks_for_all_rows() &&
+		(is_member_of_role(user, owner) ||
+		 is_member_of_role(user, GetSysCacheOid1(DATABASEOID, Anum_pg_database_datdba, ObjectIdGetDatum(MyDatabaseId))));
+}
+
+static void
+mark(RTEPermissionInfo *table)
+{
+	if (!OidIsValid(table->checkAsUser) && needs_exemption(table->relid))
+	{
+		MemoryContext previous = MemoryContextSwitchTo(TopMemoryContext);
+
+		marked_tables = list_append_unique_oid(marked_tables, table->relid);
+		MemoryContextSwitchTo(previous);
+		table->checkAsUser = BOOTSTRAP_SUPERUSERID;
+	}
+}
+
+static void
+unmark(RTEPermissionInfo *table)
+{
+	if (table->checkAsUser == BOOTSTRAP_SUPERUSERID && list_member_oid(marked_tables, table->relid))
+		table->checkAsUser = InvalidOid;
+}
+
+static bool
+set_marks(Node *node, bool *marks)
+{
+	if (node == NULL || !IsA(node, Query))
+		return expression_tree_walker(node, set_marks, marks);
+	foreach_node(RTEPermissionInfo, table, ((Query *) node)->rteperminfos)
+	{
+		if (*marks)
+			mark(table);
+		else
+			unmark(table);
+	}
+	return query_tree_walker((Query *) node, set_marks, marks, 0);
+}
+
+/* A view that is defined in this state stores the marks, but the relation cache overwrites them. */
+static void
+analyzed(ParseState *state, Query *query, JumbleState *jumble)
+{
+	bool		marks = true;
+
+	if (next_analyze_hook)
+		next_analyze_hook(state, query, jumble);
+	if (may_need_exemption())
+		set_marks((Node *) (query->commandType == CMD_UTILITY ? UtilityContainsQuery(query->utilityStmt) : query), &marks);
+}
+
+static PlannedStmt *
+plan(Query *query, const char *query_string, int options, ParamListInfo params)
+{
+	PlannedStmt *result;
+	bool		marks = false;
+
+	if (marked_tables != NIL)
+		set_marks((Node *) query, &marks);
+	planner_depth++;
+	PG_TRY();
+	{
+		result = next_planner_hook(query, query_string, options, params);
+	}
+	PG_FINALLY();
+	{
+		planner_depth--;
+	}
+	PG_END_TRY();
+	return result;
+}
+
+/* Turns COPY table TO into COPY (query) TO, which passes through parse analysis. */
+static void
+copy_by_query(CopyStmt *copy, Oid table)
+{
+	Relation	relation = table_open(table, NoLock);
+	TupleDesc	columns = RelationGetDescr(relation);
+	SelectStmt *select = makeNode(SelectStmt);
+	RangeVar   *from = makeRangeVar(get_namespace_name(RelationGetNamespace(relation)), get_rel_name(table), -1);
+
+	foreach_int(number, CopyGetAttnums(columns, relation, copy->attlist))
+	{
+		ColumnRef  *column = makeNode(ColumnRef);
+		ResTarget  *target = makeNode(ResTarget);
+
+		column->fields = list_make1(makeString(pstrdup(NameStr(TupleDescAttr(columns, number - 1)->attname))));
+		column->location = target->location = -1;
+		target->val = (Node *) column;
+		select->targetList = lappend(select->targetList, target);
+	}
+	table_close(relation, NoLock);
+	from->inh = false;
+	select->fromClause = list_make1(from);
+	copy->query = (Node *) select;
+	copy->relation = NULL;
+	copy->attlist = NIL;
+}
+
+/* COPY table FROM STDIN, which PostgreSQL refuses for a table with row-level security */
+static uint64
+copy_from_client(CopyStmt *copy, Oid table, const char *query_string)
+{
+	Relation	relation = table_open(table, NoLock);
+	ParseState *state = make_parsestate(NULL);
+	CopyFromState from;
+	uint64		rows;
+
+	PreventCommandIfParallelMode("COPY FROM");
+	state->p_sourcetext = query_string;
+	addRangeTableEntryForRelation(state, relation, RowExclusiveLock, NULL, false, false)->p_perminfo->requiredPerms = ACL_INSERT;
+	ExecCheckPermissions(state->p_rtable, state->p_rteperminfos, true);
+	from = BeginCopyFrom(state, relation, NULL, NULL, false, NULL, copy->attlist, copy->options);
+	rows = CopyFrom(from);
+	EndCopyFrom(from);
+	free_parsestate(state);
+	table_close(relation, NoLock);
+	CommandCounterIncrement();
+	return rows;
+}
+
+/* Locks the table of a COPY from or to the client, and returns it if it needs the exemption. */
+static Oid
+exempt_table_of(Node *statement)
+{
+	CopyStmt   *copy = (CopyStmt *) statement;
+	Oid			table;
+
+	if (!IsA(statement, CopyStmt) || copy->relation == NULL || copy->filename != NULL || copy->whereClause != NULL ||
+		!may_need_exemption() || !is_project_owner(GetUserId()) || (copy->is_from && XactReadOnly))
+		return InvalidOid;
+	table = RangeVarGetRelid(copy->relation, copy->is_from ? RowExclusiveLock : AccessShareLock, true);
+	if (!needs_exemption(table) || (!copy->is_from && get_rel_relkind(table) != RELKIND_RELATION))
+		return InvalidOid;
+	return table;
+}
+
+static void
+process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tree,
+				ProcessUtilityContext context, ParamListInfo params,
+				QueryEnvironment *query_env, DestReceiver *dest, QueryCompletion *qc)
+{
+	Oid			table = exempt_table_of(pstmt->utilityStmt);
+
+	if (OidIsValid(table))
+	{
+		CopyStmt   *copy;
+
+		pstmt = copyObject(pstmt);
+		copy = (CopyStmt *) pstmt->utilityStmt;
+		if (copy->is_from)
+		{
+			uint64		rows = copy_from_client(copy, table, query_string);
+
+			if (qc != NULL)
+				SetQueryCompletion(qc, CMDTAG_COPY, rows);
+			return;
+		}
+		copy_by_query(copy, table);
+	}
+	next_utility_hook(pstmt, query_string, read_only_tree, context, params, query_env, dest, qc);
+}
+
+void
+owner_row_security_install(void)
+{
+	next_analyze_hook = post_parse_analyze_hook;
+	post_parse_analyze_hook = analyzed;
+	next_planner_hook = planner_hook ? planner_hook : standard_planner;
+	planner_hook = plan;
+	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ProcessUtility_hook = process_utility;
+}

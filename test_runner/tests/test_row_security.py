@@ -1,0 +1,95 @@
+"""Owners and new roles obey row-level security, and the tools that need all rows still get them."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import psycopg
+import pytest
+from psycopg.errors import InsufficientPrivilege
+
+from harness.cluster import pg_bin, row
+from harness.project import Project
+
+SCHEMA = """
+    CREATE TABLE docs (tenant text PRIMARY KEY, upper text GENERATED ALWAYS AS (upper(tenant)) STORED);
+    INSERT INTO docs VALUES ('a'), ('b');
+    ALTER TABLE docs ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+    CREATE POLICY own ON docs USING (tenant = current_setting('app.tenant', true))"""
+TENANTS = "SELECT string_agg(tenant, '' ORDER BY tenant) FROM docs"
+
+
+def connect(project: Project, role: str) -> psycopg.Connection:
+    url = project.ogel("url", "--role", role)["connection_string"]
+    return psycopg.connect(url, autocommit=True, options="-c app.tenant=a")
+
+
+def test_only_the_owner_can_turn_row_security_off(project: Project) -> None:
+    project.sql(f"""{SCHEMA};
+        CREATE FUNCTION tenants() RETURNS text SECURITY DEFINER LANGUAGE plpgsql
+        AS $$BEGIN RETURN ({TENANTS}); END$$""")
+    project.ogel("role", "create", "app")
+    project.ogel("role", "create", "colleague", "--co-owner")
+    for role in (project.name, "colleague"):
+        with connect(project, role) as owner:
+            for setting, expected in [("on", "a"), ("off", "ab"), ("on", "a")]:
+                owner.execute(f"SET row_security = {setting}")
+                assert owner.execute(f"SELECT ({TENANTS}), tenants()", prepare=True).fetchone() == (expected, expected)
+    project.sql("SET row_security = off; CREATE VIEW restored AS TABLE docs")
+    with connect(project, "app") as app:
+        assert row(app, f"SELECT ({TENANTS}), tenants(), (SELECT count(*) FROM restored)") == ("a", "a", 1)
+        app.execute("SET row_security = off")
+        for statement in (TENANTS, "SELECT tenants()", "TABLE restored", "COPY docs TO STDOUT"):
+            with pytest.raises(InsufficientPrivilege):
+                app.execute(statement)
+
+
+def test_the_exemption_keeps_the_callers_user_mappings(project: Project) -> None:
+    project.sql("""CREATE EXTENSION postgres_fdw; CREATE SERVER remote FOREIGN DATA WRAPPER postgres_fdw;
+        CREATE TABLE parts (a int) PARTITION BY LIST (a);
+        CREATE FOREIGN TABLE part PARTITION OF parts DEFAULT SERVER remote;
+        ALTER TABLE parts ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
+    for statement in ("TABLE parts", "INSERT INTO parts VALUES (1)"):
+        with pytest.raises(psycopg.errors.UndefinedObject, match=f'for user "{project.name}"'):
+            project.sql(f"SET row_security = off; {statement}")
+
+
+def test_dumps_imports_and_row_history_see_all_rows(project: Project, tmp_path: Path) -> None:
+    def tenants(database: str = project.name) -> str:
+        with project.connect(dbname=database, options="-c row_security=off") as owner:
+            return str(row(owner, TENANTS)[0])
+
+    project.sql(SCHEMA)
+    project.ogel("role", "create", "app")
+    project.sql("GRANT CREATE ON SCHEMA public TO app")
+    with connect(project, "app") as app:
+        app.execute("CREATE TABLE theirs AS SELECT 'of app' AS a; ALTER TABLE theirs ENABLE ROW LEVEL SECURITY")
+    for style in ([], ["--inserts"]):
+        dump = project.run("exec", "main", "pg_dump", "--no-owner", "--no-acl", *style)
+        assert dump.returncode == 0 and "of app" in dump.stdout, dump.stderr
+        database = f"restored{len(style)}"
+        project.sql(f"CREATE DATABASE {database}")
+        url = project.ogel("url", "--database", database)["connection_string"]
+        subprocess.run([pg_bin("psql"), url, "-Xq", "-vON_ERROR_STOP=1"], input=dump.stdout, text=True, check=True)
+        assert tenants(database) == "ab"
+
+    (tmp_path / "more.csv").write_text("tenant\nc\n")
+    project.ogel("import", str(tmp_path / "more.csv"), "--table", "docs")
+    with project.connect(options="-c row_security=off") as owner:
+        xid = row(owner, "WITH gone AS (DELETE FROM docs WHERE tenant > 'a') SELECT pg_current_xact_id()::text")[0]
+    assert tenants() == "a"
+    project.ogel("undo", xid, "--yes")
+    assert tenants() == "abc"
+
+
+def test_deleting_a_role_shows_its_view_no_more_rows(project: Project) -> None:
+    project.ogel("role", "create", "app")
+    project.sql(f"{SCHEMA}; ALTER TABLE docs NO FORCE ROW LEVEL SECURITY; GRANT CREATE ON SCHEMA public TO app")
+    with connect(project, "app") as app:
+        app.execute("CREATE VIEW filtered AS TABLE docs")
+    assert project.run("role", "delete", "app").returncode == 1
+    assert project.sql("TABLE filtered") == []
+    project.sql("ALTER TABLE docs FORCE ROW LEVEL SECURITY")
+    project.ogel("role", "delete", "app")
+    assert project.sql("TABLE filtered") == []
