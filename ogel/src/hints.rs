@@ -22,6 +22,12 @@ pub fn replace(message: &str, hint: &str) -> String {
     format!("{}{MARKER}{hint}", message.split(MARKER).next().unwrap_or_default())
 }
 
+/// Replaces the control characters other than tabs and line breaks. Names and logs contain text that tenants choose,
+/// which must not control the terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(|one: char| one.is_control() && !"\t\n".contains(one), " ")
+}
+
 /// Turns each hint, which extends to the end of its line, into a sentence on a separate line.
 pub fn on_separate_lines(text: &str) -> String {
     let mut lines = Vec::new();

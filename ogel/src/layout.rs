@@ -245,7 +245,7 @@ fn with_main(command: &str) -> Cow<'_, str> {
 pub fn advise(text: &str) -> Cow<'_, str> {
     let parts = text.split('`').enumerate();
     let parts = parts.map(|(place, part)| if place % 2 == 1 { on_local_database(part) } else { part.into() });
-    let text = crate::hints::on_separate_lines(&parts.collect::<Vec<_>>().join("`"));
+    let text = crate::hints::on_separate_lines(&crate::hints::printable(&parts.collect::<Vec<_>>().join("`")));
     match NAMED.get() {
         Some(folder) => advise_for(folder, &text).into(),
         None => text.into(),

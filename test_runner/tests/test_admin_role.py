@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from harness.api import Api
+from harness.api import Api, read_url
 from harness.cluster import Cluster, row
 from harness.imports import OWNER, Source, left_out, run_import, sql
 from harness.project import Project
@@ -33,6 +33,13 @@ class Imported(Project):
         assert status == 0, self.result
         self.id = self.result["project"]
         self.first_url = cluster.run("project", "url", self.name).stdout.strip()
+        self.printed_urls = [
+            self.ogel("branch", "create", "preview", "--parent-passwords")["connection_string"],
+            *(branch["connection_string"] for branch in self.ogel("branch", "list")["branches"]),
+            self.ogel("compute", "start", "preview")["connection_string"],
+        ]
+        self.preview_user = sql(self.printed_urls[0], "SELECT user")
+        self.ogel("branch", "delete", "preview")
         self.ogel("role", "password", "shop_owner", "--new")
 
     def psql(self, statements: str, *options: str) -> str:
@@ -55,6 +62,11 @@ def test_applications_keep_their_roles_and_passwords(imported: Imported) -> None
     url = imported.ogel("url", "--role", "shop_app")["connection_string"]
     assert url == imported.result["role_connection_strings"]["shop_app"]
     assert sql(url, "SELECT user", password="app-secret") == [("shop_app",)]
+
+
+def test_every_printed_connection_string_has_the_role_of_ogel_url(imported: Imported) -> None:
+    assert [read_url(url)[0]["user"] for url in imported.printed_urls] == [OWNER] * 4
+    assert imported.preview_user == [(OWNER,)]
 
 
 def test_the_administrative_role_diagnoses_and_maintains(imported: Imported, tmp_path: Path) -> None:
@@ -117,9 +129,9 @@ def test_a_check_lists_the_settings_that_an_import_leaves_out(shared_cluster: Cl
 
 
 def test_the_host_of_an_endpoint_never_leads_to_another_branch(project: Project) -> None:
-    """Neon's CLI combines `host` with a plain role name, and all branches accept the same password."""
+    """Neon's CLI combines `host` with a plain role name, and a branch can have its parent's password."""
     project.ogel("project", "set", project.name, "--bare-names", "default")
-    wanted = {"branch": {"name": "staging"}, "endpoints": [{"type": "read_write"}]}
+    wanted = {"branch": {"name": "staging", "own_passwords": False}, "endpoints": [{"type": "read_write"}]}
     created = project.api.ask("POST", f"/projects/{project.id}/branches", wanted)
     login = created["connection_uris"][0]["connection_parameters"]
 

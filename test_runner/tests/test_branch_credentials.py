@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
@@ -38,7 +39,7 @@ def test_a_reset_from_another_branch_keeps_current_passwords(cluster: Cluster) -
 
     replaced = cluster.ogel("project", "create", "shop")["connection_string"]
     sql(replaced, "CREATE ROLE app LOGIN PASSWORD 'old'; CREATE ROLE locked LOGIN PASSWORD 'old'")
-    staging = ogel("branch", "create", "staging")["connection_string"]
+    staging = ogel("branch", "create", "staging", "--parent-passwords")["connection_string"]
     sql(staging, "CREATE ROLE added LOGIN PASSWORD 'staging'")
     sql(replaced, "ALTER ROLE app PASSWORD 'new'; ALTER ROLE locked PASSWORD NULL")
     ogel("role", "password", "shop", "--new")
@@ -69,6 +70,16 @@ def test_a_reset_in_the_local_project_keeps_a_generated_password(cluster: Cluste
     url = cluster.ogel("url", "--pooled")["connection_string"]
     cluster.ogel("branch", "reset", "main", "--from", "dev")
     assert accepted(url, "postgres", old, new) == [new]
+
+
+@pytest.mark.slow
+def test_a_branch_of_the_local_project_gets_its_own_password(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster()
+    cluster.environment = cluster.environment | {"OGEL_AUTH": "scram-sha-256", "OGEL_PASSWORD": "of-main"}
+    cluster.up().ogel("branch", "create", "dev")
+    assert cluster.run("psql", "dev", "-wAtc", "SELECT 1").stdout == "1\n"
+    with pytest.raises(psycopg.OperationalError, match="password authentication failed"):
+        cluster.connect("dev", password="of-main")
 
 
 @pytest.mark.slow

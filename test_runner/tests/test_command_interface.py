@@ -122,8 +122,8 @@ def test_a_restricted_key_gets_advice_that_works(cluster: Cluster, tmp_path: Pat
     error = error_of(run("read", "--json", "psql", "dev", "-p", "shop"))
     (advice,) = re.findall(r"`ogel (.*?)`", error["hints"][0])
     assert error["code"] == "FORBIDDEN" and run("read", *advice.split(), "-Atc", "TABLE t").stdout == "dev\n"
-    assert "--own-passwords" in run("branches", "branch", "create", "shared", "-p", "shop").stderr
-    assert "warning" not in run("branches", "branch", "create", "own", "-p", "shop", "--own-passwords").stderr
+    assert "warning" in run("branches", "branch", "create", "shared", "-p", "shop", "--parent-passwords").stderr
+    assert "warning" not in run("branches", "branch", "create", "own", "-p", "shop").stderr
 
 
 @pytest.mark.slow

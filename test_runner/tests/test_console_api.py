@@ -147,9 +147,16 @@ def test_elsewhere_a_browser_logs_in_with_a_key_until_that_is_revoked(browser: B
         == 401
     )
 
+    other = Browser(page.port, page.host)
+    assert other.ask("POST", "/ogel/v1/session", {"key": key["key"]})[0] == 200
+    name, _, token = other.cookie.partition("=")
+    assert other.ask("DELETE", "/ogel/v1/session")[0] == 200
+
     cluster.chaos("kill", "control-plane")
     cluster.chaos("resume", "control-plane")
     assert page.ask("GET", "/api/v2/projects")[0] == 200
+    for logged_out in (token, token.upper()):
+        assert other.ask("GET", "/api/v2/projects", cookie=f"{name}={logged_out}")[0] == 401
     api.ask("DELETE", f"/api_keys/{key['id']}")
     assert page.ask("GET", "/api/v2/projects")[0] == 401
     assert page.ask("DELETE", "/ogel/v1/session")[0] == 200 and page.cookie.endswith("=")

@@ -34,6 +34,24 @@ def test_each_test_gets_a_fresh_database(project: Project, tmp_path: Path):
     assert [branch["name"] for branch in project.ogel("branch", "list")["branches"]] == ["main"]
 
 
+def test_each_agent_gets_its_own_branch(project: Project, tmp_path: Path):
+    npx = tmp_path / "npx"
+    npx.write_text('#!/bin/sh\necho "$DSN"\n')
+    npx.chmod(0o755)
+
+    def connection_string(key: str) -> str:
+        env = remote_shell(project, key)
+        script = runbooks.blocks()["agent-mcp"].replace("-p shop", f"-p {project.name}")
+        env["PATH"] = f"{tmp_path}:{env['PATH']}"
+        return subprocess.check_output(["bash", "-ec", script], env=env, cwd=tmp_path, text=True)
+
+    first, second = (project.ogel("key", "create", "agent", "--own-branches", "-p", project.name) for _ in range(2))
+    urls = [connection_string(key["key"]) for key in (first, second, first)]
+    assert urls[0] == urls[2] != urls[1] and all(url.startswith("postgresql://") for url in urls)
+    for key in (first, second):
+        project.ogel("key", "revoke", str(key["id"]))
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_an_agent_changes_only_its_branch_through_an_mcp_server(make_isolated_project: MakeProject, tmp_path: Path):
@@ -52,13 +70,14 @@ def test_an_agent_changes_only_its_branch_through_an_mcp_server(make_isolated_pr
         send("initialize", id=1, params={"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": client})
         send("notifications/initialized")
         result = send("tools/call", id=2, params={"name": "execute_sql", "arguments": {"sql": "UPDATE t SET a = 2"}})
-    assert [shop.sql("TABLE t", branch=branch) for branch in ("main", "agent-task")] == [[(1,)], [(2,)]], result
+    _, own = (branch["name"] for branch in shop.ogel("branch", "list")["branches"])
+    assert [shop.sql("TABLE t", branch=branch) for branch in ("main", own)] == [[(1,)], [(2,)]], result
 
     def status(arguments: str) -> int:
         return subprocess.run(["ogel", *arguments.split()], env=env, cwd=tmp_path, stdin=subprocess.DEVNULL).returncode
 
     permitted = ["diff", "history -b", "server-log", "why", "branch reset", "psql --at now"]
-    assert [one for one in permitted if status(f"{one} agent-task")] == []
-    refused = ["url main", "diff main agent-task", "history", "server-log", "export main copy", "audit"]
+    assert [one for one in permitted if status(f"{one} {own}")] == []
+    refused = ["url main", f"diff main {own}", "history", "server-log", "export main copy", "audit"]
     assert [one for one in refused if status(one) != 1] == []
     assert sum(one["count"] for one in shop.ogel("audit", "--key", "agent", "--refused")["entries"]) >= len(refused)

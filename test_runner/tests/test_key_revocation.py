@@ -111,7 +111,7 @@ def test_revoke_lists_and_replaces_the_passwords_that_the_key_has_read(project: 
         key.ask("POST", f"/api/v2{v2}/branches/main/roles", {"role": {"name": role}})
     project.ogel("role", "password", "changed", "--new")
     project.ogel("role", "create", "unread")
-    project.api.ask("POST", f"{v2}/branches", {"branch": {"name": "later"}})
+    project.api.ask("POST", f"{v2}/branches", {"branch": {"name": "later", "own_passwords": False}})
     project.api.ask("POST", f"{v2}/branches", {"branch": {"name": "own", "own_passwords": True}})
     unaffected = [
         f"{v2}/branches/own/roles/{owner}/reveal_password",
@@ -162,7 +162,7 @@ def test_earlier_data_restores_no_password_that_a_revoked_key_has_read(project: 
     ((before,),) = project.sql("SELECT pg_current_wal_flush_lsn()::text")
     assert project.run("psql", "--superuser", "-c", "ALTER ROLE renamed RENAME TO later").returncode == 0
     project.api.ask("POST", f"{project.endpoint_path()}/suspend")
-    project.ogel("branch", "create", "ci")
+    project.ogel("branch", "create", "ci", "--parent-passwords")
     key.ask("GET", f"{branches}/ci/roles/dropped/reveal_password")
     key.ask("GET", f"{branches}/main/roles/rotated/reveal_password")
     key.ask("POST", f"{branches}/ci/roles/later/reset_password")

@@ -238,7 +238,7 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
     brancher.ask("POST", f"{v2}/branches/{branch['branch']['id']}/recover")
     assert reader.send("POST", "/ogel/v1/session", {"key": writer.secret}, **{"x-ogel-console": "1"})[0] == 200
     assert "this route does not exist" in reader.send("GET", f"{v2}/jwks")[1]
-    assert f"(branches in {project}, {main})" in cluster.run("key", "list").stdout
+    assert ", main)  last used at 20" in cluster.run("key", "list").stdout
 
     writer.ask("PATCH", f"{v2}/branches/locked", {"branch": {"protected": False}})
     api.ask("DELETE", f"/projects/{project}")

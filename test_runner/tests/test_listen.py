@@ -258,7 +258,7 @@ def test_a_remote_user_is_shown_the_proxy_for_a_local_branch(make_cluster: MakeC
     assert refused["code"] == "UNTRUSTED_CERTIFICATE"
     ogel("login", f"https://{address}", "--fingerprint", refused["hints"][0].split()[-1].strip("`"))
     for shown in (
-        ogel("branch", "create", "dev"),
+        ogel("branch", "create", "dev", "--parent-passwords"),
         ogel("compute", "start", "dev"),
         *ogel("branch", "list")["branches"],
     ):

@@ -254,7 +254,7 @@ def test_a_password_that_sql_has_set_is_not_replaced_by_a_known_one(cluster: Clu
     def go_back() -> str:
         """Returns the address at the proxy, without a password."""
         now = datetime.now(UTC).isoformat()
-        options = ["--to", now] if way == "reset" else ["--from", "dev", "--at", now]
+        options = ["--to", now] if way == "reset" else ["--from", "dev", "--at", now, "--parent-passwords"]
         cluster.ogel("branch", way, name, *options)
         return f"postgresql://postgres.{main.endpoint(name)['id']}@127.0.0.1:{cluster.config()['platform']['proxy_sql_port']}"
 

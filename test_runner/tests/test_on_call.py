@@ -170,3 +170,14 @@ def test_the_console_terminates_a_session_with_an_on_call_key(make_cluster, monk
         command = ["node", "test/on-call.mjs", key.root, project.id, key.secret, str(pids[0])]
         subprocess.run(command, cwd=CONSOLE, check=True, timeout=240)
         waiting.result(60)
+
+
+def test_an_on_call_key_sees_no_secret_in_a_setting(make_project: MakeProject):
+    project = make_project(**{"app.of_project": "secret-1", "work_mem": "9MB"})
+    changes = {"App.JWT": "secret-2", "archive_cleanup_command": "true secret-3", "lock_timeout": "7s"}
+    project.api.ask("PATCH", project.endpoint_path(), {"endpoint": {"pg_settings_changes": changes}})
+    key, v2 = create_key(project.api, f"{project.name}-pager", "--on-call", "-p", project.id), f"/projects/{project.id}"
+    paths = ["/projects", v2, f"{v2}/endpoints", f"{v2}/branches/main/endpoints"]
+    seen = json.dumps([key.ask("GET", f"/api/v2{path}") for path in paths])
+    assert "secret-" not in seen and all(text in seen for text in ("app.of_project", "app.jwt", "9MB", "7s"))
+    assert "secret-2" in json.dumps(project.api.ask("GET", f"{v2}/endpoints"))

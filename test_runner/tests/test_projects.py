@@ -79,7 +79,7 @@ def test_the_owner_of_a_project_can_do_what_an_owner_expects(cluster: Cluster):
 
 
 @pytest.mark.slow
-def test_a_branch_has_the_data_and_the_passwords_of_its_parent(cluster: Cluster):
+def test_a_branch_has_the_data_of_its_parent_and_keeps_its_address(cluster: Cluster):
     api = Api(cluster)
     made = api.create("branched")
     project = f"/projects/{made['project']['id']}"

@@ -223,12 +223,12 @@ def test_a_compute_is_named_in_several_ways(cluster: Cluster, shop: Project):
 
 
 def test_an_address_leads_to_its_branch_or_nowhere(cluster: Cluster):
-    """Branches have the passwords of their parents: a migration that is led to another one succeeds there."""
+    """A branch can have the passwords of its parent: a migration that is led to another one succeeds there."""
     project = Project(cluster, "team_blog")
     assert project.url.startswith(f"postgresql://team_blog.{project.endpoint}:"), project.url
     with project.connect() as main:
         main.execute("CREATE TABLE posts (id int)")
-    made = project.api.ask("POST", f"/projects/{project.id}/branches", {"branch": {"name": "pr-42"}, "endpoints": [{"type": "read_write"}]})
+    made = project.api.ask("POST", f"/projects/{project.id}/branches", {"branch": {"name": "pr-42", "own_passwords": False}, "endpoints": [{"type": "read_write"}]})
     # By the name alone, as clients connect that keep user, password and database of a string, and as neonctl writes it.
     for bare in [{}, {"sslmode": "require", "channel_binding": "require"}]:
         with pytest.raises(psycopg.OperationalError, match="several branches have that database.*ogel project url PROJECT --branch BRANCH"):
@@ -418,7 +418,7 @@ def test_sql_over_http_wakes_it_too(shop: Project):
 
 
 def test_an_address_that_somebody_else_has_by_now_leads_nobody_astray(cluster: Cluster):
-    """A branch takes the passwords of its parent, so a password alone does not tell them apart."""
+    """A branch can have the passwords of its parent, so a password alone does not tell them apart."""
     project = Project(cluster, "moved")
 
     def port() -> int:
@@ -442,7 +442,7 @@ def test_an_address_that_somebody_else_has_by_now_leads_nobody_astray(cluster: C
 def test_the_user_can_name_the_compute(cluster: Cluster):
     """Some clients take nothing else from a connection string."""
     project = Project(cluster, "named")
-    branch = project.api.ask("POST", f"/projects/{project.id}/branches", {"branch": {"name": "dev"}, "endpoints": [{"type": "read_write"}]})
+    branch = project.api.ask("POST", f"/projects/{project.id}/branches", {"branch": {"name": "dev", "own_passwords": False}, "endpoints": [{"type": "read_write"}]})
     (endpoint,) = branch["endpoints"]
     user = f"{project.login['user']}.{endpoint['id']}"
     with psycopg.connect(project.url, autocommit=True) as main:

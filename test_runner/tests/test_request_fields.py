@@ -97,7 +97,7 @@ def test_defaults_and_harmless_fields_are_accepted(api: Api, shop: str) -> None:
     api.ask("PATCH", shop, {"project": project | {"field_of_a_newer_client": 1}})
     branch = {"name": "harmless", "init_source": "parent-data", "archived": False}
     api.ask("POST", f"{shop}/branches", {"branch": branch, "annotation_value": {"protected": "yes"}})
-    api.ask("PATCH", f"{shop}/branches/harmless", {"branch": {"own_passwords": False}})
+    api.ask("PATCH", f"{shop}/branches/harmless", {"branch": {"own_passwords": True}})
     (endpoint,) = api.ask("GET", f"{shop}/branches/main/endpoints")["endpoints"]
     unchanged = {name: endpoint[name] for name in ("branch_id", "disabled", "provisioner", "pooler_mode")}
     api.ask("PATCH", f"{shop}/endpoints/{endpoint['id']}", {"endpoint": unchanged})

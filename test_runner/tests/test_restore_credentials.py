@@ -84,7 +84,7 @@ def test_revoked_credentials_stay_invalid(
         shop.ogel("role", "delete", "leaver", "--all-branches")
         shop.ogel("role", "delete", "recreated")
         note("new recreated", shop, "create", "recreated", "--read-only")
-        shop.ogel("branch", "create", "child")
+        shop.ogel("branch", "create", "child", "--parent-passwords")
         urls |= {f"{role} on child": on_branch(urls[role], shop.endpoint("child")) for role in ("deleted", "same")}
         hidden.ogel("role", "delete", "former", "--all-branches")
         old.ogel("project", "delete", "hidden", "--yes")
@@ -121,7 +121,7 @@ def test_a_later_revocation_does_not_undo_what_sql_has_changed(
     old.environment |= {"OGEL_AUTH": "scram-sha-256", "OGEL_PASSWORD": "of-postgres"}
     old.up()
     first = {role: old.ogel("role", "create", role)["password"] for role in ("app", "colleague")}
-    old.ogel("branch", "create", "dev")
+    old.ogel("branch", "create", "dev", "--parent-passwords")
     old.ogel("compute", "start", "dev")
     with old.connect("dev", password="of-postgres") as connection:
         connection.execute("ALTER ROLE app PASSWORD 'set-with-sql'")

@@ -32,7 +32,7 @@ def position(database: Database) -> str:
 
 def create_inactive_branches(project: Project) -> None:
     for name in ("suspended", "deleted"):
-        project.ogel("branch", "create", name)
+        project.ogel("branch", "create", name, "--parent-passwords")
     project.api.ask("POST", f"{project.endpoint_path('suspended')}/suspend")
     project.ogel("branch", "delete", "deleted")
 
@@ -57,7 +57,7 @@ def test_a_removed_role_stays_out_after_a_wake_a_reset_and_an_undelete(project: 
     assert [project.run("role", "delete", name, "--all-branches").returncode for name in names] == [0, 1, 1, 1]
 
     new = project.ogel("role", "create", ROLE)["password"]
-    project.ogel("branch", "create", "past", "--at", before)
+    project.ogel("branch", "create", "past", "--at", before, "--parent-passwords")
     assert [accepts(project, "past", one) for one in (new, password)] == [True, False]
 
 
@@ -85,7 +85,7 @@ def test_a_password_is_replaced_everywhere_and_separate_ones_stay_separate(proje
 @pytest.mark.slow
 def test_a_role_that_cannot_be_dropped_is_disabled(project: Project):
     password = project.ogel("role", "create", ROLE)["password"]
-    project.ogel("branch", "create", "staging")
+    project.ogel("branch", "create", "staging", "--parent-passwords")
     project.ogel("database", "create", "scratch", "--owner", ROLE)
     before = position(project)
     assert "main" in project.run("role", "delete", ROLE, "-b", "staging").stderr

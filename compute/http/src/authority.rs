@@ -31,7 +31,7 @@ pub fn requested(options: Options) -> Result<Option<Authority>, ApiError> {
 /// Refuses a change that exceeds `authority`. PostgreSQL reports objects that do not exist when the change runs.
 pub async fn check(client: &mut Client, change: &Change, authority: Authority) -> Result<(), ApiError> {
     let (role, database) = match change {
-        Change::RemoveCredentials if authority == Authority::Owner => {
+        Change::RemoveCredentials | Change::RemoveStoredPasswords { .. } if authority == Authority::Owner => {
             return Err(ApiError::conflict(
                 "a project owner cannot remove inherited credentials",
                 "use ?authority=superuser",
@@ -44,7 +44,8 @@ pub async fn check(client: &mut Client, change: &Change, authority: Authority) -
         Change::CreateCoOwner { .. }
         | Change::CreateRole { .. }
         | Change::CreateRestrictedRole { .. }
-        | Change::RemoveCredentials => (None, None),
+        | Change::RemoveCredentials
+        | Change::RemoveStoredPasswords { .. } => (None, None),
         Change::SetPassword { name, .. } | Change::ReplacePassword { name, .. } | Change::DropRole { name } => {
             (Some(name), None)
         }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use compute::postgres::session::NOT_SYSTEM_TEMPLATE;
+use compute::{life::redaction, postgres::session::NOT_SYSTEM_TEMPLATE};
 use ogel_api::catalog::{Authority, Catalog, Change, Database};
 use ogel_pgwire::{Client, WireError};
 use ogel_service::http::ApiError;
@@ -49,6 +49,7 @@ pub async fn change(
     for name in changes.iter().flat_map(names) {
         check_name(name)?;
     }
+    changes.iter().filter_map(new_name).try_for_each(check_new_name)?;
     let mut client = connect(socket).await?;
     client.simple_query(QUIET).await.map_err(refused)?;
     for change in changes {
@@ -56,12 +57,17 @@ pub async fn change(
         if let (Change::DropRole { name }, Some(socket)) = (change, socket) {
             role_removal::prepare(&mut client, socket, name).await?;
         }
-        if let (Change::RemoveCredentials, Some(socket)) = (change, socket) {
-            compute::life::redaction::remove_credentials(socket).await.map_err(|error| {
-                let error = format!("could not remove the credentials of the parent branch: {error:#}");
-                ApiError::conflict(error, "finish the parent's prepared transactions, and try again")
-            })?;
-        }
+        let removed = match (change, socket) {
+            (Change::RemoveCredentials, Some(socket)) => redaction::remove_credentials(socket).await,
+            (Change::RemoveStoredPasswords { roles }, Some(socket)) => {
+                redaction::remove_stored_passwords(socket, roles).await
+            }
+            _ => Ok(()),
+        };
+        removed.map_err(|error| {
+            let error = format!("could not remove the credentials of the parent branch: {error:#}");
+            ApiError::conflict(error, "finish the parent's prepared transactions, and try again")
+        })?;
         let mut statements = statements(change);
         statements.extend(match change {
             Change::CreateRole { name, .. } | Change::CreateRestrictedRole { name, .. } => {
@@ -132,7 +138,7 @@ fn statements(change: &Change) -> Vec<String> {
         Change::CreateRole { name, verifier } | Change::CreateCoOwner { name, verifier } => {
             let (name, login) = (identifier(name), login(verifier));
             vec![format!(
-                "CREATE ROLE {name} CREATEDB CREATEROLE BYPASSRLS {login}; GRANT {OWNERS_ROLES} TO {name} WITH ADMIN OPTION"
+                "CREATE ROLE {name} CREATEDB CREATEROLE {login}; GRANT {OWNERS_ROLES} TO {name} WITH ADMIN OPTION"
             )]
         }
         Change::CreateRestrictedRole { name, verifier, reads_all_data } => {
@@ -149,7 +155,9 @@ fn statements(change: &Change) -> Vec<String> {
         Change::OpenSuperuserSession { name, verifier } => {
             vec![format!("CREATE ROLE {} SUPERUSER LOGIN PASSWORD {}", identifier(name), literal(verifier))]
         }
-        Change::RemoveCredentials | Change::CloseSuperuserSession { .. } => Vec::new(),
+        Change::RemoveCredentials | Change::RemoveStoredPasswords { .. } | Change::CloseSuperuserSession { .. } => {
+            Vec::new()
+        }
         Change::SetPassword { name, verifier } => {
             vec![format!("ALTER ROLE {} LOGIN PASSWORD {}", identifier(name), literal(verifier))]
         }
@@ -188,12 +196,34 @@ fn names(change: &Change) -> Vec<&str> {
         | Change::DropRole { name }
         | Change::AllowConnections { name }
         | Change::DropDatabase { name } => vec![name],
-        Change::RemoveCredentials => Vec::new(),
+        Change::RemoveCredentials | Change::RemoveStoredPasswords { .. } => Vec::new(),
         Change::CreateDatabase { name, owner, .. } => vec![name, owner],
         Change::AlterDatabase { name, new_name, owner } => {
             [Some(name), new_name.as_ref(), owner.as_ref()].into_iter().flatten().map(String::as_str).collect()
         }
     }
+}
+
+/// The name that a change gives to a role or a database.
+fn new_name(change: &Change) -> Option<&str> {
+    match change {
+        Change::CreateRole { name, .. }
+        | Change::CreateRestrictedRole { name, .. }
+        | Change::CreateCoOwner { name, .. }
+        | Change::CreateSuperuser { name, .. }
+        | Change::CreateDatabase { name, .. } => Some(name),
+        Change::AlterDatabase { new_name, .. } => new_name.as_deref(),
+        _ => None,
+    }
+}
+
+/// A blank name is invisible in lists, and clients remove `.` and `..` from the path of a request.
+fn check_new_name(name: &str) -> Result<(), ApiError> {
+    if name.trim().is_empty() || [".", ".."].contains(&name) {
+        let error = format!("invalid role or database name {name:?}");
+        return Err(ApiError::bad_request(error, "use a name that is not blank, `.` or `..`"));
+    }
+    Ok(())
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {

@@ -58,11 +58,26 @@ pub fn for_application(tx: &Transaction<'_>, database: &Database) -> Result<Role
     with_stored_password(tx, find::role(tx, &database.branch, &database.owner)?)
 }
 
-/// Replaces a role whose password is not stored with its oldest member whose password is, if there is one.
+/// The database and the role of a connection string that is displayed without a password.
+pub struct DefaultLogin {
+    pub role: String,
+    pub database: String,
+}
+
+/// The first database of a branch, with the result of [`for_application`]. A built-in owner is not a stored role.
+pub fn default_login(tx: &Transaction<'_>, branch: &str) -> Result<Option<DefaultLogin>, Problem> {
+    Ok(find::first_database(tx, branch)?.map(|database| DefaultLogin {
+        role: for_application(tx, &database).map_or(database.owner, |role| role.name),
+        database: database.name,
+    }))
+}
+
+/// Replaces a role that cannot log in with a stored password by its oldest member that can, if there is one.
 fn with_stored_password(tx: &Transaction<'_>, role: Role) -> Result<Role, Problem> {
-    let query = "SELECT * FROM role WHERE branch = ?1 AND password IS NOT NULL
+    let query = "SELECT * FROM role WHERE branch = ?1 AND password IS NOT NULL AND privileges ->> 'login'
                  AND ?2 IN (SELECT value FROM json_each(privileges, '$.member_of')) ORDER BY created_at LIMIT 1";
-    let member = if role.password.is_none() { Role::one(tx, query, [&role.branch, &role.name])? } else { None };
+    let is_usable = role.password.is_some() && role.privileges.as_ref().is_none_or(|has| has.login);
+    let member = if is_usable { None } else { Role::one(tx, query, [&role.branch, &role.name])? };
     Ok(member.unwrap_or(role))
 }
 

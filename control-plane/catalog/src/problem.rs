@@ -10,6 +10,7 @@ use ogel_service::http::{
     ApiError, ErrorCode,
     described::{Answers, Operation},
 };
+use ogel_util::quote::argument;
 
 use crate::secrets;
 
@@ -24,6 +25,11 @@ pub struct Problem {
     pub message: String,
     /// The code with which another service has refused a request. It is not sent to clients.
     pub cause: ErrorCode,
+}
+
+/// The command that gives a role a new password, for a hint.
+pub fn new_password_command(project: &str, branch: &str, role: &str) -> String {
+    format!("ogel role password {} --new -p {} --branch {branch}", argument(role), argument(project))
 }
 
 impl Problem {
@@ -76,8 +82,8 @@ impl Problem {
     pub fn no_password(project: &str, branch: &str, role: &str) -> Self {
         let message = format!(
             "the password of role {role} is not available: it was set with SQL or encrypted with another \
-             passwords.key, or the role has none; hint: set a new one with `ogel role password {role} --new -p \
-             {project} --branch {branch}`"
+             passwords.key, or the role has none; hint: set a new one with `{}`",
+            new_password_command(project, branch, role)
         );
         Self::new(StatusCode::PRECONDITION_FAILED, "PASSWORD_UNKNOWN", message)
     }

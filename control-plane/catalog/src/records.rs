@@ -70,6 +70,8 @@ table! {
         is_protected: bool,
         /// See `core/src/roles/own_passwords.rs`.
         has_own_passwords: bool = Once,
+        /// Although it has its own passwords, the branch keeps the inherited credentials for other systems.
+        keeps_credentials: bool = Once,
         /// The ID of the API key that created the branch. A state that a reset preserves has that of its branch.
         created_by_key: Option<i64> = Once,
         expires_at: Option<Timestamp>,
@@ -243,12 +245,18 @@ impl Branch {
             is_default: true,
             is_protected: false,
             has_own_passwords: false,
+            keeps_credentials: false,
             created_by_key: None,
             expires_at: None,
             last_reset_at: None,
             created_at: now,
             updated_at: now,
         }
+    }
+
+    /// Whether the branch has no password and no stored credential of its parent, so that a `branches` key may use it.
+    pub fn is_redacted(&self) -> bool {
+        self.has_own_passwords && !self.keeps_credentials
     }
 
     /// The timeline with its version, as a compute is started on it.

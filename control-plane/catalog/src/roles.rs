@@ -86,6 +86,22 @@ pub fn mark_project(tx: &Transaction<'_>, branch: &str) -> Result<(), Problem> {
     Ok(tx.prepare_cached(update)?.execute([branch]).map(drop)?)
 }
 
+/// Replaces the roles of `child` with those of a deleted branch that had its own passwords. Returns whether `source` is
+/// such a branch.
+pub fn inherit_deleted(tx: &Transaction<'_>, source: &str, child: &str) -> Result<bool, Problem> {
+    let exists =
+        tx.prepare_cached("SELECT 1 FROM deleted_branch WHERE id = ? AND has_own_passwords")?.exists([source])?;
+    if exists {
+        tx.execute("DELETE FROM role WHERE branch = ?", [child])?;
+        tx.execute(
+            "INSERT INTO role SELECT ?2, name, verifier, password, created_at, updated_at, privileges
+             FROM deleted_role WHERE branch = ?1",
+            [source, child],
+        )?;
+    }
+    Ok(exists)
+}
+
 /// Gives a branch the roles and databases of its parent.
 pub fn inherit(tx: &Transaction<'_>, parent: &str, child: &str) -> Result<(), Problem> {
     tx.execute(

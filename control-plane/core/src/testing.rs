@@ -214,6 +214,7 @@ fn set_passwords(catalog: &mut Catalog, changes: Changes) {
         let (name, verifier) = match change {
             Change::SetPassword { name, verifier } => (name, Some(verifier)),
             Change::ReplacePassword { name, verifier } => (name, verifier),
+            Change::RemoveStoredPasswords { .. } => continue,
             _ => panic!("{change:?} is not known here"),
         };
         let role = catalog.roles.iter_mut().find(|role| role.name == name).expect("the role is there");

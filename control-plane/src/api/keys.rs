@@ -43,6 +43,7 @@ fn shown(key: ApiKey) -> ListedKey {
         created_by: KeyOwner { id: USER.into(), name: NAME.into(), image: String::new() },
         last_used_at: key.used_at,
         last_used_from_addr: String::new(),
+        scope: key.scope,
         right: key.right,
         projects: key.projects,
         expires_at: key.expires_at,
@@ -107,6 +108,11 @@ fn check_on_call(wanted: &CreateApiKey) -> Result<(), Problem> {
 async fn create_key(State(parts): Server, JsonBody(wanted): JsonBody<CreateApiKey>) -> Result<Json<NewKey>, Problem> {
     check_on_call(&wanted)?;
     let CreateApiKey { key_name, scope, right, projects, expires_at, own_branches, server_log } = wanted;
+    if key_name.trim().is_empty() || key_name.contains(char::is_control) {
+        return Err(Problem::bad_request(format!(
+            "invalid key name {key_name:?}; hint: use a name that is not blank, without control characters"
+        )));
+    }
     check_expiration(scope, expires_at)?;
     if own_branches && right != Right::Branches {
         return Err(Problem::bad_request(

@@ -4,6 +4,8 @@
 
 use axum::http::Method;
 use control_plane_catalog::ApiKey;
+use control_plane_core::{access, computes::settings::cannot_hold_secret};
+use ogel_api::v2::PgSettings;
 
 use super::route_list::{self, RouteList};
 
@@ -35,6 +37,18 @@ const LOG_ROUTES: RouteList = &[
     ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log"),
     ("GET", "/ogel/v1/P/endpoints/{endpoint}/server-log/download"),
 ];
+
+/// The settings as the caller may see them. An on-call key gets only the name of one that could contain a secret.
+pub fn visible(settings: &PgSettings) -> PgSettings {
+    let mut visible = settings.clone();
+    if access::is_on_call() {
+        visible
+            .iter_mut()
+            .filter(|(name, _)| !cannot_hold_secret(name))
+            .for_each(|(_, value)| *value = "(hidden)".into());
+    }
+    visible
+}
 
 pub fn allows(key: &ApiKey, method: &Method, route: &str) -> bool {
     route_list::contains(ROUTES, method, route) || key.server_log && route_list::contains(LOG_ROUTES, method, route)

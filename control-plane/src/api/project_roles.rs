@@ -11,8 +11,10 @@ use ogel_api::{
 };
 use ogel_service::http::described::{get, post};
 
-use super::{Ids, Routes, Server, run_to_completion};
+use super::{Routes, Server, roles::Name, run_to_completion};
 use crate::{audit, request::JsonBody};
+
+type Names = Path<(String, Name)>;
 
 pub fn routes() -> Routes {
     let removes = "Removes a role from all branches, including deleted ones and any that are restored later.";
@@ -28,20 +30,20 @@ pub fn routes() -> Routes {
         .at("/projects/{project}/roles/{role}/reset_password", post(replaces, replace_password).needs(Right::Write))
 }
 
-async fn list(State(parts): Server, Path((project, role)): Ids) -> Result<Json<RoleBranches>, Problem> {
+async fn list(State(parts): Server, Path((project, Name(role))): Names) -> Result<Json<RoleBranches>, Problem> {
     let query = "SELECT branch.* FROM branch JOIN role ON role.branch = branch.id
                  WHERE project = ? AND role.name = ? ORDER BY branch.rowid";
     let found = parts.store.with(move |tx| Branch::all(tx, query, [find::project(tx, &project)?.id, role])).await?;
     Ok(Json(RoleBranches { branches: found.into_iter().map(|branch| branch.name).collect() }))
 }
 
-async fn remove(State(parts): Server, Path((project, role)): Ids) -> Result<Json<RevokedRole>, Problem> {
+async fn remove(State(parts): Server, Path((project, Name(role))): Names) -> Result<Json<RevokedRole>, Problem> {
     run_to_completion(async move { parts.roles.remove_everywhere(&project, &role).await }).await.map(Json)
 }
 
 async fn replace_password(
     State(parts): Server,
-    Path((project, role)): Ids,
+    Path((project, Name(role))): Names,
     JsonBody(ReplacePasswords { branch }): JsonBody<ReplacePasswords>,
 ) -> Result<Json<RevokedRole>, Problem> {
     let named = branch.unwrap_or_else(|| find::DEFAULT.into());

@@ -7,7 +7,8 @@ use axum::{
     extract::{Path, State},
 };
 use control_plane_catalog::{
-    Database, Operation, Project, Record, Role, caller::seen_projects, find, operation_log, problem::Problem,
+    Database, Operation, Project, Record, Role, caller::seen_projects, default_roles, find, operation_log,
+    problem::Problem,
 };
 use control_plane_core::{
     access,
@@ -142,16 +143,17 @@ pub async fn created(parts: &Parts, project: Option<&Project>, made: Made) -> Re
     let id = made.branch.id.clone();
     let found = parts.store.with(move |tx| {
         let roles = Role::all(tx, "SELECT * FROM role WHERE branch = ? ORDER BY created_at", [&id])?;
-        Ok((roles, Database::all(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id", [&id])?))
+        let databases = Database::all(tx, "SELECT * FROM database WHERE branch = ? ORDER BY id", [&id])?;
+        let users = Vec::from_iter(databases.iter().map(|database| default_roles::for_application(tx, database).ok()));
+        Ok((roles, databases, users))
     });
-    let (roles, databases) = found.await?;
+    let (roles, databases, users) = found.await?;
     let password = |role: &Role| role.password.as_ref().and_then(|sealed| parts.vault.reveal(sealed));
     let mut connection_uris = Vec::new();
     let may_connect = own_passwords::check_access(&parts.roles.superusers, &made.branch.id).await.is_ok();
     for endpoint in made.endpoints.iter().filter(|_| may_connect) {
-        for database in &databases {
-            let owner = roles.iter().find(|role| role.name == database.owner);
-            connection_uris.extend(owner.and_then(|role| {
+        for (database, user) in databases.iter().zip(&users) {
+            connection_uris.extend(user.as_ref().and_then(|role| {
                 let mut uri =
                     view::connection_as(parts, (&made.branch.project, endpoint), (role, &database.name), false).ok()?;
                 let parameters = &mut uri.connection_parameters;

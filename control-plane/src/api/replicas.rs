@@ -30,8 +30,8 @@ pub fn routes() -> Routes {
 }
 
 fn shown(parts: &Parts, all: Vec<FoundReplica>) -> Json<Replicas> {
-    let replicas = all.into_iter().map(|FoundReplica { replica, endpoint, database }| {
-        let connection_string = database.map(|database| view::address(parts, &endpoint, &database));
+    let replicas = all.into_iter().map(|FoundReplica { replica, endpoint, login }| {
+        let connection_string = login.map(|login| view::address(parts, &endpoint, &login));
         Replica { connection_string, ..replica }
     });
     Json(Replicas { replicas: replicas.collect() })

@@ -22,13 +22,25 @@ use ogel_service::http::{
     New,
     described::{get, post},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Ids, Routes, Server, optional, run_to_completion, view};
 use crate::{audit, request::JsonBody};
 
-type Names = Path<(String, String, String)>;
+type Names = Path<(String, String, Name)>;
+
+/// The name of a role or a database in a path. Clients remove the segments `.` and `..`, so a name may be followed by
+/// `%00`, which no name contains.
+#[derive(Deserialize)]
+#[serde(from = "String")]
+pub struct Name(pub String);
+
+impl From<String> for Name {
+    fn from(segment: String) -> Self {
+        Self(segment.trim_end_matches('\0').to_owned())
+    }
+}
 
 /// Shorter than the console's timeout.
 const REFRESH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(25);
@@ -100,13 +112,15 @@ async fn find_role(parts: &Parts, (project, id, name): (String, String, String))
     parts.store.with(move |tx| find::role(tx, &branch.id, &name)).await
 }
 
-async fn show_role(State(parts): Server, Path(names): Names) -> Result<Json<OneRole>, Problem> {
-    Ok(Json(OneRole { role: view::role(&find_role(&parts, names).await?, None) }))
+async fn show_role(State(parts): Server, Path((project, id, Name(name))): Names) -> Result<Json<OneRole>, Problem> {
+    Ok(Json(OneRole { role: view::role(&find_role(&parts, (project, id, name)).await?, None) }))
 }
 
-async fn reveal_password(State(parts): Server, Path(names): Names) -> Result<Json<Password>, Problem> {
-    let project = names.0.clone();
-    let role = find_role(&parts, names).await?;
+async fn reveal_password(
+    State(parts): Server,
+    Path((project, id, Name(name))): Names,
+) -> Result<Json<Password>, Problem> {
+    let role = find_role(&parts, (project.clone(), id, name)).await?;
     own_passwords::check_access(&parts.roles.superusers, &role.branch).await?;
     let password = role.password.as_ref().and_then(|sealed| parts.vault.reveal(sealed));
     let password = password.ok_or_else(|| Problem::no_password(&project, &role.branch, &role.name))?;
@@ -141,7 +155,10 @@ async fn create_role(
     Ok(New(changed(&role, Some(password), &operation)))
 }
 
-async fn reset_password(State(parts): Server, Path((project, id, name)): Names) -> Result<Json<ChangedRole>, Problem> {
+async fn reset_password(
+    State(parts): Server,
+    Path((project, id, Name(name))): Names,
+) -> Result<Json<ChangedRole>, Problem> {
     let (branch, role) = (parts.known_roles.refresh(&project, &id).await?, name.clone());
     parts.store.with(move |tx| revocations::check_not_disabled(tx, &branch.project, &branch.id, &role)).await?;
     let reset = run_to_completion(async move {
@@ -152,7 +169,10 @@ async fn reset_password(State(parts): Server, Path((project, id, name)): Names) 
     Ok(Json(changed(&role, Some(password), &operation)))
 }
 
-async fn delete_role(State(parts): Server, Path((project, id, name)): Names) -> Result<Json<ChangedRole>, Problem> {
+async fn delete_role(
+    State(parts): Server,
+    Path((project, id, Name(name))): Names,
+) -> Result<Json<ChangedRole>, Problem> {
     let role = find_role(&parts, (project.clone(), id.clone(), name.clone())).await?;
     let dropped = role.clone();
     parts.store.with(move |tx| default_roles::check_removable(tx, &dropped.branch, &dropped.name)).await?;
@@ -190,8 +210,11 @@ async fn find_database(parts: &Parts, (project, id, name): (String, String, Stri
     parts.store.with(move |tx| find::database(tx, &branch.id, &name)).await
 }
 
-async fn show_database(State(parts): Server, Path(names): Names) -> Result<Json<OneDatabase>, Problem> {
-    Ok(Json(OneDatabase { database: view::database(&find_database(&parts, names).await?) }))
+async fn show_database(
+    State(parts): Server,
+    Path((project, id, Name(name))): Names,
+) -> Result<Json<OneDatabase>, Problem> {
+    Ok(Json(OneDatabase { database: view::database(&find_database(&parts, (project, id, name)).await?) }))
 }
 
 /// Makes a change, and answers with the database that it was made to.
@@ -221,7 +244,7 @@ async fn create_database(
 
 async fn update_database(
     State(parts): Server,
-    Path((project, id, name)): Names,
+    Path((project, id, Name(name))): Names,
     JsonBody(wanted): JsonBody<UpdateDatabase>,
 ) -> Result<Json<ChangedDatabase>, Problem> {
     let changes = wanted.database;
@@ -233,7 +256,7 @@ async fn update_database(
 
 async fn delete_database(
     State(parts): Server,
-    Path((project, id, name)): Names,
+    Path((project, id, Name(name))): Names,
 ) -> Result<Json<ChangedDatabase>, Problem> {
     let database = find_database(&parts, (project.clone(), id.clone(), name.clone())).await?;
     let changes = vec![Change::DropDatabase { name }];

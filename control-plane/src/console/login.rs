@@ -1,9 +1,10 @@
 //! How a browser is known, which shows no key with each request: by a cookie that only this control plane can have
 //! made.
 //!
-//! The cookie names the key that somebody has logged in with. It needs no memory here: a restart logs nobody out, and a
-//! key that is revoked takes its sessions with it. A request by cookie must come from a page of ours, which other pages
-//! cannot feign: they can send neither the header nor their own requests as ours.
+//! The cookie names the key that somebody has logged in with. A restart logs nobody out, and a key that is revoked
+//! takes its sessions with it. The catalog lists the cookies that were logged out, until they expire. A request by
+//! cookie must come from a page of ours, which other pages cannot feign: they can send neither the header nor their own
+//! requests as ours.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use axum::{
     http::{HeaderMap, HeaderName, StatusCode, header, request},
     response::{AppendHeaders, IntoResponse, Response},
 };
-use control_plane_catalog::{ApiKey, problem::Problem};
+use control_plane_catalog::{ApiKey, problem::Problem, secrets};
 use control_plane_operations::Parts;
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
@@ -120,14 +121,35 @@ fn make_token(parts: &Parts, key: i64, now: Timestamp) -> String {
     hex::encode(parts.vault.close(&format!("{PURPOSE} {key} {until}")))
 }
 
-/// The key that a browser has logged in with.
-fn key_of(parts: &Parts, headers: &HeaderMap, now: Timestamp) -> Option<i64> {
+/// The contents of a cookie that has not expired.
+struct Login {
+    /// The ID of the key that the browser has logged in with.
+    key: i64,
+    expires_at_s: i64,
+    /// Identifies the cookie, whatever the case of its hexadecimal digits.
+    hash: String,
+}
+
+fn login_of(parts: &Parts, headers: &HeaderMap, now: Timestamp) -> Option<Login> {
     let all = headers.get_all(header::COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut all = all.flat_map(|value| value.split(';')).filter_map(|one| one.trim().split_once('='));
     let (_, token) = all.find(|(name, _)| *name == COOKIE)?;
     let text = parts.vault.reveal(&hex::decode(token).ok()?)?;
     let (key, until) = text.strip_prefix(PURPOSE)?.trim_start().split_once(' ')?;
-    (until.parse::<i64>().ok()? > now.as_second()).then(|| key.parse().ok()).flatten()
+    let expires_at_s = until.parse::<i64>().ok().filter(|until| *until > now.as_second())?;
+    Some(Login { key: key.parse().ok()?, expires_at_s, hash: secrets::hash(&token.to_ascii_lowercase()) })
+}
+
+/// Revokes the cookie of a request, if it has a valid one.
+async fn end_login(parts: &Parts, headers: &HeaderMap) -> Result<(), Problem> {
+    let now = Timestamp::now();
+    let Some(Login { hash, expires_at_s, .. }) = login_of(parts, headers, now) else { return Ok(()) };
+    let ended = parts.store.with(move |tx| {
+        tx.execute("DELETE FROM ended_login WHERE expires_at_s < ?", [now.as_second()])?;
+        tx.execute("INSERT OR IGNORE INTO ended_login VALUES (?, ?)", (hash, expires_at_s))?;
+        Ok(())
+    });
+    ended.await
 }
 
 /// Lets a request without a key pass when it comes from a browser that is logged in. Returns the key that it
@@ -140,8 +162,12 @@ pub async fn check(parts: &Parts, headers: &HeaderMap) -> Result<Option<ApiKey>,
         audit::note_caller(None);
         return Ok(None);
     }
-    let id = key_of(parts, headers, Timestamp::now()).ok_or_else(Problem::unauthorized)?;
-    authentication::by_id(&parts.store, id).await.map(Some)
+    let Login { key, hash, .. } = login_of(parts, headers, Timestamp::now()).ok_or_else(Problem::unauthorized)?;
+    let query = "SELECT 1 FROM ended_login WHERE hash = ?";
+    if parts.store.with_late_copy(move |tx| Ok(tx.prepare_cached(query)?.exists([hash])?)).await? {
+        return Err(Problem::unauthorized());
+    }
+    authentication::by_id(&parts.store, key).await.map(Some)
 }
 
 /// A session, and what the browser shall keep of it.
@@ -227,6 +253,7 @@ pub async fn log_in(
 pub async fn log_out(State(parts): State<Arc<Parts>>, Browser(headers): Browser) -> Result<Kept, Problem> {
     check_page(&headers)?;
     let _names_the_key_in_the_audit_log = check(&parts, &headers).await;
+    end_login(&parts, &headers).await?;
     let needs_login = needs_login(&parts, &headers);
     Ok(Kept(cookie("", SignedDuration::ZERO), session(needs_login, !needs_login, None)))
 }

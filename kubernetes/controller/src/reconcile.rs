@@ -167,8 +167,8 @@ impl Context {
         }
         if let Some(reference) = &spec.project_ref {
             ensure!(
-                object["branch"]["own_passwords"] == true,
-                "the branch has the passwords of its parent; hint: give it its own"
+                object["branch"]["own_passwords"] == true && object["branch"]["keeps_credentials"] != true,
+                "the branch has credentials of its parent; hint: create it with --own-passwords"
             );
             ensure!(
                 spec.ttl.is_none() || !object["branch"]["expires_at"].is_null(),

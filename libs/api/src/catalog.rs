@@ -101,6 +101,11 @@ pub enum Change {
     },
     /// Removes all role passwords, subscription connection strings and user mapping options.
     RemoveCredentials,
+    /// Removes the copies of some roles' passwords from user mappings, subscriptions and saved statements.
+    RemoveStoredPasswords {
+        /// The names of the roles.
+        roles: Vec<String>,
+    },
     /// Sets the password, and grants `LOGIN`.
     SetPassword {
         /// The role.

@@ -155,6 +155,9 @@ pub struct CachedBranch {
     /// The branch does not share passwords with its parent.
     #[serde(default)]
     pub has_own_passwords: bool,
+    /// Such a branch nevertheless keeps the inherited credentials for other systems.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_credentials: bool,
 }
 
 /// A branch that can be undeleted.
@@ -239,7 +242,8 @@ impl EndpointCache {
     /// How the host serves a branch.
     pub fn door(&self, branch: &CachedBranch) -> WantedDoor {
         let kept = (branch.kept_until.is_some() && branch.name != MAIN).then(|| format!("{KEPT_STATE}=on"));
-        let redacted = branch.has_own_passwords.then(|| format!("{REDACT_CREDENTIALS}=on"));
+        let redacted =
+            (branch.has_own_passwords && !branch.keeps_credentials).then(|| format!("{REDACT_CREDENTIALS}=on"));
         let key = (branch.name != MAIN).then(|| format!("{BRANCH_KEY}={}", branch.sql_port));
         let mut publisher = BTreeMap::new();
         if self.publishes {
@@ -294,6 +298,7 @@ impl CachedBranch {
             is_protected: false,
             expires_at: None,
             has_own_passwords: false,
+            keeps_credentials: false,
         }
     }
 

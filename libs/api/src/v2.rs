@@ -136,6 +136,10 @@ pub struct Branch {
     /// An extension of the Neon API: the branch does not share passwords with its parent.
     #[serde(default)]
     pub own_passwords: bool,
+    /// An extension of the Neon API: the branch has its own passwords, but keeps the credentials of its parent's user
+    /// mappings and subscriptions. A key needs the level `write` to connect.
+    #[serde(default)]
+    pub keeps_credentials: bool,
     pub creation_source: String,
     #[serde(flatten)]
     pub counters: Counters,
@@ -388,8 +392,9 @@ pub struct NewBranch {
     pub parent_id: Option<String>,
     pub parent_lsn: Option<String>,
     pub parent_timestamp: Option<String>,
-    /// An extension of the Neon API: generate new passwords, and remove the parent's credentials.
-    pub own_passwords: bool,
+    /// An extension of the Neon API. By default, the branch gets new passwords. `true` also removes the credentials of
+    /// user mappings and subscriptions, and `false` keeps the parent's passwords.
+    pub own_passwords: Option<bool>,
     pub protected: bool,
     pub expires_at: Option<Timestamp>,
 }

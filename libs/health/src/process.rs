@@ -107,7 +107,7 @@ impl ProcessFacts {
             let text = format!(
                 "{process} {setting}; hint: remove it with `ogel restart --pg-setting {name}`, or for a setting of \
                  this branch, stop the compute and run `ogel compute start {branch} --pg-setting {name}`",
-                name = setting.name.escape_debug()
+                name = ogel_util::quote::argument(&setting.name)
             );
             described(Warning, "setting", process, &text)
         })
@@ -163,8 +163,9 @@ impl ProcessFacts {
         if let Some(first) = report.missing_extensions.first().and_then(|name| name.split(' ').next()) {
             return Some(format!(
                 "{name}: databases use extensions that are not installed: {}; hint: add them, for example with `ogel \
-                 extension add {first}`",
-                report.missing_extensions.join(", ")
+                 extension add {}`",
+                report.missing_extensions.join(", "),
+                ogel_util::quote::argument(first)
             ));
         }
         if !uploads_wait_for.is_empty() {

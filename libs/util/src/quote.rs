@@ -25,9 +25,28 @@ pub fn shell(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
+/// A name as an argument of a command that a message suggests. The result is `NAME` if quoting would not be safe in
+/// every shell, would not survive the formatting of the message, or would leave an option.
+pub fn argument(name: &str) -> String {
+    let is_unsafe = |one: char| one.is_control() || "`\\".contains(one);
+    if name.starts_with('-') || name.contains(is_unsafe) || name.contains("; hint: ") {
+        "NAME".to_owned()
+    } else if !name.is_empty() && name.chars().all(|one| one.is_alphanumeric() || "-_./@+".contains(one)) {
+        name.to_owned()
+    } else {
+        shell(name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_suggested_argument_is_one_word() {
+        let arguments = ["größe_1", "x; touch y #", "it's", "", "--yes", "a`b", "a\nb"].map(argument);
+        assert_eq!(arguments, ["größe_1", "'x; touch y #'", r"'it'\''s'", "''", "NAME", "NAME", "NAME"]);
+    }
 
     #[test]
     fn quotes_and_backslashes_are_escaped() {

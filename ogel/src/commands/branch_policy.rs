@@ -24,9 +24,13 @@ pub struct CreateOptions {
     /// Delete the branch automatically, after a duration (7d, "12 hours") or at a time (2027-12-31T00:00Z)
     #[arg(long, value_name = "DURATION|TIME", value_parser = Expiration::parse)]
     pub expires: Option<Expiration>,
-    /// Generate new role passwords and remove the parent's credentials, so that a `branches` key can connect
+    /// In addition to generating new role passwords, remove the credentials of user mappings and subscriptions, so that
+    /// a `branches` key can connect
     #[arg(long)]
     pub own_passwords: bool,
+    /// Keep the parent's role passwords; the branch's connection string then also opens the parent
+    #[arg(long, conflicts_with = "own_passwords")]
+    pub parent_passwords: bool,
 }
 
 /// When a branch is deleted. `None` is never.
@@ -73,7 +77,9 @@ pub async fn create(
 ) -> anyhow::Result<Outcome> {
     branch["name"] = name.into();
     branch["expires_at"] = json!(options.expires.and_then(|expiration| expiration.0));
-    branch["own_passwords"] = options.own_passwords.into();
+    if options.own_passwords || options.parent_passwords {
+        branch["own_passwords"] = options.own_passwords.into();
+    }
     // A branch of `ogel up` has a port in any case, and starts when somebody connects there.
     let endpoints = if project.is_local { json!([]) } else { json!([{ "type": "read_write" }]) };
     let (path, request) =
@@ -98,6 +104,14 @@ pub async fn create(
             "branch {name:?} exists, but does not have its own passwords; hint: {hint}create a branch with a new name"
         );
     }
+    ensure!(
+        !options.own_passwords || branch.keeps_credentials != Some(true),
+        "branch {name:?} exists, but was not created with --own-passwords; hint: create a branch with a new name"
+    );
+    ensure!(
+        !options.parent_passwords || branch.own_passwords != Some(true),
+        "branch {name:?} exists, but has its own passwords; hint: omit --parent-passwords"
+    );
     let id = branch.id;
     let url = match &uris {
         Some(uris) => uris.first().map(|first| first.connection_uri.clone()),

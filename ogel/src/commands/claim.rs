@@ -104,7 +104,7 @@ pub fn refuse_strangers_but(layout: &Layout, expected: &[PathBuf]) -> anyhow::Re
         "cannot create a cluster in {}: the directory is not empty (it contains {first:?}); hint: specify a new \
          directory, such as `ogel --dir {} up`",
         root.display(),
-        root.join(".ogel").display()
+        ogel_util::quote::argument(&root.join(".ogel").to_string_lossy())
     )
 }
 

@@ -38,7 +38,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         bail!(
             "the cluster is in a parent directory, so deleting it requires --dir; hint: run `ogel --dir {} destroy \
              --yes`",
-            root.display()
+            ogel_util::quote::argument(&root.to_string_lossy())
         );
     }
     if !args.yes {

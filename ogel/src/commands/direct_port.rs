@@ -26,12 +26,13 @@ pub async fn connection_string(layout: &Layout, branch: &Branch) -> anyhow::Resu
     Ok(url.into())
 }
 
-/// The superuser's password, if the port requires one because of `--listen`. An unknown password is only a warning,
-/// because the client can still prompt for it.
+/// The superuser's password, if the port requires one because of `--listen`, or if it was generated with the branch. An
+/// unknown password is only a warning, because the client can still prompt for it.
 pub async fn password(layout: &Layout, branch: &Branch) -> anyhow::Result<Option<String>> {
     let cluster = Cluster::load_existing(layout)?;
     if !cluster.listen.is_set() {
-        return Ok(None);
+        // Without the control plane, the port may still be usable.
+        return Ok(if branch.has_own_passwords { stored(layout, branch).await.ok() } else { None });
     }
     let password = stored_or_new(layout, &cluster, branch).await;
     if let (Err(error), None) = (&password, std::env::var_os("PGPASSWORD")) {
@@ -40,14 +41,24 @@ pub async fn password(layout: &Layout, branch: &Branch) -> anyhow::Result<Option
     Ok(password.ok())
 }
 
-/// Returns the stored password of the superuser, and generates one if the role has none.
-async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> anyhow::Result<String> {
+/// The local project, and the path of a branch's superuser in the API.
+async fn superuser(layout: &Layout, branch: &Branch) -> anyhow::Result<(Project, String)> {
     let project = Project::local(layout).await?;
     let id = project.branch(Some(&branch.name)).await?;
     let role = format!("/projects/{}/branches/{id}/roles/{SUPERUSER}", project.id);
-    let unknown = match project.api.get(&format!("{role}/reveal_password")).await {
+    Ok((project, role))
+}
+
+async fn stored(layout: &Layout, branch: &Branch) -> anyhow::Result<String> {
+    let (project, role) = superuser(layout, branch).await?;
+    Ok(parse::<Password>(project.api.get(&format!("{role}/reveal_password")).await?)?.password)
+}
+
+/// Returns the stored password of the superuser, and generates one if the role has none.
+async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> anyhow::Result<String> {
+    let unknown = match stored(layout, branch).await {
         Err(error) if Refused::is(&error, StatusCode::PRECONDITION_FAILED) => error,
-        stored => return Ok(parse::<Password>(stored?)?.password),
+        stored => return stored,
     };
     // A starting compute may be about to set the password from these variables.
     let is_given = ["OGEL_PASSWORD", "OGEL_PASSWORD_FILE"].iter().any(|name| std::env::var_os(name).is_some());
@@ -60,6 +71,7 @@ async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> a
     if verifier(layout, cluster, branch).await?.is_some() {
         return Err(unknown);
     }
+    let (project, role) = superuser(layout, branch).await?;
     let changed: RoleResponse = parse(project.api.ask(Method::POST, &format!("{role}/reset_password"), None).await?)?;
     say(&format!("generated a password for role {SUPERUSER} on branch {}", branch.name));
     changed.role.typed.password.context("the control plane returned no password")

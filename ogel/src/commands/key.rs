@@ -1,6 +1,6 @@
 //! `ogel key`: API keys.
 
-use std::process::ExitCode;
+use std::{collections::HashMap, process::ExitCode};
 
 use anyhow::bail;
 use clap::Subcommand;
@@ -61,7 +61,7 @@ enum KeyVerb {
         #[arg(long, value_name = "DURATION|TIME", value_parser = Expiration::parse, conflicts_with = "scope")]
         expires: Option<Expiration>,
     },
-    /// List API keys with their IDs and permissions
+    /// List API keys with their IDs, permissions and last use
     #[command(visible_alias = "ls")]
     List,
     /// List the role passwords that an API key has read, and that are still valid
@@ -137,15 +137,20 @@ async fn create_key(api: &Api, mut wanted: CreateApiKey) -> anyhow::Result<Recei
 }
 
 /// What a key is limited to, for its line in the list.
-fn limits(key: &ApiKey) -> String {
+fn limits(key: &ApiKey, project_names: &HashMap<String, String>) -> String {
     let right = match [key.own_branches, key.on_call, key.server_log].map(Option::unwrap_or_default) {
+        _ if key.scope == Some(KeyScope::Hosts) => "for hosts".into(),
+        _ if key.scope == Some(KeyScope::Proxies) => "for proxies".into(),
         [true, ..] => "own branches".into(),
         [_, true, true] => "on call with server log".into(),
         [_, true, false] => "on call".into(),
         _ => key.right.unwrap_or_default().to_string(),
     };
     match &key.projects {
-        Some(ids) => format!("  ({right} in {})", ids.join(", ")),
+        Some(ids) => {
+            let names = Vec::from_iter(ids.iter().map(|id| project_names.get(id).unwrap_or(id).as_str()));
+            format!("  ({right} in {})", names.join(", "))
+        }
         None if right != "all" => format!("  ({right})"),
         None => String::new(),
     }
@@ -196,7 +201,13 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         }
         KeyVerb::List => {
             let keys: Received<Vec<ApiKey>> = parse(api.get("/api_keys").await?)?;
-            let row = |key: &ApiKey| format!("{:>4}  {}{}{}", key.id, key.name, limits(key), expiration(key));
+            let has_projects = !json && keys.iter().any(|key| key.projects.is_some());
+            let projects = if has_projects { api.projects().await? } else { Vec::new() };
+            let names = projects.iter().map(|project| (project.id.clone(), project.name.clone())).collect();
+            let row = |key: &ApiKey| {
+                let used = key.last_used_at.map_or("never used".into(), |at| format!("last used at {at:.0}"));
+                format!("{:>4}  {}{}{}  {used}", key.id, key.name, limits(key, &names), expiration(key))
+            };
             print(json, &keys.raw, |_| keys.iter().map(row).collect::<Vec<_>>().join("\n"));
         }
         KeyVerb::Passwords { key } => key_passwords::list(&api, &find_id(&api, key).await?, json).await?,

@@ -18,6 +18,7 @@ use super::{line, print};
 use crate::{
     cluster::Cluster,
     errors::Code,
+    hints::printable,
     layout::{HOST, Layout},
     names::instead,
     platform::Login,
@@ -84,7 +85,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         let lines: Vec<_> = text.lines().collect();
         let header = format!("==> {name} ({}) <==", path.display());
         let last = &lines[lines.len().saturating_sub(args.lines)..];
-        if !std::iter::once(&header.as_str()).chain(last).all(|text| line(text)) {
+        if !std::iter::once(&header.as_str()).chain(last).all(|text| line(&printable(text))) {
             return Ok(ExitCode::SUCCESS);
         }
         followed.push((name, file));
@@ -117,7 +118,7 @@ async fn follow(mut logs: Vec<(String, File)>) -> anyhow::Result<()> {
             }
             let mut added = Vec::new();
             file.read_to_end(&mut added)?;
-            if !String::from_utf8_lossy(&added).lines().all(|text| line(&format!("{name}: {text}"))) {
+            if !String::from_utf8_lossy(&added).lines().all(|text| line(&printable(&format!("{name}: {text}")))) {
                 return Ok(());
             }
         }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, bail};
 use ogel_api::{branches::Reached, v2::Branch};
+use ogel_util::quote::argument;
 use percent_encoding::percent_decode_str;
 use reqwest::Method;
 use serde_json::json;
@@ -44,16 +45,21 @@ pub fn warn_of_missing_password(connection_string: &str, branch: &str, project: 
     let Some(url) = reqwest::Url::parse(connection_string).ok().filter(|url| url.password().is_none()) else { return };
     let user = percent_decode_str(url.username()).decode_utf8_lossy();
     if let Some((role, _)) = user.rsplit_once(".ep-") {
-        let project = project.map(|name| format!(" -p {name}")).unwrap_or_default();
+        let project = project.map(|name| format!(" -p {}", argument(name))).unwrap_or_default();
         say(&format!(
             "the password of role {role} is not stored, so the connection string omits it; hint: add the existing \
-             password, or set a new one with `ogel role password {role} --new{project} --branch {branch}`"
+             password, or set a new one with `ogel role password {} --new{project} --branch {branch}`",
+            argument(role)
         ));
     }
 }
 
 /// A name as a part of a path.
 pub fn segment(name: &str) -> String {
+    // A URL would lose these segments. The control plane removes the suffix from the names of roles and databases.
+    if [".", ".."].contains(&name) {
+        return format!("{name}%00");
+    }
     let mut url = reqwest::Url::parse("http://x/").expect("it is one");
     if let Ok(mut segments) = url.path_segments_mut() {
         segments.push(name);

@@ -250,8 +250,8 @@ async fn delete(api: &Api, named: &str, yes: bool, json: bool) -> anyhow::Result
     let id = api.project(named).await?.typed.id;
     if !yes {
         confirm::require_terminal(format!(
-            "this command deletes all data of the project {named}; hint: confirm with `ogel project delete {named} \
-             --yes`"
+            "this command deletes all data of the project {named}; hint: confirm with `ogel project delete {} --yes`",
+            ogel_util::quote::argument(named)
         ))?;
         let outlook = Bin::open(api, DeletedKind::Project, Some(&id)).await?.outlook();
         confirm::ask(&format!("all data of the project {named} ({id}){outlook}"))?;

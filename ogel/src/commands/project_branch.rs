@@ -128,7 +128,7 @@ async fn create(
             }
             Some(_) => say(&format!(
                 "warning: this key cannot connect to branch {name}, which has the passwords of its parent; hint: \
-                 create the branch with --own-passwords"
+                 create the branch without --parent-passwords"
             )),
             None => {}
         }
@@ -169,7 +169,7 @@ async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value
     }
     if let Some(roles) = done.added_roles.as_ref().filter(|roles| !roles.is_empty()) {
         say(&format!(
-            "the reset added the roles {roles:?} from {}; they keep their passwords unless {name} has its own",
+            "the reset added the roles {roles:?} from {}; they keep their passwords unless either branch has its own",
             done.from
         ));
     }

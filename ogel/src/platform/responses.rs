@@ -12,7 +12,7 @@ use ogel_api::{
     replicas::Replica,
     upgrades::Upgrade,
     v2::{
-        Branch, ConnectionUri, Database, Project, Right, Role,
+        Branch, ConnectionUri, Database, KeyScope, Project, Right, Role,
         answers::{Pagination, Snapshot},
     },
 };
@@ -61,10 +61,11 @@ responses! {
     ApiKey {
         id: i64, name: String, key: Option<String>, right: Option<Right>, projects: Option<Vec<String>>,
         expires_at: Option<Timestamp>, own_branches: Option<bool>, on_call: Option<bool>, server_log: Option<bool>,
+        scope: Option<KeyScope>, last_used_at: Option<Timestamp>,
     }
     ProjectFeatures { superuser: Option<bool> }
     ProjectFeaturesResponse { project: ProjectFeatures }
-    BranchFeatures { id: String, name: String, own_passwords: Option<bool> }
+    BranchFeatures { id: String, name: String, own_passwords: Option<bool>, keeps_credentials: Option<bool> }
     BranchFeaturesList { branches: Vec<BranchFeatures> }
     CreatedBranch { branch: BranchFeatures, connection_uris: Option<Vec<ConnectionUri>> }
 }

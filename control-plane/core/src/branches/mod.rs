@@ -42,7 +42,10 @@ use crate::{
         locks::ProjectLocks,
         restrictions::{self, Restricted},
     },
-    roles::{known_roles::KnownRoles, own_passwords::Replacement},
+    roles::{
+        known_roles::KnownRoles,
+        own_passwords::{self, Replacement},
+    },
     storage::{Source, Storage, pending::PendingTimelines},
 };
 
@@ -179,7 +182,11 @@ impl Branches {
             true => self.known_roles.settle_passwords(project_id, &parent.id).await?,
             false => self.known_roles.refresh_unless_hung(project_id, &parent.id).await?,
         }
-        let applied = self.store.with(move |tx| revocations::last_applied(tx, state)).await?;
+        let of = parent.clone();
+        let found = self.store.with(move |tx| {
+            Ok((revocations::last_applied(tx, state)?, own_passwords::choose(tx, &of, wanted.own_passwords)?))
+        });
+        let (applied, (has_own_passwords, keeps_credentials)) = found.await?;
         let pending = self.pending.begin(project.tenant, None).await?;
         let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state, at)).await?;
         let branch = Branch {
@@ -193,7 +200,8 @@ impl Branches {
             parent_time: parent_time.or(Some(began_at)),
             is_default: false,
             is_protected: wanted.protected,
-            has_own_passwords: wanted.own_passwords || parent.has_own_passwords || access::has_only_own_branches(),
+            has_own_passwords,
+            keeps_credentials,
             created_by_key: caller::key_id(),
             expires_at: wanted.expires_at,
             last_reset_at: None,
@@ -202,7 +210,11 @@ impl Branches {
         };
         let endpoints: Vec<Endpoint> = computes.iter().map(|options| new_endpoint(&branch.id, options)).collect();
         let ids: Vec<String> = endpoints.iter().map(|one| one.id.clone()).collect();
-        let operation = self.enter(&branch, &parent, endpoints, is_of_the_past).await?;
+        let replacement = match has_own_passwords {
+            true => Replacement::prepare(&self.store, &self.starter.launcher.vault, &parent, &branch).await?,
+            false => Replacement::default(),
+        };
+        let operation = self.enter((&branch, replacement), &parent, endpoints, is_of_the_past).await?;
         drop(pending);
         if let Some(last_id) = applied.filter(|_| !is_of_the_past) {
             let (id, timeline) = (branch.id.clone(), branch.timeline);
@@ -214,15 +226,20 @@ impl Branches {
         self.start_all(Made { branch, endpoints: Vec::new(), operations: vec![operation] }, &ids, &computes).await
     }
 
+    /// Enters a branch that stands for its parent, such as the result of a trial upgrade.
+    pub async fn enter_copy(&self, copy: &Branch, parent: &Branch) -> Result<Operation, Problem> {
+        let replacement = Replacement::for_copy(&self.store, &self.starter.launcher.vault, parent, copy).await?;
+        self.enter((copy, replacement), parent, Vec::new(), false).await
+    }
+
     /// Enters a new branch with its endpoints, and with the roles and databases of its parent.
-    pub async fn enter(
+    async fn enter(
         &self,
-        branch: &Branch,
+        (branch, replacement): (&Branch, Replacement),
         parent: &Branch,
         endpoints: Vec<Endpoint>,
         is_of_the_past: bool,
     ) -> Result<Operation, Problem> {
-        let replacement = Replacement::prepare(&self.store, &self.starter.launcher.vault, parent, branch).await?;
         let (entered, parent) = (branch.clone(), parent.id.clone());
         let operation = self.store.with(move |tx| {
             entered.save(tx)?;

@@ -47,13 +47,13 @@ fn lost_timeline(subject: &BranchRecovery) -> Problem {
         "neither the object store nor the pageserver has its data, because the store was rolled back to before its \
          creation or last reset; hint: put the current state of the store back, or restore a backup; to give it up, \
          run `ogel {kind} delete {} --permanent`, or delete the project if it is the default branch",
-        subject.name
+        ogel_util::quote::argument(&subject.name)
     ))
 }
 
 fn replaced_timeline(BranchRecovery { name, is_snapshot, .. }: &BranchRecovery) -> Problem {
     let remedy = match is_snapshot {
-        true => format!("run `ogel snapshot delete {name} --permanent`"),
+        true => format!("run `ogel snapshot delete {} --permanent`", ogel_util::quote::argument(name)),
         false => format!("run `ogel branch reset {name} --from found-N --keep no` with its later state, or delete it"),
     };
     Problem::not_now(format!(

@@ -104,6 +104,7 @@ impl Snapshots {
             is_default: false,
             is_protected: false,
             has_own_passwords: source.as_ref().is_some_and(|source| source.has_own_passwords),
+            keeps_credentials: source.as_ref().is_some_and(|source| source.keeps_credentials),
             created_by_key: caller::key_id(),
             expires_at: None,
             last_reset_at: None,
@@ -111,7 +112,7 @@ impl Snapshots {
             updated_at: began_at,
         };
         let replacement = match &source {
-            Some(source) => Replacement::prepare(&self.store, &self.vault, source, &branch).await?,
+            Some(source) => Replacement::for_copy(&self.store, &self.vault, source, &branch).await?,
             None => Replacement::default(),
         };
         let entered = branch.clone();
@@ -126,7 +127,12 @@ impl Snapshots {
                     tx.execute("INSERT INTO restored_from VALUES (?, ?)", [&entered.id, &source.id])?;
                 }
                 // The snapshot's branch is deleted. The default branch's roles stay known where the data has the same.
-                None => roles::inherit(tx, &find::default_branch(tx, &entered.project)?.id, &entered.id)?,
+                None => {
+                    roles::inherit(tx, &find::default_branch(tx, &entered.project)?.id, &entered.id)?;
+                    if roles::inherit_deleted(tx, &snapshot.branch, &entered.id)? {
+                        passwords::keep(tx, &entered.id)?;
+                    }
+                }
             }
             ports::assign(tx, &entered.project)?;
             Unfinished::forget(tx, entered.timeline)?;

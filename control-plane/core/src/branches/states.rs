@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use control_plane_catalog::{Branch, Database, Endpoint, Record, find, problem::Problem};
+use control_plane_catalog::{
+    Branch, Endpoint, Record,
+    default_roles::{DefaultLogin, default_login},
+    find,
+    problem::Problem,
+};
 use futures::{StreamExt, stream};
 use ogel_api::{branches::BranchState, client::optional, storage::pageserver::Moment};
 use ogel_ids::{TenantId, TimelineId};
@@ -25,8 +30,7 @@ pub struct Found {
     pub state: BranchState,
     /// The branch's compute that takes writes.
     pub endpoint: Option<Endpoint>,
-    /// The branch's first database.
-    pub database: Option<Database>,
+    pub login: Option<DefaultLogin>,
 }
 
 fn find(tx: &Transaction<'_>, all: &[Branch], branch: &Branch) -> Result<Found, Problem> {
@@ -34,8 +38,6 @@ fn find(tx: &Transaction<'_>, all: &[Branch], branch: &Branch) -> Result<Found, 
     let named = |id: Option<&String>| all.iter().find(|one| Some(&one.id) == id);
     let query = "SELECT * FROM endpoint WHERE branch = ? AND NOT is_read_only";
     let endpoint = Endpoint::one(tx, query, [&branch.id])?;
-    let query = "SELECT * FROM database WHERE branch = ? ORDER BY id LIMIT 1";
-    let database = Database::one(tx, query, [&branch.id])?;
     let was = kept.as_ref().and_then(|kept| named(kept.from.as_ref()));
     // The row of a state is as old as the reset that kept it.
     let began = branch.last_reset_at.or(was.map(|was| was.created_at)).unwrap_or(branch.created_at);
@@ -67,7 +69,7 @@ fn find(tx: &Transaction<'_>, all: &[Branch], branch: &Branch) -> Result<Found, 
         first_moment: None,
         newest_commit: None,
     };
-    Ok(Found { state, endpoint, database })
+    Ok(Found { state, endpoint, login: default_login(tx, &branch.id)? })
 }
 
 impl Branches {

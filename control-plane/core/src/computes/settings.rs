@@ -129,10 +129,16 @@ fn branch_markers(tx: &Transaction<'_>, branch: &str) -> Result<Settings, Proble
         markers.insert(BRANCH_KEY.into(), branch.into());
     }
     // The parent's saved statements can contain credentials.
-    if own_passwords::is_enabled(tx, branch)? {
+    if own_passwords::is_redacted(tx, branch)? {
         markers.insert(REDACT_CREDENTIALS.into(), "on".into());
     }
     Ok(markers)
+}
+
+/// Whether a parameter is known to hold no secret. A custom parameter, a command or a connection string can hold one.
+pub fn cannot_hold_secret(name: &str) -> bool {
+    let name = name.trim().to_ascii_lowercase();
+    is_limit(&name) || name == "shared_preload_libraries" || affects_only_its_compute(&name)
 }
 
 fn is_limit(name: &str) -> bool {

@@ -140,6 +140,9 @@ impl Starter {
     ) -> Result<Started, Problem> {
         if endpoint.follows {
             self.followers.give_replica_passwords(&project, &branch, &endpoint.id).await?;
+        } else if endpoint.shows_a_moment() && branch.has_own_passwords {
+            // If no primary has run yet, the copy has the passwords of the parent.
+            self.known_roles.set_due_passwords(&branch.id, &endpoint.id).await?;
         }
         let catalog = match endpoint.is_read_only {
             true => None,

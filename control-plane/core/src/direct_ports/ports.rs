@@ -178,6 +178,7 @@ pub fn derive(
             is_protected: branch.is_protected,
             expires_at: branch.expires_at,
             has_own_passwords: branch.has_own_passwords,
+            keeps_credentials: branch.keeps_credentials,
             ..CachedBranch::new(&branch.name, branch.timeline, (*ports)?)
         })
     };

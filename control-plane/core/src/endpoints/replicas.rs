@@ -40,8 +40,7 @@ pub struct FoundReplica {
     /// What people are told, but for the connection string.
     pub replica: Replica,
     pub endpoint: Endpoint,
-    /// The first database of its branch.
-    pub database: Option<Database>,
+    pub login: Option<default_roles::DefaultLogin>,
 }
 
 fn find(tx: &Transaction<'_>, endpoint: Endpoint) -> Result<FoundReplica, Problem> {
@@ -62,7 +61,7 @@ fn find(tx: &Transaction<'_>, endpoint: Endpoint) -> Result<FoundReplica, Proble
         connection_string: None,
         created_at: endpoint.created_at,
     };
-    Ok(FoundReplica { replica, database: find::first_database(tx, &endpoint.branch)?, endpoint })
+    Ok(FoundReplica { replica, login: default_roles::default_login(tx, &endpoint.branch)?, endpoint })
 }
 
 impl Replicas {
@@ -128,7 +127,7 @@ impl Replicas {
                 let database = find::first_database(tx, &branch.id)?.ok_or_else(missing)?;
                 let role = match as_admin {
                     true => default_roles::for_operator(tx, &database)?,
-                    false => find::role(tx, &branch.id, &database.owner)?,
+                    false => default_roles::for_application(tx, &database)?,
                 };
                 Ok((role, database))
             })

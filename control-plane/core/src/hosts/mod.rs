@@ -523,9 +523,10 @@ impl Hosts {
         let (host, path) = self.place(id, &format!("/catalog{}", authority.query()))?;
         let changes = Changes { changes };
         match self.answer(&host, self.http.post(&host, &path, &changes)).await {
-            Err(problem) if problem.cause == ErrorCode::Unsupported => Err(Problem::not_now(format!(
-                "host {host} runs a release that cannot make this change; hint: update the host"
-            ))),
+            Err(problem) if problem.cause == ErrorCode::Unsupported => {
+                let message = format!("host {host} runs a release that cannot make this change; hint: update the host");
+                Err(Problem { cause: problem.cause, ..Problem::not_now(message) })
+            }
             answer => answer,
         }
     }

@@ -47,7 +47,8 @@ fn trouble(project: &str, Condition { on, state, report, error }: Condition<'_>)
     let Some(number) = on else {
         return Some(format!(
             "no pageserver is available as its secondary; hint: start, fill or update another pageserver, or run \
-             `ogel pageserver secondary {project} off`"
+             `ogel pageserver secondary {} off`",
+            ogel_util::quote::argument(project)
         ));
     };
     let (lag_s, warmth) = report.map(|report| (report.lag_s, report.warmth.clone())).unwrap_or_default();

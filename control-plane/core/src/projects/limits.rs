@@ -68,6 +68,7 @@ mod tests {
             expires_at: None,
             last_reset_at: None,
             has_own_passwords: false,
+            keeps_credentials: false,
             created_by_key: None,
             created_at: now,
             updated_at: now,

@@ -278,6 +278,17 @@ impl KnownRoles {
     }
 
     async fn restore_passwords(&self, branch: &str, endpoint: &str) -> Result<Option<Catalog>, Problem> {
+        let Some(there) = self.set_due_passwords(branch, endpoint).await? else { return Ok(None) };
+        let id = branch.to_owned();
+        let done = self.store.with_late_copy(move |tx| {
+            tx.execute("DELETE FROM password_due WHERE branch = ?", [id])?;
+            Ok(())
+        });
+        done.await.map(|()| Some(there))
+    }
+
+    /// Sets the passwords that are due on a compute of the branch, or of a copy of it. They remain due.
+    pub async fn set_due_passwords(&self, branch: &str, endpoint: &str) -> Result<Option<Catalog>, Problem> {
         let (id, is_door) = (branch.to_owned(), self.hosts.is_door(endpoint));
         let Some(mut known) = self.store.with(move |tx| passwords::due(tx, &id)).await? else {
             return Ok(None);
@@ -295,11 +306,6 @@ impl KnownRoles {
             // The verifiers come from the branch itself, and not from a request.
             there = self.hosts.change_as(Authority::Superuser, endpoint, changes.to_vec()).await?;
         }
-        let id = branch.to_owned();
-        let done = self.store.with_late_copy(move |tx| {
-            tx.execute("DELETE FROM password_due WHERE branch = ?", [id])?;
-            Ok(())
-        });
-        done.await.map(|()| Some(there))
+        Ok(Some(there))
     }
 }

@@ -1,4 +1,5 @@
-//! Branches that do not share passwords with their parent, so that a key with the right `branches` may use them (H42).
+//! Branches that do not share passwords with their parent. A `branches` key may use such a branch if it is also
+//! *redacted*, and so has none of the parent's credentials for other systems (H42).
 //!
 //! - The transaction that copies roles to or from such a branch also replaces their passwords ([`Replacement`]).
 //! - The new passwords reach PostgreSQL only after the inherited credentials are removed ([`remove_inherited`]). Until
@@ -7,7 +8,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use control_plane_catalog::{
-    Branch, Record, Role, Store,
+    Branch, Record, Role, Store, passwords,
     problem::Problem,
     roles::POSTGRES,
     secrets::{self, Vault},
@@ -17,12 +18,32 @@ use ogel_api::{
     catalog::{Authority, Catalog, Change},
     v2::Right,
 };
+use ogel_service::http::ErrorCode;
 use rusqlite::Transaction;
 
 use crate::{
     access::{self, superusers::Superusers},
     hosts::Hosts,
 };
+
+/// Decides whether a new child of `parent` has its own passwords, and whether it then keeps the stored credentials.
+/// `wanted` is the request's field `own_passwords`.
+pub fn choose(tx: &Transaction<'_>, parent: &Branch, wanted: Option<bool>) -> Result<(bool, bool), Problem> {
+    if access::has_only_own_branches() {
+        return Ok((true, false));
+    }
+    if let Some(own) = wanted {
+        return Ok((own, false));
+    }
+    // A key below `write` could not use the branch otherwise.
+    if parent.is_redacted() || !access::has(Right::Write) {
+        return Ok((true, false));
+    }
+    // Replacing passwords starts a branch with a direct port, which is needless while no role has one.
+    let mut with_password = tx.prepare_cached("SELECT 1 FROM role WHERE branch = ? AND verifier IS NOT NULL")?;
+    let own = passwords::knows_all(tx, &parent.id)? || with_password.exists([&parent.id])?;
+    Ok((own, own))
+}
 
 /// The passwords that a branch gets instead of the inherited ones. `None` keeps the inherited ones.
 #[derive(Default)]
@@ -56,6 +77,12 @@ impl Replacement {
         Ok(Self(Some(roles.await.map_err(Problem::internal)?)))
     }
 
+    /// For a `copy` that stands for its `source`, such as a restored snapshot, and so keeps its passwords. Those of a
+    /// redacted branch are replaced, because a `branches` key can read the copy's even if the source is protected.
+    pub async fn for_copy(store: &Store, vault: &Arc<Vault>, source: &Branch, copy: &Branch) -> Result<Self, Problem> {
+        if source.is_redacted() { Self::prepare(store, vault, source, copy).await } else { Ok(Self(None)) }
+    }
+
     /// Must run in the transaction in which the branch inherits the roles.
     pub fn apply(&self, tx: &Transaction<'_>, branch: &str) -> Result<(), Problem> {
         let Some(roles) = &self.0 else { return Ok(()) };
@@ -70,27 +97,32 @@ impl Replacement {
     }
 }
 
-pub fn is_enabled(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
-    Ok(tx.prepare_cached("SELECT 1 FROM branch WHERE id = ? AND has_own_passwords")?.exists([branch])?)
+/// [`Branch::is_redacted`] for the branch with this ID.
+pub fn is_redacted(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
+    let query = "SELECT 1 FROM branch WHERE id = ? AND has_own_passwords AND NOT keeps_credentials";
+    Ok(tx.prepare_cached(query)?.exists([branch])?)
 }
 
-/// Removes the inherited credentials from the compute of a branch whose passwords are due, if it has its own. Removes
-/// from `verifiers` the roles that must stay without a password. Returns the compute's catalog in any case.
+/// Removes the inherited credentials from the compute of a branch whose passwords are due, if it has its own. Adjusts
+/// `verifiers` for the roles that must have no password. Returns the compute's catalog in any case.
 pub async fn remove_inherited(
     (store, hosts): (&Store, &Hosts),
     (branch, endpoint): (&str, &str),
-    verifiers: &mut HashMap<String, Option<String>>,
+    verifiers: &mut passwords::Verifiers,
 ) -> Result<Catalog, Problem> {
     let id = branch.to_owned();
     let query = "SELECT * FROM role WHERE branch = ? AND name = ?";
     let found = store.with(move |tx| {
         let marked = "SELECT 1 FROM branch JOIN project ON project.id = project WHERE branch.id = ? AND has_superuser";
         Ok((
-            is_enabled(tx, &id)?,
+            Branch::one(tx, "SELECT * FROM branch WHERE id = ? AND has_own_passwords", [&id])?,
             Role::one(tx, query, (&id, POSTGRES))?.is_some() || tx.prepare_cached(marked)?.exists([&id])?,
         ))
     });
-    let (true, is_guarded) = found.await? else { return hosts.catalog(endpoint).await };
+    let (Some(branch), is_guarded) = found.await? else { return hosts.catalog(endpoint).await };
+    if branch.keeps_credentials {
+        return remove_stored_passwords(hosts, endpoint, verifiers).await;
+    }
     let catalog = hosts.change_as(Authority::Superuser, endpoint, vec![Change::RemoveCredentials]).await?;
     // `check_access` recognizes a project with superusers only by that role or by its mark.
     if !is_guarded {
@@ -99,6 +131,32 @@ pub async fn remove_inherited(
         }
     }
     Ok(catalog)
+}
+
+/// Removes only the copies of the passwords that are about to be replaced.
+async fn remove_stored_passwords(
+    hosts: &Hosts,
+    endpoint: &str,
+    verifiers: &mut passwords::Verifiers,
+) -> Result<Catalog, Problem> {
+    let catalog = hosts.catalog(endpoint).await?;
+    let mut roles = Vec::new();
+    for role in catalog.roles.iter().filter(|role| role.verifier.is_some()) {
+        // A role that only the data of an earlier time has must not keep the parent's password either.
+        if *verifiers.entry(role.name.clone()).or_default() != role.verifier {
+            roles.push(role.name.clone());
+        }
+    }
+    if roles.is_empty() {
+        return Ok(catalog);
+    }
+    match hosts.change_as(Authority::Superuser, endpoint, vec![Change::RemoveStoredPasswords { roles }]).await {
+        // During a rolling upgrade, the host may not know this change yet.
+        Err(problem) if problem.cause == ErrorCode::Unsupported => {
+            hosts.change_as(Authority::Superuser, endpoint, vec![Change::RemoveCredentials]).await
+        }
+        changed => changed,
+    }
 }
 
 /// Refuses a request whose key may not read the passwords of the branch with this ID.
@@ -111,7 +169,7 @@ pub async fn check_access(superusers: &Superusers, branch: &str) -> Result<(), P
     let project = superusers.store.with(move |tx| {
         let branch = Branch::one(tx, "SELECT * FROM branch WHERE id = ?", [&id])?;
         let branch = branch.ok_or_else(|| Problem::not_found("branch", &id))?;
-        if !branch.has_own_passwords {
+        if !branch.is_redacted() {
             let action =
                 format!("read the passwords of branch {}, which was not created with --own-passwords", branch.name);
             access::check(Right::Write, &action)?;

@@ -152,8 +152,10 @@ impl Imports {
             Ok((project, parent, free))
         });
         let (project, parent, free_name) = found.await?;
-        let branch =
-            NewBranch { name: wanted.branch.clone().or(free_name), parent_id: Some(parent.id), ..NewBranch::default() };
+        // A reset from a branch with its own passwords would bring the imported roles without theirs.
+        let own_passwords = (!parent.has_own_passwords).then_some(false);
+        let (name, parent_id) = (wanted.branch.clone().or(free_name), Some(parent.id));
+        let branch = NewBranch { name, parent_id, own_passwords, ..NewBranch::default() };
         let endpoints = vec![NewEndpointOptions::of(EndpointType::ReadWrite)];
         let made = self.branches.create(&project.id, CreateBranch { branch, endpoints }).await?;
         Ok((project, Some(parent.name), made))

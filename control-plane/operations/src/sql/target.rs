@@ -257,8 +257,9 @@ impl SqlTargets {
         let login = Login { endpoint: Some(endpoint.clone()), database: database.clone(), role: role.clone() };
         let stored = self.logins.find(login).await?.verifier.ok_or_else(|| {
             password_needed(format!(
-                "role {role} cannot log in, or has no password; hint: set one with `ogel role password {role} --new` \
-                 (reset_password in the API)"
+                "role {role} cannot log in, or has no password; hint: set one with `ogel role password {} --new` \
+                 (reset_password in the API)",
+                ogel_util::quote::argument(role)
             ))
         })?;
         let verifier: Verifier = stored.parse().map_err(|error| Problem::rule(format!("role {role}: {error}")))?;

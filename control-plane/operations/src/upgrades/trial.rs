@@ -119,12 +119,13 @@ impl Upgrades {
             parent_time: Some(run.stored.told.began_at),
             is_default: false,
             has_own_passwords: parent.has_own_passwords,
+            keeps_credentials: parent.keeps_credentials,
             expires_at: Some(now + KEPT_FOR),
             ..Branch::root(project, &new_id(Kind::Branch), &name, (run.stored.timeline, plan.to), now)
         };
         (run.stored.told.tried_as, run.stored.told.tried_until) = (Some(name), branch.expires_at);
         run.save().await?;
-        self.branches.enter(&branch, &parent, Vec::new(), false).await?;
+        self.branches.enter_copy(&branch, &parent).await?;
         self.direct_ports.publish_changes(project).await
     }
 }

@@ -75,9 +75,9 @@ async fn states(
     let found = parts.branches.states(&project, branch).await?;
     let branches = found.into_iter().map(|found| {
         let mut state = found.state;
-        let place = found.endpoint.zip(found.database);
+        let place = found.endpoint.zip(found.login);
         let address = if pooled { view::pooled_address } else { view::address };
-        state.connection_string = place.map(|(endpoint, database)| address(&parts, &endpoint, &database));
+        state.connection_string = place.map(|(endpoint, login)| address(&parts, &endpoint, &login));
         state
     });
     let branches = branches.collect();

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Branch, Database, Endpoint, Operation, Project, Right, Role};
+use super::{Branch, Database, Endpoint, KeyScope, Operation, Project, Right, Role};
 
 macro_rules! answers {
     ($($(#[$doc:meta])* $name:ident { $($(#[$note:meta])* $field:ident: $type:ty),* $(,)? })*) => { $(
@@ -120,6 +120,9 @@ answers! {
     /// A key, without what it opens the doors with.
     ListedKey {
         id: i64, name: String, created_at: Timestamp, created_by: KeyOwner, last_used_at: Option<Timestamp>, last_used_from_addr: String,
+        /// `right` applies only to the scope `all`, which is that of API clients.
+        #[serde(default)]
+        scope: KeyScope,
         right: Right, projects: Option<Vec<String>>,
         expires_at: Option<Timestamp>,
         #[serde(default)]

@@ -188,10 +188,13 @@ fn details(report: &ApplyReport) -> Vec<String> {
 }
 
 fn conclusion(project: &Project, report: &ApplyReport, options: &Options) -> String {
+    use ogel_util::quote::argument;
     match (report.outcome, report.xid) {
         (ApplyOutcome::Applied, Some(xid)) => {
-            let database = options.scope.database.as_ref().map(|name| format!(" -d {name}")).unwrap_or_default();
-            let role = options.scope.role.as_ref().map(|name| format!(" --role {name}")).unwrap_or_default();
+            let database =
+                options.scope.database.as_ref().map(|name| format!(" -d {}", argument(name))).unwrap_or_default();
+            let role =
+                options.scope.role.as_ref().map(|name| format!(" --role {}", argument(name))).unwrap_or_default();
             let place = format!("-b {}{database}{role}{}", report.target, project.option());
             format!("Committed as transaction {xid}. To reverse it: ogel undo {xid} {place}")
         }

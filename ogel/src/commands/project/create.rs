@@ -43,7 +43,8 @@ pub async fn run(api: &Api, args: &Args, json: bool) -> anyhow::Result<ExitCode>
     let existing = api.projects().await?;
     if existing.iter().any(|project| project.name == name && !is_of_ogel_up(project)) {
         bail!(Code::AlreadyExists.error(format!(
-            "project {name:?} already exists; hint: run `ogel project url {name}` for its connection string"
+            "project {name:?} already exists; hint: run `ogel project url {}` for its connection string",
+            ogel_util::quote::argument(name)
         )));
     }
     if args.superuser {
@@ -60,8 +61,8 @@ pub async fn run(api: &Api, args: &Args, json: bool) -> anyhow::Result<ExitCode>
     options.clone().for_each(|(option, value)| wanted["project"][option] = value.clone());
     let Some(made) = to_the_end(api.ask(Method::POST, "/projects", Some(&wanted)), true).await? else {
         say(&format!(
-            "project {name} is still being created; hint: run `ogel project url {name}` later for its connection \
-             string"
+            "project {name} is still being created; hint: run `ogel project url {}` later for its connection string",
+            ogel_util::quote::argument(name)
         ));
         return Ok(ExitCode::from(130));
     };

@@ -216,6 +216,7 @@ fn new_row(project: &Project, one: &CachedBranch) -> Branch {
         is_protected: one.is_protected,
         expires_at: one.expires_at,
         has_own_passwords: one.has_own_passwords,
+        keeps_credentials: one.keeps_credentials,
         ..Branch::root(&project.id, &new_id(Kind::Branch), "", (one.timeline, one.pg_version), created_at)
     }
 }

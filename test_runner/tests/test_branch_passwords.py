@@ -1,0 +1,108 @@
+"""A new branch gets its own passwords, and the branches that stand for it keep them."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+import psycopg
+import pytest
+
+from harness.api import read_url
+from harness.keys import create_key
+from harness.project import Project
+
+CREDENTIALS = """SELECT array_to_string(umoptions, ' ') FROM pg_user_mapping WHERE umoptions IS NOT NULL
+    UNION ALL SELECT subconninfo FROM pg_subscription WHERE subconninfo <> ''
+    UNION ALL SELECT query FROM pg_stat_statements WHERE query ~ 'hunte[r]2' ORDER BY 1"""
+ELSEWHERE = [("user=warehouse password=elsewhere",)] * 2
+
+
+def password(project: Project, branch: str, role: str | None = None) -> str:
+    path = f"/projects/{project.id}/branches/{branch}/roles/{role or project.name}/reveal_password"
+    return str(project.api.ask("GET", path)["password"])
+
+
+def accepts(project: Project, branch: str, secret: str, role: str | None = None) -> bool:
+    try:
+        project.connect(branch, user=f"{role or project.name}.{project.endpoint(branch)}", password=secret).close()
+    except psycopg.OperationalError as error:
+        assert "password authentication failed" in str(error)
+        return False
+    return True
+
+
+def store_credentials(project: Project) -> None:
+    """Stores credentials for the project itself, and for another system."""
+    project.sql("CREATE EXTENSION postgres_fdw; CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
+    project.sql("CREATE ROLE app LOGIN PASSWORD 'hunter2'")
+    for name, user, secret in [("own", f"app.{project.endpoint()}", "hunter2"), ("other", "warehouse", "elsewhere")]:
+        project.sql(f"""CREATE SERVER {name} FOREIGN DATA WRAPPER postgres_fdw;
+            CREATE USER MAPPING FOR CURRENT_USER SERVER {name} OPTIONS (user '{user}', password '{secret}');
+            CREATE SUBSCRIPTION {name} CONNECTION 'user={user} password={secret}' PUBLICATION p
+                WITH (connect = false, slot_name = NONE)""")
+    project.sql("""CREATE SUBSCRIPTION uri CONNECTION 'postgresql://app:hunter2@db.invalid/shop' PUBLICATION p
+        WITH (connect = false, slot_name = NONE)""")
+    project.restart_compute()  # saves the statements, which a branch inherits
+
+
+def test_nothing_on_a_new_branch_opens_its_parent(project: Project) -> None:
+    store_credentials(project)
+    printed = read_url(project.ogel("branch", "create", "dev")["connection_string"])[0]["password"]
+    assert [accepts(project, branch, printed) for branch in ("dev", "main")] == [True, False]
+    assert not accepts(project, "dev", "hunter2", "app")
+    assert accepts(project, "dev", password(project, "dev", "app"), "app")
+    assert project.sql(CREDENTIALS, branch="dev") == ELSEWHERE
+
+    project.sql("CREATE ROLE later LOGIN PASSWORD 'hunter2'")
+    project.ogel("branch", "reset", "dev")
+    assert accepts(project, "dev", printed) and not accepts(project, "dev", "hunter2", "later")
+    assert project.sql(CREDENTIALS, branch="dev") == ELSEWHERE
+
+    project.ogel("snapshot", "create", "launch", "--from", "dev")
+    project.ogel("snapshot", "restore", "launch", "restored")
+    assert accepts(project, "restored", printed) and password(project, "dev-before-1") == printed
+
+    project.ogel("branch", "create", "twin", "--from", "dev", "--parent-passwords")
+    assert accepts(project, "twin", printed)
+    assert project.run("branch", "create", "dev", "--if-not-exists", "--parent-passwords").returncode == 1
+
+    for branch in ("twin", "dev"):
+        project.ogel("branch", "delete", branch, "--yes")
+    project.ogel("snapshot", "restore", "launch", "orphan")
+    assert accepts(project, "orphan", printed) and password(project, "orphan") == printed
+
+
+def test_a_branches_key_can_use_the_branch_that_a_neon_client_creates(project: Project) -> None:
+    store_credentials(project)
+    key = create_key(project.api, f"{project.name}-ci", "--permission", "branches", "-p", project.name)
+    branches = f"/api/v2/projects/{project.id}/branches"
+    key.ask("POST", branches, {"branch": {"name": "ci"}, "endpoints": [{"type": "read_write"}]})
+    for path in ("endpoints", f"databases/{project.name}", f"roles/{project.name}"):
+        key.ask("GET", f"{branches}/ci/{path}")
+    revealed = key.ask("GET", f"{branches}/ci/roles/{project.name}/reveal_password")["password"]
+    assert [accepts(project, branch, revealed) for branch in ("ci", "main")] == [True, False]
+    assert project.sql(CREDENTIALS, branch="ci") == []
+
+    # This one keeps the credentials for the other system.
+    project.api.ask("POST", branches.removeprefix("/api/v2"), {"branch": {"name": "staging"}})
+    assert password(project, "staging") != password(project, "main")
+    assert key.send("GET", f"{branches}/staging/roles/{project.name}/reveal_password")[0] == 403
+
+
+@pytest.mark.parametrize("kind", ["moment", pytest.param("follow", marks=pytest.mark.slow)])
+def test_a_replica_has_the_passwords_of_a_branch_without_a_primary(project: Project, kind: str) -> None:
+    wanted = {"branch": {"name": "reports"}, "endpoints": [{"type": "read_only", "replica_kind": kind}]}
+    created = project.api.ask("POST", f"/projects/{project.id}/branches", wanted)
+    url = created["connection_uris"][0]["connection_uri"]
+    assert password(project, "main") not in url
+    with psycopg.connect(url) as reader:
+        assert reader.execute("SELECT user").fetchone() == (project.name,)
+
+
+@pytest.mark.slow
+def test_a_branch_of_the_past_has_no_password_of_a_dropped_role(project: Project) -> None:
+    project.sql("CREATE ROLE dropped LOGIN PASSWORD 'old'")
+    then = datetime.now(UTC).isoformat()
+    project.sql("DROP ROLE dropped")
+    project.ogel("branch", "create", "past", "--at", then)
+    assert project.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'dropped'", branch="past") == [(None,)]
