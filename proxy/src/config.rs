@@ -56,6 +56,10 @@ pub struct Config {
     /// How long a client waits for a pooled connection before it receives an error
     #[arg(long, env = "OGEL_POOL_WAIT_S", value_name = "SECONDS", default_value = "60")]
     pub pool_wait_s: u64,
+    /// Memory for the bodies of HTTP requests; one project can use a quarter of it
+    #[arg(long, env = "OGEL_REQUEST_MEMORY_MB", value_name = "MB", default_value = "384")]
+    #[arg(value_parser = clap::value_parser!(u32).range(256..))]
+    pub request_memory_mb: u32,
     /// How long to keep serving existing clients after SIGTERM; new clients go to another proxy on the same port
     #[arg(long, env = "OGEL_DRAIN_S", value_name = "SECONDS", default_value = "0")]
     pub drain_s: u64,

@@ -156,16 +156,7 @@ async fn run(config: Config) -> anyhow::Result<()> {
     shutdown.spawn_lasting(Job::continuous("states"), async move { follower.states.ask(&follower.directory).await });
     let prober = proxy.clone();
     shutdown.spawn_lasting(directory::CONNECTION, async move { prober.directory.probe().await });
-    let tidier = proxy.clone();
-    shutdown.spawn_lasting(Job::continuous("pools"), async move {
-        loop {
-            tokio::time::sleep(TIDY_INTERVAL).await;
-            tidier.pools.tidy();
-            let (servers, waiting) = tidier.pools.count();
-            tidier.metrics.servers.set(i64::try_from(servers).unwrap_or_default());
-            tidier.metrics.waiting.set(i64::try_from(waiting).unwrap_or_default());
-        }
-    });
+    shutdown.spawn_lasting(Job::continuous("pools"), tidy(proxy.clone()));
     let (acceptor, all, stop) = (proxy.clone(), places.clone(), shutdown.clone());
     let accepting = shutdown.spawn_lasting(Job::continuous("accept"), async move {
         tokio::select! {
@@ -190,6 +181,18 @@ async fn run(config: Config) -> anyhow::Result<()> {
     }
     proxy.closing.close(grace, || proxy.pools.wake_holders()).await;
     shutdown.result()
+}
+
+async fn tidy(proxy: Arc<Proxy>) {
+    let gauge = |value: usize| i64::try_from(value).unwrap_or_default();
+    loop {
+        tokio::time::sleep(TIDY_INTERVAL).await;
+        proxy.pools.tidy();
+        let (servers, waiting) = proxy.pools.count();
+        proxy.metrics.servers.set(gauge(servers));
+        proxy.metrics.waiting.set(gauge(waiting));
+        proxy.metrics.request_memory.set(gauge(proxy.request_memory.reserved_bytes()));
+    }
 }
 
 async fn accept(listener: TcpListener, proxy: Arc<Proxy>, places: Arc<Semaphore>) {

@@ -23,6 +23,8 @@ pub struct Metrics {
     pub servers: Gauge,
     /// Clients that wait for a connection to a compute.
     pub waiting: Gauge,
+    /// Memory that HTTP requests have reserved.
+    pub request_memory: Gauge,
     /// Logins that succeeded.
     pub logins: Counter,
     /// Connections that ended before a login.
@@ -61,6 +63,11 @@ impl Metrics {
         );
         registry.register("ogel_proxy_servers", "Connections to computes", metrics.servers.clone());
         registry.register("ogel_proxy_waiting", "Clients that wait for a connection", metrics.waiting.clone());
+        registry.register(
+            "ogel_proxy_request_memory_bytes",
+            "Memory that HTTP requests have reserved",
+            metrics.request_memory.clone(),
+        );
         registry.register("ogel_proxy_logins", "Logins that succeeded", metrics.logins.clone());
         registry.register("ogel_proxy_refused", "Connections that ended before a login", metrics.refused.clone());
         registry.register("ogel_proxy_wakes", "Requests to resume a suspended compute", metrics.wakes.clone());

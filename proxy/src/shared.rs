@@ -21,6 +21,7 @@ use crate::{
     closing::Closing,
     config::Config,
     directory::{Directory, Missing},
+    http_sql::Budget,
     listeners::Feeds,
     login::random,
     metrics::Metrics,
@@ -35,6 +36,8 @@ use crate::{
 /// How often the control plane is told which databases are used.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const WAITING_INTERVAL: Duration = Duration::from_secs(1);
+/// One project's share of this holds four HTTP responses of the maximum size.
+const RESPONSE_MEMORY_BYTES: usize = 1 << 30;
 /// Why the database's name is not enough where several branches have it.
 pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
 const ALL_THE_SAME: &str = "If the client is meant for the default branch and cannot specify an endpoint, run `ogel project set \
@@ -59,6 +62,8 @@ pub struct Proxy {
     key: TokenSource,
     /// Servers that clients share.
     pub pools: Pools,
+    pub request_memory: Budget,
+    pub response_memory: Budget,
     /// Up to where clients have written.
     pub branches: crate::own_writes::Branches,
     pub certificates: Certificates,
@@ -99,6 +104,8 @@ impl Proxy {
             seen: Clients::default(),
             key,
             pools: Pools::new(config.pool_size.map(usize::from), Duration::from_secs(config.pool_wait_s)),
+            request_memory: Budget::new((config.request_memory_mb as usize) << 20),
+            response_memory: Budget::new(RESPONSE_MEMORY_BYTES),
             branches: crate::own_writes::Branches::default(),
             strangers: Counts::default(),
             clients: Counts::default(),

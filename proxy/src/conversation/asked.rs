@@ -63,6 +63,8 @@ pub enum Awaited {
     Wait,
     /// Every outstanding ReadyForQuery, before which the server reports changed settings.
     Settings,
+    /// Enough answers to halve the memory that unanswered messages use.
+    Backlog,
 }
 
 impl Asked {
@@ -75,6 +77,16 @@ impl Asked {
 
     pub fn is_part_of_wait(&self) -> bool {
         matches!(self, Self::Wait | Self::WaitClose)
+    }
+
+    /// The length of the text or the names that are kept with the message.
+    #[inline(always)]
+    fn text_bytes(&self) -> usize {
+        match self {
+            Self::Parse(text) | Self::Bind(text) | Self::Describe(text) | Self::DescribePortal(text) => text.len(),
+            Self::Close(Some(name)) => name.len(),
+            _ => 0,
+        }
     }
 
     /// Whether the message makes or ends a statement.
@@ -117,6 +129,7 @@ pub struct Owed {
     syncs: usize,
     ours: usize,
     copy_ends: usize,
+    text_bytes: usize,
 }
 
 impl Deref for Owed {
@@ -130,6 +143,7 @@ impl Deref for Owed {
 impl Owed {
     pub fn push_back(&mut self, asked: Asked) {
         self.count(&asked, |count| *count += 1);
+        self.text_bytes += asked.text_bytes();
         self.asked.push_back(asked);
     }
 
@@ -159,6 +173,7 @@ impl Owed {
     pub fn pop_front(&mut self) -> Option<Asked> {
         let asked = self.asked.pop_front()?;
         self.count(&asked, |count| *count -= 1);
+        self.text_bytes -= asked.text_bytes();
         Some(asked)
     }
 
@@ -172,6 +187,12 @@ impl Owed {
         let mut asked = std::mem::take(self).asked;
         asked.retain(keeps);
         asked.into_iter().for_each(|asked| self.push_back(asked));
+    }
+
+    /// The memory that the entries use.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.asked.len() * size_of::<Asked>() + self.text_bytes
     }
 
     pub fn has_sync(&self) -> bool {

@@ -4,7 +4,7 @@ use super::{
     asked::{Asked, Awaited},
     messages::{LONGEST_NAMES, describes_portal, names_of, statement_of, until_nul},
     reading::{Passed, Way},
-    room::MOST_OF_ONE,
+    room::{MAX_BACKLOG, MOST_OF_ONE},
     state::Conversation,
 };
 
@@ -54,7 +54,16 @@ impl Conversation {
     /// Reads the head of the client's next message. False if there is none to go on with.
     #[inline(always)]
     fn begin_message(&mut self, bytes: &[u8], at: &mut usize, passed: &mut Passed) -> bool {
-        if *at == bytes.len() || self.is_holding_client() || !self.client.message.begin(bytes, at) {
+        if *at == bytes.len() || self.is_holding_client() {
+            return false;
+        }
+        if self.asked.bytes() > MAX_BACKLOG && !self.server.in_copy_in {
+            // The server can buffer its answers to thousands of messages. The Flush makes it send them.
+            passed.insert(bytes, b"H\0\0\0\x04");
+            self.client.held_for = Some(Awaited::Backlog);
+            return false;
+        }
+        if !self.client.message.begin(bytes, at) {
             return false;
         }
         let tag = self.client.message.tag();

@@ -9,7 +9,7 @@ use super::{
     position::{POSITION, Told},
     reading::{Passed, Way},
     report::{EMPTY_DATABASE, ENDED_STATEMENT, REPORT, Report},
-    room::MOST_OF_ONE,
+    room::{MAX_BACKLOG, MOST_OF_ONE},
     state::Conversation,
 };
 
@@ -112,6 +112,7 @@ impl Conversation {
             Some(Awaited::Sql) => !self.server.in_copy_in && self.asked.iter().any(Asked::is_sql),
             Some(Awaited::Wait) => self.asked.iter().any(Asked::is_part_of_wait),
             Some(Awaited::Settings) => self.may_report_settings(),
+            Some(Awaited::Backlog) => !self.server.in_copy_in && self.asked.bytes() > MAX_BACKLOG / 2,
             None => return,
         };
         if !is_owed {

@@ -12,6 +12,9 @@ use super::{
     state::Conversation,
 };
 
+/// A statement without room for its text is recorded by its name. A longer name is not kept, and pins the session.
+const MAX_UNCOUNTED_NAME: usize = 1 << 10;
+
 impl Conversation {
     /// A message that prepares a statement which the server does not have.
     pub(super) fn prepare(&mut self, name: Vec<u8>) -> Option<BytesMut> {
@@ -38,6 +41,10 @@ impl Conversation {
         self.forget(&name);
         let meaning = self.prepared.reads_by.meaning(&parse);
         let parse = Some(parse).filter(|parse| self.room.take(parse.len()));
+        if parse.is_none() && name.len() > MAX_UNCOUNTED_NAME {
+            self.server.is_out_of_step = true;
+            return;
+        }
         self.prepared.textless += usize::from(parse.is_none());
         let parsed_in = Some(self.prepared.batch);
         let statement =

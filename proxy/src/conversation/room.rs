@@ -11,6 +11,9 @@ pub const MOST_OF_ONE: usize = 1 << 20;
 /// Of all clients of a compute: no project takes the proxy's memory from others.
 pub const MOST_OF_ALL: usize = 64 << 20;
 
+/// The proxy stops reading from a client whose unanswered messages use more memory than this.
+pub const MAX_BACKLOG: usize = 2 * MOST_OF_ONE;
+
 /// What all clients of a compute have taken, in bytes.
 pub type Taken = Arc<AtomicUsize>;
 

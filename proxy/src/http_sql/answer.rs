@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use ogel_pgwire::{ALWAYS_TAKEN_BYTES, Frame, ServerMessage, WireError, put_message, put_text, sqlstate};
 use serde_json::{Map, Value, json};
 use tokio::{
@@ -16,8 +16,9 @@ use tokio::{
 };
 
 use super::{
+    budget::{Budget, Owner, Reservation},
     json::{Form, LONGEST_ANSWER, Text},
-    request::{Query, Request},
+    request::Request,
 };
 use crate::{
     conversation::{REPORT, Report},
@@ -97,14 +98,29 @@ pub struct Exchange<'a> {
     answer: Text,
     /// The server waits for a Sync, which commits.
     waits: bool,
-    places: Arc<Semaphore>,
+    is_committing: bool,
+    limits: Limits<'a>,
+    held: Held,
+    allowed_bytes: usize,
+}
+
+/// What a long answer needs. The places keep a compute's answers from exhausting their share while all are incomplete.
+pub struct Limits<'a> {
+    pub places: Arc<Semaphore>,
+    pub budget: &'a Budget,
+    pub owner: Owner,
+}
+
+#[derive(Default)]
+struct Held {
     place: Option<OwnedSemaphorePermit>,
+    memory: Vec<Reservation>,
 }
 
 /// An answer, until it was read.
 pub struct Answer {
     text: Text,
-    _place: Option<OwnedSemaphorePermit>,
+    _held: Held,
 }
 
 impl AsRef<[u8]> for Answer {
@@ -120,38 +136,45 @@ impl From<Answer> for Bytes {
 }
 
 impl<'a> Exchange<'a> {
-    /// By this server. Long answers take one of these `places`.
-    pub fn with(server: &'a mut ServerStream, form: Form, places: Arc<Semaphore>) -> Self {
+    pub fn with(server: &'a mut ServerStream, form: Form, limits: Limits<'a>) -> Self {
         let server = BufReader::with_capacity(READ_BYTES, server);
         let (report, answer) = (Report::default(), Text::default());
-        Self { server, form, report, own_writes: None, answer, waits: false, places, place: None }
+        Self {
+            server,
+            form,
+            report,
+            own_writes: None,
+            answer,
+            waits: false,
+            is_committing: false,
+            limits,
+            held: Held::default(),
+            allowed_bytes: SHORT_ANSWER,
+        }
     }
 
     /// Carries out all of it. What it has changed is committed when its answer is whole: who hears that it is too long must not take it for undone.
-    pub async fn carry_out(&mut self, request: &Request) -> Result<(), Value> {
-        let (begin, queries) = match request {
-            Request::One(query) => {
-                self.waits = true;
-                return self.query(query).await;
-            }
-            Request::Transaction { begin, queries } => (begin, queries),
+    pub async fn carry_out(&mut self, mut request: Request) -> Result<(), Value> {
+        let Some(begin) = request.begin.take() else {
+            self.waits = true;
+            return self.query(request.messages).await;
         };
-        self.command(begin).await?;
+        self.command(&begin).await?;
         self.put(b"{\"results\":[")?;
-        for (index, query) in queries.iter().enumerate() {
-            if index > 0 {
-                self.put(b",")?;
-            }
+        let mut separator = "";
+        while let Some(statement) = request.take_statement() {
+            self.put(std::mem::replace(&mut separator, ",").as_bytes())?;
             // What fails ends the transaction with the connection.
-            self.query(query).await?;
+            self.query(statement).await?;
         }
         self.put(b"]}")?;
+        self.is_committing = true;
         self.command("COMMIT").await
     }
 
     /// What was answered; and whether the server has said nothing since, so that another client can have it.
     pub fn end(self) -> (Answer, Report, bool) {
-        (Answer { text: self.answer, _place: self.place }, self.report, self.server.buffer().is_empty())
+        (Answer { text: self.answer, _held: self.held }, self.report, self.server.buffer().is_empty())
     }
 
     /// Carries out a statement whose rows nobody wants.
@@ -163,10 +186,18 @@ impl<'a> Exchange<'a> {
         Ok(())
     }
 
-    async fn query(&mut self, query: &Query) -> Result<(), Value> {
+    async fn query(&mut self, statement: Bytes) -> Result<(), Value> {
         let mut out = self.own_writes.as_ref().and_then(|own| own.wait(None)).map(|(wait, _)| wait).unwrap_or_default();
-        out.unsplit(messages(query, self.waits));
-        self.send(out).await?;
+        // A short statement is copied, so that one write sends everything.
+        if statement.len() <= ALWAYS_TAKEN_BYTES {
+            out.put(statement);
+            put_execution(&mut out, self.waits);
+            self.send(out).await?;
+        } else {
+            let mut execution = BytesMut::new();
+            put_execution(&mut execution, self.waits);
+            self.send(out.chain(statement).chain(execution)).await?;
+        }
         let (mut columns, mut is_first, mut is_whole) = (Vec::new(), true, false);
         while let Some(Frame { tag, body }) = self.next().await? {
             match tag {
@@ -211,28 +242,45 @@ impl<'a> Exchange<'a> {
             let (length, limit) = (length as u64, LONGEST_ANSWER as u64);
             return Err(broken(WireError::TooLong { tag: char::from(tag), length, limit }));
         }
-        if self.place.is_none() && self.answer.as_ref().len() + length > SHORT_ANSWER {
-            let Ok(place) = timeout(PLACE_TIMEOUT, self.places.clone().acquire_owned()).await else {
-                let text =
-                    "other clients of this database are still reading large results, so no changes were committed";
-                let refused = ServerMessage::error(sqlstate::INSUFFICIENT_RESOURCES, text);
-                return Err(refusal(&refused.with_hint("Try again later, or request fewer rows.")));
-            };
-            self.place = place.ok();
-        }
+        // Once the commit is sent, a refusal could no longer undo the request.
+        let needed = if self.is_committing { length } else { self.answer.as_ref().len() + length };
+        self.reserve(needed).await?;
         let mut body = vec![0; length];
         self.server.read_exact(&mut body).await.map_err(gone)?;
         Ok(Frame { tag, body: body.into() })
+    }
+
+    /// Waits until the answer may use this much memory.
+    async fn reserve(&mut self, bytes: usize) -> Result<(), Value> {
+        if bytes <= self.allowed_bytes {
+            return Ok(());
+        }
+        let more = (bytes - self.allowed_bytes).next_multiple_of(SHORT_ANSWER);
+        let (Limits { places, budget, owner }, held) = (&self.limits, &mut self.held);
+        let reserved = async {
+            if held.place.is_none() {
+                held.place = places.clone().acquire_owned().await.ok();
+            }
+            budget.reserve(owner, more).await
+        };
+        let Ok(Ok(reservation)) = timeout(PLACE_TIMEOUT, reserved).await else {
+            let text = "other clients are still reading large results, so no changes were committed";
+            let refused = ServerMessage::error(sqlstate::INSUFFICIENT_RESOURCES, text);
+            return Err(refusal(&refused.with_hint("Try again later, or request fewer rows.")));
+        };
+        self.held.memory.push(reservation);
+        self.allowed_bytes += more;
+        Ok(())
     }
 
     fn put(&mut self, text: &[u8]) -> Result<(), Value> {
         self.answer.write_all(text).map_err(|error| broken(error.into()))
     }
 
-    async fn send(&mut self, mut out: BytesMut) -> Result<(), Value> {
+    async fn send(&mut self, mut out: impl Buf) -> Result<(), Value> {
         let sent = async {
             // A long parameter may be read late: the server plans the statement first.
-            self.server.get_ref().must_acknowledge(out.len() <= ALWAYS_TAKEN_BYTES)?;
+            self.server.get_ref().must_acknowledge(out.remaining() <= ALWAYS_TAKEN_BYTES)?;
             self.server.write_all_buf(&mut out).await
         };
         sent.await.map_err(|error| broken(error.into()))
@@ -243,6 +291,7 @@ impl<'a> Exchange<'a> {
         if !std::mem::take(&mut self.waits) {
             return Ok(());
         }
+        self.is_committing = true;
         let mut out = BytesMut::new();
         put_message(&mut out, b'S', |_| {});
         self.send(out).await
@@ -280,32 +329,11 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// What a server is told to carry out a statement: all parameters and results are texts. It `waits` for the Sync, or has it.
-fn messages(query: &Query, waits: bool) -> BytesMut {
-    let mut out = BytesMut::new();
-    put_message(&mut out, b'P', |body| {
-        put_text(body, "");
-        put_text(body, &query.query);
-        body.put_u16(0);
-    });
-    put_message(&mut out, b'B', |body| {
-        body.put_slice(&[0, 0, 0, 0]);
-        body.put_u16(query.params.len() as u16);
-        for value in &query.params {
-            match value {
-                Some(text) => {
-                    body.put_u32(text.len() as u32);
-                    body.put_slice(text.as_bytes());
-                }
-                None => body.put_i32(-1),
-            }
-        }
-        body.put_u16(0);
-    });
-    put_message(&mut out, b'D', |body| body.put_slice(b"P\0"));
-    put_message(&mut out, b'E', |body| body.put_slice(&[0; 5]));
-    put_message(&mut out, if waits { b'H' } else { b'S' }, |_| {});
-    out
+/// Appends the messages that follow a statement's Bind. If the server `waits`, the Sync is sent later.
+fn put_execution(out: &mut BytesMut, waits: bool) {
+    put_message(out, b'D', |body| body.put_slice(b"P\0"));
+    put_message(out, b'E', |body| body.put_slice(&[0; 5]));
+    put_message(out, if waits { b'H' } else { b'S' }, |_| {});
 }
 
 #[cfg(test)]
@@ -317,6 +345,11 @@ mod tests {
     /// Others read slowly, and somebody waits for the rows that this statement has locked.
     #[tokio::test(start_paused = true)]
     async fn who_finds_no_place_for_a_long_answer_changes_nothing() {
+        refuses_a_long_answer(0, 64 << 20).await;
+        refuses_a_long_answer(1, 0).await;
+    }
+
+    async fn refuses_a_long_answer(places: usize, memory: usize) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let mut server =
             ServerStream::from(TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
@@ -325,9 +358,11 @@ mod tests {
         put_message(&mut out, b'D', |body| body.put_bytes(7, SHORT_ANSWER + 1));
         compute.write_all(&out[..100]).await.expect("written");
         let form = Form { is_raw: true, is_array: true };
-        let mut exchange = Exchange::with(&mut server, form, Arc::new(Semaphore::new(0)));
-        let query = Query { query: "UPDATE wide SET x = x RETURNING x".into(), params: Vec::new() };
-        let failed = exchange.carry_out(&Request::One(query)).await.expect_err("there is no place");
+        let (places, budget) = (Arc::new(Semaphore::new(places)), Budget::new(memory));
+        let limits = Limits { places, budget: &budget, owner: Owner::Project("shop".into()) };
+        let mut exchange = Exchange::with(&mut server, form, limits);
+        let failed =
+            exchange.carry_out(Request { begin: None, messages: Bytes::new() }).await.expect_err("there is no place");
         assert_eq!((&failed["code"], &failed["severity"]), (&json!("53000"), &json!("ERROR")));
         drop(exchange);
         drop(server);

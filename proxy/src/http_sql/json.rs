@@ -2,12 +2,15 @@
 //! changes its place.
 
 use std::{
+    borrow::Cow,
     collections::HashSet,
+    fmt,
     io::{self, Write},
 };
 
-use ogel_pgwire::WireError;
-use serde::{Deserialize, Deserializer, de::Error};
+use bytes::{BufMut, BytesMut};
+use ogel_pgwire::{ServerMessage, WireError, sqlstate};
+use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
 /// An answer is held in memory until it is whole: only then is it known whether the request has succeeded. Who wants more takes a cursor, or a
@@ -235,32 +238,95 @@ impl Column {
     }
 }
 
-/// Reads parameters of any type, as PostgreSQL will read them.
-pub fn parameters<'de, D: Deserializer<'de>>(sent: D) -> Result<Vec<Option<String>>, D::Error> {
-    let values = Vec::<&RawValue>::deserialize(sent)?;
-    values.into_iter().map(|value| parameter(value, 0).map_err(D::Error::custom)).collect()
+/// The error for a request that cannot be parsed.
+pub fn invalid(reason: impl fmt::Display) -> ServerMessage {
+    let usage = r#"send {"query": "SELECT $1", "params": ["1"]} or {"queries": […]}"#;
+    ServerMessage::fatal(sqlstate::PROTOCOL_VIOLATION, format!("could not parse the request: {reason}; {usage}"))
 }
 
-fn parameter(value: &RawValue, depth: usize) -> serde_json::Result<Option<String>> {
-    let text = value.get();
-    match text.as_bytes().first() {
-        Some(b'n') => Ok(None),
-        Some(b'"') => serde_json::from_str(text).map(Some),
-        Some(b'[') if depth == DEEPEST_ARRAY => Err(serde_json::Error::custom("an array has too many dimensions")),
-        Some(b'[') => {
-            let values: Vec<&RawValue> = serde_json::from_str(text)?;
-            let elements = values.into_iter().map(|value| {
-                let element = parameter(value, depth + 1)?;
-                Ok(match element {
-                    None => "NULL".to_owned(),
-                    Some(nested) if value.get().starts_with('[') => nested,
-                    Some(text) => format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"")),
-                })
-            });
-            Ok(Some(format!("{{{}}}", elements.collect::<serde_json::Result<Vec<_>>>()?.join(","))))
-        }
-        _ => Ok(Some(text.to_owned())),
+/// The content of a JSON string. Only one with escapes is copied.
+pub fn string(value: &RawValue) -> Result<Cow<'_, str>, ServerMessage> {
+    #[derive(Deserialize)]
+    struct Content<'a>(#[serde(borrow)] Cow<'a, str>);
+    let Content(text) = serde_json::from_str(value.get()).map_err(invalid)?;
+    Ok(text)
+}
+
+/// Visits the elements of a JSON array. A list of them could be many times larger than the array's text.
+pub fn for_each_element(
+    array: &RawValue,
+    mut visit: impl FnMut(&RawValue) -> Result<(), ServerMessage>,
+) -> Result<(), ServerMessage> {
+    let rest = array.get().strip_prefix('[').ok_or_else(|| invalid("expected an array"))?;
+    let mut rest = rest.trim_ascii_start();
+    // A raw value is valid JSON, so a comma or the closing bracket follows each element.
+    while !rest.starts_with(']') {
+        let element = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(rest)).map_err(invalid)?;
+        visit(element)?;
+        rest = rest[element.get().len()..].trim_ascii_start().trim_start_matches(',').trim_ascii_start();
     }
+    Ok(())
+}
+
+/// Appends the count and the values of a Bind message's parameters, which can have any JSON type.
+pub fn put_parameters(out: &mut BytesMut, values: Option<&RawValue>) -> Result<(), ServerMessage> {
+    let (count_at, mut count) = (out.len(), 0_u16);
+    out.put_u16(0);
+    let Some(values) = values else { return Ok(()) };
+    for_each_element(values, |value| {
+        count = count.checked_add(1).ok_or_else(|| {
+            ServerMessage::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, "a statement can have at most 65535 parameters")
+        })?;
+        out.put_i32(-1);
+        let start = out.len();
+        match value.get().as_bytes().first() {
+            Some(b'n') => return Ok(()),
+            Some(b'[') => put_array(out, value, 0)?,
+            _ => out.put_slice(scalar(value)?.as_bytes()),
+        }
+        let length = (out.len() - start) as u32;
+        out[start - 4..start].copy_from_slice(&length.to_be_bytes());
+        Ok(())
+    })?;
+    out[count_at..count_at + 2].copy_from_slice(&count.to_be_bytes());
+    Ok(())
+}
+
+/// The content of a string, or the JSON text of any other value.
+fn scalar(value: &RawValue) -> Result<Cow<'_, str>, ServerMessage> {
+    if value.get().starts_with('"') { string(value) } else { Ok(value.get().into()) }
+}
+
+fn put_array(out: &mut BytesMut, array: &RawValue, depth: usize) -> Result<(), ServerMessage> {
+    if depth == DEEPEST_ARRAY {
+        return Err(invalid("an array has too many dimensions"));
+    }
+    out.put_u8(b'{');
+    let start = out.len();
+    for_each_element(array, |element| {
+        if out.len() > start {
+            out.put_u8(b',');
+        }
+        match element.get().as_bytes().first() {
+            Some(b'n') => out.put_slice(b"NULL"),
+            Some(b'[') => put_array(out, element, depth + 1)?,
+            _ => put_quoted(out, scalar(element)?.as_bytes()),
+        }
+        Ok(())
+    })?;
+    out.put_u8(b'}');
+    Ok(())
+}
+
+fn put_quoted(out: &mut BytesMut, mut text: &[u8]) {
+    out.put_u8(b'"');
+    while let Some(at) = text.iter().position(|byte| matches!(byte, b'"' | b'\\')) {
+        out.put_slice(&text[..at]);
+        out.put_slice(&[b'\\', text[at]]);
+        text = &text[at + 1..];
+    }
+    out.put_slice(text);
+    out.put_u8(b'"');
 }
 
 #[cfg(test)]
@@ -269,7 +335,11 @@ mod tests {
 
     #[test]
     fn parameters_are_written_as_postgresql_reads_them() {
-        let read = |text: &str| parameters(&mut serde_json::Deserializer::from_str(text));
+        let read = |text: &str| {
+            let values: &RawValue = serde_json::from_str(text).map_err(invalid)?;
+            let mut out = BytesMut::new();
+            put_parameters(&mut out, Some(values)).map(|()| out.to_vec())
+        };
         for (value, expected) in [
             (r#""it's""#, Some("it's")),
             ("null", None),
@@ -278,10 +348,11 @@ mod tests {
             ("true", Some("true")),
             (r#"{"z": [1], "a": 1e400}"#, Some(r#"{"z": [1], "a": 1e400}"#)),
             (r#"["a,b", null, "q\"\\", 1]"#, Some(r#"{"a,b",NULL,"q\"\\","1"}"#)),
-            ("[[1, 2], []]", Some(r#"{{"1","2"},{}}"#)),
+            ("[ [1 ,\n2] , [ ] ]", Some(r#"{{"1","2"},{}}"#)),
         ] {
             let read = read(&format!("[{value}]")).expect("it is understood");
-            assert_eq!(read, [expected.map(str::to_owned)], "{value}");
+            let length = expected.map_or(-1, |text| text.len() as i32).to_be_bytes();
+            assert_eq!(read, [&[0_u8, 1][..], &length, expected.unwrap_or_default().as_bytes()].concat(), "{value}");
         }
         // No text, and no array of PostgreSQL.
         for wrong in [r#"["\ud800"]"#.to_owned(), format!("{}{}", "[".repeat(100_000), "]".repeat(100_000))] {

@@ -2,13 +2,17 @@
 //! PostgreSQL's protocol through a WebSocket.
 //!
 //! - [`request`]: what is asked.
+//! - [`body`], [`budget`]: the memory for requests and responses.
 //! - [`answer`]: what PostgreSQL says.
 //! - [`json`]: values, both ways.
-//! - [`websocket`]: PostgreSQL's protocol through a WebSocket.
+//! - [`websocket`], [`frames`]: PostgreSQL's protocol through a WebSocket.
 //! - [`pass_on`]: the control plane's interface, and its console.
 
 mod answer;
+mod body;
+mod budget;
 mod caller;
+mod frames;
 mod json;
 mod pass_on;
 mod request;
@@ -18,8 +22,8 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     Json, Router,
-    body::{Bytes, HttpBody},
-    extract::{DefaultBodyLimit, State},
+    body::{Body, Bytes, HttpBody},
+    extract::State,
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::{get, post},
@@ -44,11 +48,14 @@ use crate::{
     notices::not_now,
     shared::Proxy,
 };
-use answer::Exchange;
+use answer::{Exchange, Limits};
+pub use budget::Budget;
+use budget::Owner;
 use caller::Caller;
 use request::{Request, Where};
 
-const LONGEST_REQUEST: usize = 16 << 20;
+/// Bounds the headers of a request, and what is read ahead of a body that waits for memory.
+const BUFFER_BYTES: usize = 64 << 10;
 /// A connection that asks nothing for so long is closed.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -66,11 +73,11 @@ pub async fn serve(proxy: Arc<Proxy>, stream: Stream, peer: SocketAddr) {
         .route("/v2", get(websocket::open))
         .layer(axum::middleware::map_response(allow_browsers))
         .fallback(pass_on::pass_on)
-        .layer(DefaultBodyLimit::max(LONGEST_REQUEST))
         .with_state(caller);
     let mut server = http1::Builder::new();
     let served = server
         .timer(TokioTimer::new())
+        .max_buf_size(BUFFER_BYTES)
         .header_read_timeout(SILENCE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes))
         .with_upgrades();
@@ -92,12 +99,15 @@ async fn allow_browsers(mut response: Response) -> Response {
     response
 }
 
-async fn answer_request(State(caller): State<Caller>, headers: HeaderMap, body: Bytes) -> Response {
+async fn answer_request(State(caller): State<Caller>, headers: HeaderMap, mut body: Body) -> Response {
     let mut mark = None;
-    let response = match ask(&caller, &headers, &body, &mut mark).await {
+    let response = match ask(&caller, &headers, &mut body, &mut mark).await {
         Ok(answer) => ([(header::CONTENT_TYPE, "application/json")], answer).into_response(),
-        // The drivers look into an answer of this status only.
-        Err(error) => (StatusCode::BAD_REQUEST, Json(error)).into_response(),
+        Err(error) => {
+            body::discard(&mut body).await;
+            // The drivers look into an answer of this status only.
+            (StatusCode::BAD_REQUEST, Json(error)).into_response()
+        }
     };
     if let Some(mark) = mark {
         mark.hears(response.body().size_hint().lower());
@@ -106,10 +116,14 @@ async fn answer_request(State(caller): State<Caller>, headers: HeaderMap, body: 
 }
 
 /// Runs the SQL of a request. Errors have the form of PostgreSQL's, the proxy's own too.
-async fn ask(caller: &Caller, headers: &HeaderMap, body: &[u8], mark: &mut Option<Arc<Mark>>) -> Result<Bytes, Value> {
+async fn ask(
+    caller: &Caller,
+    headers: &HeaderMap,
+    body: &mut Body,
+    mark: &mut Option<Arc<Mark>>,
+) -> Result<Bytes, Value> {
     let refused = |message: ServerMessage| answer::refusal(&message);
     let wrong = |text: String| refused(ServerMessage::fatal(sqlstate::PROTOCOL_VIOLATION, text));
-    let (request, form) = (Request::parse(headers, body).map_err(wrong)?, request::form(headers));
     let place = Where::parse(headers).map_err(wrong)?;
     greeting::check_encryption(caller.is_encrypted, caller.peer, caller.proxy.allow_plaintext).map_err(refused)?;
     let failed = |failure| match failure {
@@ -118,20 +132,26 @@ async fn ask(caller: &Caller, headers: &HeaderMap, body: &[u8], mark: &mut Optio
     };
     let (identity, known) = identify(caller, place).await.map_err(refused)?;
     let _place = caller.proxy.place(&identity.target).map_err(refused)?;
+    let owner = Owner::Project(identity.target.project.clone());
+    let body = body::read(body, &caller.proxy.request_memory, &owner, request::COPIES).await.map_err(refused)?;
+    let (request, form) = (Request::parse(headers, body).map_err(refused)?, request::form(headers));
     *mark = Some(caller.proxy.activity.join(&identity.target.endpoint, &identity.key.parameters));
     let pool = caller.proxy.pools.of(&identity.target.endpoint);
     let mut server = identity.server(&caller.proxy, &pool, known, true, None).await.map_err(failed)?;
     let mut query = UnderWay(Some((server.address.clone(), server.welcome.key.clone())));
     let mut own_writes = None;
     identity.follow_own_writes(&caller.proxy, &server, &mut own_writes);
-    let mut exchange = Exchange::with(&mut server.stream, form, pool.long_answers.clone());
+    let limits = Limits { places: pool.long_answers.clone(), budget: &caller.proxy.response_memory, owner };
+    let mut exchange = Exchange::with(&mut server.stream, form, limits);
     exchange.own_writes = own_writes;
     let defaults = server.welcome.defaults.clone();
-    if let Some(cleaning) = server.remains.cleaning(b"", &defaults) {
+    if server.remains.are_none() {
+        exchange.report.session.clone_from(&server.remains.session);
+    } else if let Some(cleaning) = server.remains.cleaning(b"", &defaults) {
         exchange.command(&cleaning).await?;
         exchange.report = Report::default();
     }
-    let carried_out = exchange.carry_out(&request).await;
+    let carried_out = exchange.carry_out(request).await;
     query.0 = None;
     let (answer, report, is_quiet) = exchange.end();
     if report.has_new_settings {

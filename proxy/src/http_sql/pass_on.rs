@@ -2,15 +2,16 @@
 //! are. Whoever asks shows a key there. What it tells its own network without a key, such as its metrics, stays there.
 
 use axum::{
-    body::{Body, Bytes},
+    body::Body,
     extract::State,
     http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
 use ogel_api::proxy::CLIENT_ADDRESS;
+use ogel_pgwire::sqlstate;
 use reqwest::Url;
 
-use super::caller::Caller;
+use super::{body, budget::Owner, caller::Caller};
 use crate::greeting;
 
 /// What concerns one connection only (RFC 9110, 7.6.1), and what is set anew. The name of the host stays: the control
@@ -43,7 +44,7 @@ pub async fn pass_on(
     method: Method,
     uri: Uri,
     mut headers: HeaderMap,
-    body: Bytes,
+    mut body: Body,
 ) -> Response {
     if let Err(refusal) = greeting::check_encryption(caller.is_encrypted, caller.peer, caller.proxy.allow_plaintext) {
         return (StatusCode::FORBIDDEN, refusal.message).into_response();
@@ -55,6 +56,19 @@ pub async fn pass_on(
     if !Url::parse(&format!("http://control-plane{path}")).is_ok_and(|url| is_for_all(url.path())) {
         return (StatusCode::NOT_FOUND, "not found: the API is at /api/v2, and the console at /").into_response();
     }
+    let owner = Owner::Address(caller.peer.ip().to_canonical());
+    let body = match body::read(&mut body, &caller.proxy.request_memory, &owner, 1).await {
+        Ok(buffered) => buffered.into_bytes(),
+        Err(refusal) => {
+            body::discard(&mut body).await;
+            let status = match refusal.sqlstate.as_str() {
+                sqlstate::PROGRAM_LIMIT_EXCEEDED => StatusCode::PAYLOAD_TOO_LARGE,
+                sqlstate::INSUFFICIENT_RESOURCES => StatusCode::SERVICE_UNAVAILABLE,
+                _ => StatusCode::REQUEST_TIMEOUT,
+            };
+            return (status, refusal.message).into_response();
+        }
+    };
     let asked = caller.proxy.directory.forwarder.forward(method, path, headers, body).await;
     match asked {
         Ok(answer) => {

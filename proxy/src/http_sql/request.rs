@@ -3,32 +3,34 @@
 use std::collections::BTreeMap;
 
 use axum::http::HeaderMap;
+use bytes::{BufMut, Bytes, BytesMut};
+use ogel_pgwire::{ServerMessage, put_message, put_text, sqlstate};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
-use super::json::{self, Form};
+use super::{
+    body::Buffered,
+    json::{self, Form},
+};
 
 /// Headers that pages of other sites may send.
 pub const HEADERS: &str = "Authorization, Content-Type, Neon-Connection-String, Neon-Raw-Text-Output, Neon-Array-Mode, Neon-Pool-Opt-In, \
     Neon-Batch-Isolation-Level, Neon-Batch-Read-Only, Neon-Batch-Deferrable";
 
-/// A statement with its parameters.
-#[derive(Debug, Deserialize)]
-pub struct Query {
-    /// SQL.
-    pub query: String,
-    /// As PostgreSQL reads them.
-    #[serde(default, deserialize_with = "json::parameters")]
-    pub params: Vec<Option<String>>,
-}
+/// The peak memory of [`Request::parse`], in multiples of the body. The parameter `1,` grows to five bytes, and a
+/// string with escapes is copied twice.
+pub const COPIES: usize = 4;
 
-/// A statement, or several.
+/// A statement with its parameters, or a batch of them. The fields borrow from the body.
 #[derive(Deserialize)]
-struct Body {
-    query: Option<String>,
-    #[serde(default, deserialize_with = "json::parameters")]
-    params: Vec<Option<String>>,
-    queries: Option<Vec<Query>>,
+struct Fields<'a> {
+    #[serde(borrow)]
+    query: Option<&'a RawValue>,
+    #[serde(borrow)]
+    params: Option<&'a RawValue>,
+    #[serde(borrow)]
+    queries: Option<&'a RawValue>,
 }
 
 /// How its answer is wanted.
@@ -38,16 +40,11 @@ pub fn form(headers: &HeaderMap) -> Form {
 
 /// What is asked.
 #[derive(Debug)]
-pub enum Request {
-    /// One statement.
-    One(Query),
-    /// Several: all or none.
-    Transaction {
-        /// How it begins.
-        begin: String,
-        /// The statements.
-        queries: Vec<Query>,
-    },
+pub struct Request {
+    /// The command that begins the transaction of a batch. A single statement has none.
+    pub begin: Option<String>,
+    /// A Parse and a Bind message for each statement that has not been taken yet.
+    pub messages: Bytes,
 }
 
 /// Whether a header says yes.
@@ -56,28 +53,76 @@ fn is_set(headers: &HeaderMap, name: &str) -> bool {
 }
 
 impl Request {
-    /// Reads it.
-    pub fn parse(headers: &HeaderMap, body: &[u8]) -> Result<Self, String> {
-        let next = r#"send {"query": "SELECT $1", "params": ["1"]} or {"queries": […]}"#;
-        let Body { query, params, queries } =
-            serde_json::from_slice(body).map_err(|error| format!("could not parse the request: {error}; {next}"))?;
-        if let Some(query) = query {
-            return Ok(Self::One(Query { query, params }));
-        }
-        let queries = queries.ok_or_else(|| format!("the request has no query: {next}"))?;
-        let level = headers.get("neon-batch-isolation-level").map(|value| value.as_bytes().to_ascii_lowercase());
-        let level = match level.as_deref() {
-            None => "",
-            Some(b"serializable") => " ISOLATION LEVEL SERIALIZABLE",
-            Some(b"repeatableread") => " ISOLATION LEVEL REPEATABLE READ",
-            Some(b"readcommitted") => " ISOLATION LEVEL READ COMMITTED",
-            Some(b"readuncommitted") => " ISOLATION LEVEL READ UNCOMMITTED",
-            Some(_) => return Err("neon-batch-isolation-level is not a valid isolation level".into()),
-        };
-        let read_only = if is_set(headers, "neon-batch-read-only") { " READ ONLY" } else { "" };
-        let deferrable = if is_set(headers, "neon-batch-deferrable") { " DEFERRABLE" } else { "" };
-        Ok(Self::Transaction { begin: format!("BEGIN{level}{read_only}{deferrable}"), queries })
+    /// Converts a body to protocol messages, which take over its reservation.
+    pub fn parse(headers: &HeaderMap, mut body: Buffered) -> Result<Self, ServerMessage> {
+        let (is_batch, messages) = encode(body.as_ref())?;
+        body.replace(messages.into());
+        Ok(Self { begin: is_batch.then(|| begin(headers)).transpose()?, messages: body.into_bytes() })
     }
+
+    /// The Parse and Bind of the next statement. The request's memory is released when the last of these is dropped.
+    pub fn take_statement(&mut self) -> Option<Bytes> {
+        let end_of_message = |start: usize| {
+            let length = self.messages.get(start + 1..)?.first_chunk::<4>()?;
+            Some(start + 1 + u32::from_be_bytes(*length) as usize)
+        };
+        let end = end_of_message(end_of_message(0)?)?;
+        Some(self.messages.split_to(end))
+    }
+}
+
+/// Returns whether the body is a batch, and its messages.
+fn encode(body: &[u8]) -> Result<(bool, BytesMut), ServerMessage> {
+    let fields: Fields<'_> = serde_json::from_slice(body).map_err(json::invalid)?;
+    let mut out = BytesMut::with_capacity(body.len());
+    let batch = fields.queries.filter(|_| fields.query.is_none());
+    match batch {
+        Some(queries) => json::for_each_element(queries, |query| {
+            let fields: Fields<'_> = serde_json::from_str(query.get()).map_err(json::invalid)?;
+            put_statement(&mut out, &fields)
+        })?,
+        None => put_statement(&mut out, &fields)?,
+    }
+    Ok((batch.is_some(), out))
+}
+
+/// Appends a Parse and a Bind. All parameters and results have the text format.
+fn put_statement(out: &mut BytesMut, fields: &Fields<'_>) -> Result<(), ServerMessage> {
+    let sql = json::string(fields.query.ok_or_else(|| json::invalid("it has no query"))?)?;
+    if sql.contains('\0') {
+        return Err(json::invalid("the query contains a zero byte"));
+    }
+    put_message(out, b'P', |body| {
+        put_text(body, "");
+        put_text(body, &sql);
+        body.put_u16(0);
+    });
+    drop(sql);
+    let mut encoded = Ok(());
+    put_message(out, b'B', |body| {
+        body.put_slice(&[0; 4]);
+        encoded = json::put_parameters(body, fields.params);
+        body.put_u16(0);
+    });
+    encoded
+}
+
+fn begin(headers: &HeaderMap) -> Result<String, ServerMessage> {
+    let level = headers.get("neon-batch-isolation-level").map(|value| value.as_bytes().to_ascii_lowercase());
+    let level = match level.as_deref() {
+        None => "",
+        Some(b"serializable") => " ISOLATION LEVEL SERIALIZABLE",
+        Some(b"repeatableread") => " ISOLATION LEVEL REPEATABLE READ",
+        Some(b"readcommitted") => " ISOLATION LEVEL READ COMMITTED",
+        Some(b"readuncommitted") => " ISOLATION LEVEL READ UNCOMMITTED",
+        Some(_) => {
+            let text = "neon-batch-isolation-level is not a valid isolation level";
+            return Err(ServerMessage::fatal(sqlstate::PROTOCOL_VIOLATION, text));
+        }
+    };
+    let read_only = if is_set(headers, "neon-batch-read-only") { " READ ONLY" } else { "" };
+    let deferrable = if is_set(headers, "neon-batch-deferrable") { " DEFERRABLE" } else { "" };
+    Ok(format!("BEGIN{level}{read_only}{deferrable}"))
 }
 
 /// Where the database is, and who asks.
@@ -125,15 +170,18 @@ mod tests {
 
     #[test]
     fn a_request_is_one_statement_or_several() {
-        let parse = |body: &str| Request::parse(&HeaderMap::new(), body.as_bytes());
-        let Ok(Request::One(one)) = parse(r#"{"params": [1.50, null], "query": "a"}"#) else { panic!("one") };
-        assert_eq!((one.query.as_str(), &one.params[..]), ("a", &[Some("1.50".to_owned()), None][..]));
-        let Ok(Request::Transaction { begin, queries }) = parse(r#"{"queries": [{"query": "a"}]}"#) else {
-            panic!("several")
+        let statements = |body: &str| {
+            let (is_batch, messages) = encode(body.as_bytes())?;
+            let mut request = Request { begin: None, messages: messages.freeze() };
+            Ok::<_, ServerMessage>((is_batch, Vec::from_iter(std::iter::from_fn(|| request.take_statement()))))
         };
-        assert_eq!((begin.as_str(), queries.len()), ("BEGIN", 1));
+        let one =
+            Bytes::from_static(b"P\0\0\0\x09\0a\0\0\0B\0\0\0\x18\0\0\0\0\0\x02\0\0\0\x041.50\xff\xff\xff\xff\0\0");
+        let query = r#"{"params": [1.50, null], "query": "a"}"#;
+        assert_eq!(statements(query).expect("valid"), (false, vec![one.clone()]));
+        assert_eq!(statements(&format!(r#"{{"queries": [{query}, {query}]}}"#)).expect("valid"), (true, vec![one; 2]));
         for wrong in ["", "{}", r#"{"query": 1}"#, r#"{"queries": [{}]}"#, r#"{"query": "a", "params": 1}"#] {
-            assert!(parse(wrong).is_err_and(|error| error.contains("send {")), "{wrong}");
+            assert!(statements(wrong).is_err_and(|error| error.message.contains("send {")), "{wrong}");
         }
     }
 
