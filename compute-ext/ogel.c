@@ -64,6 +64,7 @@
 #include "replay_refusals.h"
 #include "replication/syncrep.h"
 #include "replication/walsender_private.h"
+#include "session_password.h"
 #include "session_report.h"
 #include "session_ticket.h"
 #include "shutdown_checkpoint.h"
@@ -315,6 +316,7 @@ _PG_init(void)
 	state_keeper_register();
 	supervisor_install();
 	activity_install();
+	session_password_install();
 	session_ticket_install();
 	listen_feed_install();
 	processor_share_install();

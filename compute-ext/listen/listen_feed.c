@@ -20,7 +20,8 @@
  *	  n	 position behind it, then the body of a NotificationResponse in the
  *		 database's encoding
  *	  p	 position: all up to here was sent; every two seconds at least
- *	  r	 the OIDs of all roles, 4 bytes each: at first, and when they change
+ *	  r	 the IDs of the roles that may log in (session_login.c), 4 bytes each:
+ *		 at first, and when they change
  *	  e	 the server stops, and nothing was committed that was not sent
  *	  g	 the database is gone
  *
@@ -40,6 +41,7 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "activity.h"
+#include "catalog/pg_auth_members.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
 #include "commands/async.h"
@@ -54,12 +56,14 @@
 #include "page_token.h"
 #include "postmaster/postmaster.h"
 #include "replication/walsender.h"
+#include "session_login.h"
 #include "session_ticket.h"
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "storage/smgr.h"
 #include "tcop/tcopprot.h"
+#include "utils/acl.h"
 #include "utils/backend_status.h"
 #include "utils/inval.h"
 #include "utils/ps_status.h"
@@ -166,10 +170,7 @@ send_and_exit(char kind)
 	proc_exit(0);
 }
 
-/*
- * The OIDs of a shared catalog, if it has changed and nobody has locked it.  A
- * process without a database has no caches to ask.
- */
+/* The OIDs of a shared catalog, if it has changed and nobody has locked it. */
 static List *
 changed_oids(Oid catalog, bool *has_changed)
 {
@@ -191,16 +192,49 @@ changed_oids(Oid catalog, bool *has_changed)
 	return oids;
 }
 
+/*
+ * Whether the database exists, and its row can be read without a TOAST table,
+ * which a process without a database cannot open.
+ */
+static bool
+can_read_privileges(Oid database)
+{
+	Relation	relation = table_open(DatabaseRelationId, NoLock);
+	SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, NULL, 0, NULL);
+	HeapTuple	tuple;
+	bool		can_read = false;
+
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		if (((Form_pg_database) GETSTRUCT(tuple))->oid == database)
+			can_read = !HeapTupleHasExternal(tuple);
+	}
+	systable_endscan(scan);
+	table_close(relation, NoLock);
+	return can_read;
+}
+
+/* The proxy disconnects the idle listeners of all other roles. */
 static void
-put_roles(List *roles)
+put_roles(Oid database)
 {
 	StringInfoData message;
+	List	   *roles;
 
+	if (!roles_changed || !ConditionalLockRelationOid(DatabaseRelationId, AccessShareLock) ||
+		!ConditionalLockRelationOid(AuthMemRelationId, AccessShareLock))
+		return;
+	roles = changed_oids(AuthIdRelationId, &roles_changed);
 	if (roles == NIL)
 		return;
+	if (!can_read_privileges(database))
+		database = InvalidOid;
 	pq_beginmessage(&message, 'r');
 	foreach_oid(role, roles)
-		pq_sendint32(&message, role);
+	{
+		if (session_login_is_permitted(role, database))
+			pq_sendint32(&message, session_login_id(role));
+	}
 	put(&message);
 }
 
@@ -218,7 +252,7 @@ send_committed(Oid database)
 
 		StartTransactionCommand();
 		XactIsoLevel = XACT_READ_COMMITTED;
-		put_roles(changed_oids(AuthIdRelationId, &roles_changed));
+		put_roles(database);
 		has_more = listen_queue_read(put_notification);
 		pq_beginmessage(&message, 'p');
 		pq_sendint64(&message, listen_queue_position());
@@ -333,6 +367,9 @@ authenticated(Port *port, int status)
 	set_ps_display("sending notifications");
 	CacheRegisterSyscacheCallback(DATABASEOID, on_catalog_change, PointerGetDatum(&databases_changed));
 	CacheRegisterSyscacheCallback(AUTHOID, on_catalog_change, PointerGetDatum(&roles_changed));
+	CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, on_catalog_change, PointerGetDatum(&roles_changed));
+	CacheRegisterSyscacheCallback(DATABASEOID, on_catalog_change, PointerGetDatum(&roles_changed));
+	initialize_acl();
 	sigaction(SIGTERM, &action, NULL);
 	feed(database, term, position);
 }

@@ -7,7 +7,9 @@
  * is a tie, and stays one for proxies that know no better.  Where a feed
  * (listen_feed.c) would tell the client the same, the tie names that feed:
  *
- *	  LISTEN in database OID of timeline ID in term NUMBER for role OID on COUNT
+ *	  LISTEN in database OID of timeline ID in term NUMBER for role ID on COUNT
+ *
+ * The role's ID changes with its password (session_login.c).
  *
  * A transaction that commits with ogel.tells_position on is answered with the
  * setting ogel.position, before any further notification:
@@ -33,6 +35,7 @@
 #include "listen_session.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
+#include "session_login.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -94,7 +97,7 @@ listen_session_tie(void)
 	if (!ogel_remote || is_read_only_copy())
 		return "LISTEN";
 	return psprintf("LISTEN in database %u of timeline %s in term %s for role %u on %d",
-					MyDatabaseId, ogel_timeline, ogel_term, GetAuthenticatedUserId(), count);
+					MyDatabaseId, ogel_timeline, ogel_term, session_login_own_id(), count);
 }
 
 static void

@@ -34,12 +34,15 @@
 #include "read_after_proxy.h"
 #include "seed.h"
 #include "sender_timeout.h"
+#include "session_login.h"
+#include "session_placeholders.h"
 #include "session_report.h"
 #include "session_report_defaults.h"
 #include "session_report_numbers.h"
 #include "session_report_prepared.h"
 #include "session_report_ties.h"
 #include "session_report_watch.h"
+#include "session_termination.h"
 #include "session_ticket.h"
 #include "utils/builtins.h"
 #include "utils/guc_tables.h"
@@ -133,9 +136,16 @@ append_settings(StringInfo out)
 	int			count;
 	struct config_generic **settings = get_guc_variables(&count);
 	Oid			identities[] = {GetSessionUserId(), GetCurrentRoleId()};
-	bool		first = true;
+	char	   *placeholders = session_placeholders(settings, count);
+	bool		first = *placeholders == '\0';
 	double		seed;
 
+	if (!first)
+	{
+		appendStringInfo(out, "%cSELECT pg_catalog.set_config('%s', ", SESSION_SEPARATOR, SESSION_PLACEHOLDERS);
+		append_literal(out, placeholders);
+		appendStringInfoString(out, ", true)");
+	}
 	for (int i = 0; i < count; i++)
 	{
 		if (!is_identity(settings[i]))
@@ -186,7 +196,7 @@ at_xact_event(XactEvent event, void *arg)
 	else if (event != XACT_EVENT_ABORT)
 		return;
 	/* PostgreSQL reports what was set, and asks for the value then. */
-	if (has_changed || has_tie)
+	if (session_placeholders_changed() || has_changed || has_tie)
 		SetConfigOption(NAME, "", PGC_INTERNAL, PGC_S_OVERRIDE);
 	has_changed = false;
 	session_ties_at_end();
@@ -237,6 +247,9 @@ assign_reports(bool value, void *extra)
 	read_after_proxy_begin();
 	seed_follow();
 	sender_timeout_report();
+	session_login_begin();
+	session_placeholders_follow();
+	session_termination_follow();
 	session_ticket_tell();
 	session_defaults_tell();
 }
@@ -265,5 +278,7 @@ session_report_define(void)
 							 GUC_NO_SHOW_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
 							 NULL, assign_reports, NULL);
 	session_defaults_define();
+	session_login_define();
+	session_placeholders_define();
 	listen_session_define();
 }

@@ -3,14 +3,17 @@
  * session_ticket.c
  *	  Lets the proxy's sessions in again.
  *
- * PostgreSQL asks for a password when a session begins, and never again: who
- * is connected stays so when the role gets another password or name, or may
- * not log in any more.  A session of the proxy goes on with another server
- * process after its database has slept, which asks again.  So each login gives
- * the proxy a ticket, which later opens a process for the same role, by its
- * OID, in the same database of the same branch.
+ * A session of the proxy continues in another backend after its database was
+ * suspended, and that backend authenticates it again.  By then, the role may
+ * have another name or a lower connection limit.  So each login gives the proxy
+ * a ticket, which later opens a backend for the same role, by its OID, in the
+ * same database of the same branch.
  *
- *	  ogel.ticket: ROLE.IS_SUPERUSER.SIGNATURE
+ *	  ogel.ticket: ROLE.IS_SUPERUSER.PASSWORD_TAG.SIGNATURE
+ *
+ * pg_terminate_backend() cannot reach a client that has no backend.  A ticket
+ * is therefore refused once the role has another password, or has lost the
+ * right to log in (session_login.c).
  *
  * It is signed with a secret that each database has from its beginning, that
  * no SQL shows, and that the next server of the branch knows too.
@@ -28,7 +31,6 @@
  */
 #include "postgres.h"
 
-#include "access/htup_details.h"
 #include "access/xlog.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_control.h"
@@ -46,6 +48,7 @@
 #include "miscadmin.h"
 #include "page_token.h"
 #include "postmaster/postmaster.h"
+#include "session_login.h"
 #include "session_ticket.h"
 #include "storage/ipc.h"
 #include "storage/smgr.h"
@@ -53,12 +56,11 @@
 #include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
-#include "utils/syscache.h"
-#include "utils/timestamp.h"
 
 #define SIGNATURE_LENGTH	(2 * PG_SHA256_DIGEST_LENGTH)
-/* Role, a dot, and one digit */
-#define MAX_ABOUT	16
+#define TAG_LENGTH	16
+/* Role, one digit and the tag, separated by dots */
+#define MAX_ABOUT	(16 + TAG_LENGTH)
 
 /* Also the salt: in proxy/src/server.rs, too */
 static const char TICKET[] = "ogel.ticket";
@@ -183,26 +185,15 @@ session_ask_for_secret(Port *port, const char *ticket)
 		refuse(port, "A session ticket was presented without the proxy's secret.");
 }
 
-/*
- * A removed role that could not be dropped is NOLOGIN and VALID UNTIL 'epoch'
- * (compute/http/src/acting_roles.rs).  Its idle clients have no process to
- * terminate, so their tickets must stop working.
- */
-static bool
-is_disabled(Oid role)
+/* Changes with the role's verifier, and reveals nothing about it. */
+static char *
+password_tag(Oid role)
 {
-	HeapTuple	tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
-	Datum		until;
-	bool		is_null;
-	bool		disabled;
+	char		signature[SIGNATURE_LENGTH + 1];
 
-	if (!HeapTupleIsValid(tuple))
-		return false;
-	until = SysCacheGetAttr(AUTHOID, tuple, Anum_pg_authid_rolvaliduntil, &is_null);
-	disabled = !((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin &&
-		!is_null && DatumGetTimestampTz(until) == SetEpochTimestamp();
-	ReleaseSysCache(tuple);
-	return disabled;
+	if (!sign(psprintf("password %s", session_login_verifier(role)), signature))
+		elog(FATAL, "could not sign a session ticket");
+	return pnstrdup(signature, TAG_LENGTH);
 }
 
 /*
@@ -214,13 +205,15 @@ admit(Port *port)
 {
 	Oid			role;
 	int			was_superuser;
+	char		tag[TAG_LENGTH + 1];
 
-	if (sscanf(shown, "%u.%d", &role, &was_superuser) != 2)
+	if (sscanf(shown, "%u.%d.%" CppAsString2(TAG_LENGTH) "s", &role, &was_superuser, tag) != 3)
 		refuse(port, "The session ticket does not identify a role.");
 	if (superuser_arg(role) && !was_superuser)
 		refuse(port, "The role was not a superuser when the session ticket was issued.");
-	if (is_disabled(role))
-		refuse(port, "The role of the session ticket was removed.");
+	session_login_require(role, InvalidOid);
+	if (strcmp(tag, password_tag(role)) != 0)
+		refuse(port, "The password has changed since the session ticket was issued.");
 	admitted_role = role;
 	/* What SYSTEM_USER says, as after the login before */
 	MyClientConnectionInfo.authn_id = MemoryContextStrdup(TopMemoryContext, port->user_name);
@@ -273,7 +266,10 @@ session_ticket_tell(void)
 	if (MyProcPort == NULL || ticket_secret() == NULL)
 		return;
 	role = GetAuthenticatedUserId();
-	snprintf(about, sizeof(about), "%u.%d", role, superuser_arg(role));
+	/* The database is not yet known when a ticket is admitted. */
+	if (OidIsValid(admitted_role) && admitted_role != ROLE_PG_MONITOR)
+		session_login_require(role, MyDatabaseId);
+	snprintf(about, sizeof(about), "%u.%d.%s", role, superuser_arg(role), password_tag(role));
 	if (!sign(about, signature))
 		return;
 	pq_beginmessage(&message, PqMsg_ParameterStatus);

@@ -36,6 +36,21 @@ const RESERVED_PAUSES_MS: &[u64] = &[0, 100, 300, 1000];
 const FULL_HINT: &str =
     "Terminate leaked sessions on the console's Queries screen or, on a primary, with `ogel psql --superuser`.";
 
+/// Returns a used server if a new client may have it, and closes it otherwise. Its role may have changed through a
+/// direct port, another proxy or replication, or its password may have expired.
+async fn verify_login(mut server: Server, pool: &Pool) -> Option<Server> {
+    let is_current = server.login_is_current().await.ok();
+    match is_current {
+        Some(true) => return Some(server),
+        Some(false) => {
+            pool.note_new_settings();
+            server.gone().await; // it must not count toward a connection limit
+        }
+        None => drop(server.end()),
+    }
+    None
+}
+
 /// Who is logged in, and where.
 pub struct Identity {
     pub target: Target,
@@ -70,7 +85,11 @@ impl Identity {
                 self.wait(proxy, pool.take(&self.key, is_new, began)).await
             };
             let mut slot = match given {
-                Some(Given::Server(server)) => return Ok(server),
+                Some(Given::Server(server)) if !is_new => return Ok(server),
+                Some(Given::Server(server)) => match Box::pin(verify_login(server, pool)).await {
+                    Some(server) => return Ok(server),
+                    None => continue,
+                },
                 Some(Given::Slot(slot)) => Some(slot),
                 None => return Err(full("all connections of the database are in use").into()),
             };
@@ -95,8 +114,8 @@ impl Identity {
             if let Some(slot) = slot.filter(|_| is_full && limit.is_none()) {
                 slot.withdraw();
             }
-            // A client that was let in before tries its ticket: its role may have another password or name by now, or
-            // may not log in any more. PostgreSQL sends nobody away for that who is connected.
+            // A client that was let in before tries its ticket: its role may have another name or connection limit by
+            // now. The compute refuses the ticket if the role's access has ended.
             let others_have_them = is_full && limit.is_none_or(|of| pool.has_any(&self.key, of));
             let is_away = refusal.sqlstate == sqlstate::CANNOT_CONNECT_NOW;
             if !is_new && ticket.is_none() && !others_have_them && !is_away {

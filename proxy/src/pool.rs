@@ -39,8 +39,7 @@ const LONG_ANSWERS: usize = 4;
 /// A server that nobody uses ends after this. `DROP DATABASE` waits five seconds for the last session to end, which
 /// other proxies may have.
 const FREE_FOR: Duration = Duration::from_secs(3);
-/// A server, or a greeting, that is older does not go to somebody who has just logged in: roles and databases have
-/// settings, which SQL may have changed.
+/// A server or a greeting that is older is not given to a new client. A younger server is verified first.
 const YOUNG: Duration = Duration::from_secs(60);
 
 /// What PostgreSQL allows only so many connections, beside the server itself.

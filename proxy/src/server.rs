@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    conversation::{DEFAULTS, Defaults, REPORT, Remains, read_defaults},
+    conversation::{DEFAULTS, Defaults, REPORT, Remains, Report, read_defaults},
     key::Key,
     login::random,
     own_writes::Progress,
@@ -35,13 +35,17 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 pub const VERSION_3: u32 = 3 << 16;
 /// One that serves another timeline refuses, as one that is just starting does.
 const EXPECTED_TIMELINE: &str = "ogel.expected_timeline";
-/// Lets a session in again whatever has become of its role: see `compute-ext/session/session_ticket.c`.
+/// Readmits a session whose role has a new name or connection limit: see `compute-ext/session/session_ticket.c`.
 pub const TICKET: &str = "ogel.ticket";
 const TICKET_SETTING: &[u8] = b"ogel.ticket\0";
 const VERSION_SETTING: &[u8] = b"server_version\0";
 const MAX_CONNECTIONS_SETTING: &[u8] = b"max_connections\0";
 /// Has the server tell what a session has.
 const REPORTS: (&str, &str) = ("ogel.reports_session", "on");
+/// See `compute-ext/session/session_login.c`.
+const LOGIN_IS_CURRENT: &str = "ogel.login_is_current";
+/// The OID of `current_setting(text, boolean)`.
+const CURRENT_SETTING: u32 = 3294;
 
 /// A server that waits for a client's next query.
 pub struct Server {
@@ -86,6 +90,31 @@ impl Server {
         let _it_is_over_either_way = timeout(CONNECT_TIMEOUT, ends).await;
     }
 
+    /// Whether a new login would succeed, and produce the session that this server has. A function call needs no
+    /// planning, and does not appear in `pg_stat_statements`. After an error, the server is unusable.
+    pub async fn login_is_current(&mut self) -> Result<bool, Refusal> {
+        let mut out = BytesMut::new();
+        put_message(&mut out, b'F', |body| {
+            body.put_u32(CURRENT_SETTING);
+            body.put_slice(&[0, 0, 0, 2]); // two arguments in the text format
+            for argument in [LOGIN_IS_CURRENT, "true"] {
+                body.put_u32(argument.len() as u32);
+                body.put_slice(argument.as_bytes());
+            }
+            body.put_u16(0);
+        });
+        let call = async {
+            self.stream.write_all_buf(&mut out).await?;
+            let result = next(&mut self.stream).await?;
+            // Any other message, such as a changed setting, would be missing from the new client's greeting.
+            if result.tag != b'V' || next(&mut self.stream).await?.tag != b'Z' {
+                return Err(Refusal::from(WireError::Malformed("unexpected response to a function call")));
+            }
+            Ok(!result.body.ends_with(b"off"))
+        };
+        timeout(CONNECT_TIMEOUT, call).await.map_err(|_| WireError::TimedOut("checking a pooled connection"))?
+    }
+
     /// Whether it has not gone, as far as that is known, and says nothing unasked.
     pub fn is_alive(&self) -> bool {
         self.stream.is_quiet()
@@ -123,6 +152,8 @@ pub struct Welcome {
     pub reports: bool,
     /// The settings with which the server has begun.
     pub defaults: Defaults,
+    /// The session state that a login trigger has created, as in [`Report::session`].
+    pub session: Vec<u8>,
     /// Lets the same client in at its next server.
     pub ticket: Option<Arc<Ticket>>,
     /// The compute's `max_connections`; 0 if its release does not report that.
@@ -169,11 +200,11 @@ pub async fn open(
     let ticket = ticket.filter(|_| proof.is_some());
     let (stream, welcome) = log_in_at(place, &key.parameters, proof.as_ref().unwrap_or(&key.keys), ticket).await?;
     let slot = slot.take().ok_or(WireError::Malformed("a connection pool slot was used twice"))?;
-    let (address, remains) = (place.address.clone(), Remains::begun_with(welcome.defaults.clone()));
+    let remains = Remains { session: welcome.session.clone(), ..Remains::begun_with(welcome.defaults.clone()) };
     let (welcome, key, by_ticket) = (Arc::new(welcome), key.clone(), ticket.is_some());
     Ok(Server {
         stream,
-        address,
+        address: place.address.clone(),
         timeline: place.timeline,
         last_loss: place.last_loss,
         replayed: Progress::default(),
@@ -292,13 +323,14 @@ async fn welcome(stream: &mut ServerStream) -> Result<Welcome, Refusal> {
         tail,
         reports: false,
         defaults,
+        session: Vec::new(),
         ticket: None,
         max_connections: 0,
     };
     loop {
         let frame = next(stream).await?;
-        if frame.tag == b'S' && frame.body.starts_with(REPORT) {
-            welcome.reports = true;
+        if let Some(value) = frame.body.strip_prefix(REPORT).filter(|_| frame.tag == b'S') {
+            (welcome.reports, welcome.session) = (true, Report::parse(value).session);
             continue;
         }
         if let Some(ticket) = frame.body.strip_prefix(TICKET_SETTING).filter(|_| frame.tag == b'S') {
@@ -349,6 +381,7 @@ impl Server {
             tail,
             reports: true,
             defaults,
+            session: Vec::new(),
             ticket: None,
             max_connections: 0,
         };

@@ -266,9 +266,9 @@ impl<'a> Session<'a> {
         &mut self,
         mut given: Option<Server>,
         pool: &Arc<Pool>,
-        Kept { talk, cancel_key, is_new, .. }: &Kept<'_>,
+        Kept { talk, cancel_key, is_new, has_had_server, .. }: &Kept<'_>,
     ) -> Result<Result<Server, ServerMessage>, Failure> {
-        let mut is_new = *is_new;
+        let (mut is_new, mut is_first) = (*is_new, !has_had_server);
         loop {
             let mut server = match given.take() {
                 Some(server) => server,
@@ -277,6 +277,9 @@ impl<'a> Session<'a> {
                     Err(reason) => return Ok(Err(reason)),
                 },
             };
+            if mem::take(&mut is_first) {
+                self.adopt_login(&server.welcome, talk).await?;
+            }
             let (taking_over, in_transaction) = {
                 let mut talk = talk.lock();
                 (talk.meet(&server.remains), talk.is_in_probe_transaction())
@@ -294,6 +297,16 @@ impl<'a> Session<'a> {
             }
             is_new = false;
         }
+    }
+
+    /// Begins the session as its first server's login did. The client's greeting may have come from an older login.
+    async fn adopt_login(&mut self, welcome: &Welcome, talk: &Mutex<Conversation>) -> std::io::Result<()> {
+        if !talk.lock().adopt_login(&welcome.head, &welcome.defaults, &welcome.session) {
+            return Ok(());
+        }
+        let mut out = parameter_statuses(welcome, talk.lock().application_name());
+        self.stream.write_all_buf(&mut out).await?;
+        self.stream.flush().await
     }
 
     /// A server for a client that has said something, or why that fails: its session goes on. Who has just logged in is
@@ -350,10 +363,7 @@ impl<'a> Session<'a> {
 
     /// Ends the login as the server has. `is_first`: nobody else has heard what the server says at its login.
     pub async fn greet(&mut self, welcome: &Welcome, is_first: bool, name: &str, key: &[u8]) -> std::io::Result<()> {
-        let mut out = welcome.head.clone();
-        if !name.is_empty() {
-            put_message(&mut out, b'S', |body| ["application_name", name].iter().for_each(|text| put_text(body, text)));
-        }
+        let mut out = parameter_statuses(welcome, name);
         put_message(&mut out, b'K', |body| body.put_slice(key));
         if is_first {
             out.extend_from_slice(&welcome.notices);
@@ -370,6 +380,14 @@ impl<'a> Session<'a> {
         said.truncate(count);
         Ok(())
     }
+}
+
+fn parameter_statuses(welcome: &Welcome, name: &str) -> BytesMut {
+    let mut out = welcome.head.clone();
+    if !name.is_empty() {
+        put_message(&mut out, b'S', |body| ["application_name", name].iter().for_each(|text| put_text(body, text)));
+    }
+    out
 }
 
 fn restarted_with_loss() -> ServerMessage {

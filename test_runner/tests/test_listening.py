@@ -225,7 +225,7 @@ def test_the_feed_needs_no_role_and_hinders_no_database(shop: Shop, listen: List
         guest, aside = listen(user="guest", password="guest"), listen(dbname="side")
         latin = listen(client_encoding="latin1")
         shop.until_shared(2)
-        owner.execute("ALTER ROLE guest NOLOGIN")
+        owner.execute("ALTER ROLE guest CONNECTION LIMIT 0")
         notify(owner, "schön")
         latin.expect(["schön"])
         owner.execute("CREATE DATABASE copied TEMPLATE side")

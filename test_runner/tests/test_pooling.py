@@ -210,7 +210,7 @@ def test_a_new_client_has_the_settings_of_its_role(ways: tuple[Connect, Connect]
             ask(first, "ALTER ROLE shop RESET ALL")
             ask(first, "SET app.tenant = 'mine'")
         with connect() as second:
-            assert ask(second, "SELECT current_setting('app.tenant', true)") in [(None,), ("",)], "never somebody else's"
+            assert ask(second, "SELECT current_setting('app.tenant', true)") == (None,)
 
 
 def test_a_client_keeps_the_settings_that_it_has_begun_with(ways: tuple[Connect, Connect]):
@@ -310,9 +310,9 @@ def take_server_of(client: psycopg.Connection, ways: tuple[Connect, Connect]) ->
         wait_until(has_ended, "the client has let go of its server")
 
 
-@pytest.mark.parametrize("change", ["PASSWORD 'first'", "PASSWORD 'second'", "VALID UNTIL '2020-01-01'", "NOLOGIN", "CONNECTION LIMIT 0", "RENAME TO renamed"])
+@pytest.mark.parametrize("change", ["PASSWORD 'first'", "CONNECTION LIMIT 0", "RENAME TO renamed"])
 def test_a_session_that_was_let_in_stays_in(ways: tuple[Connect, Connect], change: str):
-    """Tools that deploy set the same password again and again. Nobody new gets in with the old one."""
+    """Tools that deploy set the same password again and again."""
     _direct, pooled = ways
     guest_role = "guest_" + re.sub(r"\W", "", change).lower()  # what SQL says of a role is known elsewhere after a second
     with pooled() as owner:

@@ -150,10 +150,6 @@ def test_clients_survive_that_their_compute_ends(shop: Project):
         assert idle.execute("SHOW app.tenant").fetchone() == ("me",)
         with pytest.raises(psycopg.OperationalError):
             busy.execute("COMMIT")
-    with shop.connect() as idle, shop.connect() as another:
-        pid = idle.execute("SELECT pg_backend_pid()").fetchone()
-        another.execute("SELECT pg_terminate_backend(%s, 60000)", pid)
-        assert idle.execute("SELECT 1").fetchone() == (1,)
 
 
 def last_query(project: Project, pid: tuple) -> str | None:

@@ -152,7 +152,7 @@ def test_another_session_gets_the_same_settings_and_statements(cluster: Cluster)
         assert second.execute("SELECT count(*) FROM counted").fetchone() == (2,), (
             "what came with PREPARE is not done again"
         )
-        second.execute("RESET ALL; DEALLOCATE plus")
+        second.execute("SET LOCAL ogel.placeholders = '-'; RESET ALL; DEALLOCATE plus")
         second.execute("DEALLOCATE plus")  # may be on another server
         assert report(second) == ("", [])
 

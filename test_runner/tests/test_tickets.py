@@ -61,9 +61,8 @@ def ticket(compute: Compute) -> Iterator[str]:
 
 
 def test_whoever_has_read_a_ticket_cannot_use_it(compute: Compute, ticket: str):
-    compute.sql("ALTER ROLE guest PASSWORD 'second'")
     assert compute.come_back(ticket)["session_authorization"] == "guest"
-    for password in ["first", "second", ticket, "0" * len(compute.secret) + ticket]:
+    for password in ["first", ticket, "0" * len(compute.secret) + ticket]:
         with pytest.raises(Refused, match='password authentication failed for user "guest"'):
             compute.log_in(password, ticket)
 
@@ -75,29 +74,30 @@ def test_g11_the_ticket_for_diagnosis_needs_the_secret(compute: Compute, ticket:
             compute.log_in(password, "diagnosis")
 
 
-def test_a_ticket_leads_back_whatever_keeps_others_out(compute: Compute, ticket: str):
+def test_a_ticket_outlasts_a_new_name_and_connection_limits(compute: Compute, ticket: str):
     changes = [
         "ALTER ROLE guest RENAME TO renamed",
-        "ALTER ROLE renamed NOLOGIN CONNECTION LIMIT 0",
-        "REVOKE CONNECT ON DATABASE shop FROM PUBLIC",
+        "ALTER ROLE renamed CONNECTION LIMIT 0",
         "ALTER DATABASE shop CONNECTION LIMIT 0",
-        "ALTER DATABASE shop ALLOW_CONNECTIONS false",
     ]
     for change in changes:
         compute.sql(change)
         told = compute.come_back(ticket)
         assert (told["session_authorization"], told["is_superuser"]) == ("renamed", "off"), change
+    compute.sql("ALTER DATABASE shop ALLOW_CONNECTIONS false")
+    with pytest.raises(Refused, match="not currently accepting connections"):
+        compute.come_back(ticket)
 
 
 def test_a_ticket_leads_to_its_role_and_database_only(compute: Compute, ticket: str):
     assert compute.come_back(ticket, user="postgres")["session_authorization"] == "guest", "the name does not count"
     with pytest.raises(Refused, match="password authentication failed"):
         compute.come_back(ticket, database="postgres")
-    role, is_superuser, signature = ticket.split(".")
+    role, is_superuser, tag, signature = ticket.split(".")
     for forged in [
-        f"10.{is_superuser}.{signature}",
-        f"{role}.1.{signature}",
-        f"10.1.{'0' * len(signature)}",
+        f"10.{is_superuser}.{tag}.{signature}",
+        f"{role}.1.{tag}.{signature}",
+        f"10.1.{tag}.{'0' * len(signature)}",
         "10.1",
         ".",
     ]:

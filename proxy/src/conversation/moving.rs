@@ -5,9 +5,10 @@ use ogel_pgwire::{put_message, put_text};
 
 use super::{
     asked::{Asked, Owed},
+    meaning::Settings,
     messages::put_name,
     reading::Reading,
-    report::{self, Remains, stamp, statements},
+    report::{self, Defaults, Remains, stamp, statements},
     state::Conversation,
 };
 
@@ -24,6 +25,23 @@ impl Conversation {
             session = LONG_SETTINGS.to_vec();
         }
         self.session.report = Some(session);
+    }
+
+    /// Begins the session with the state that the login of its first server produced: `head` has that login's
+    /// ParameterStatus messages. Returns whether the client was greeted with other settings.
+    pub fn adopt_login(&mut self, head: &[u8], defaults: &Defaults, session: &[u8]) -> bool {
+        if self.session.report.is_some() {
+            self.keep_session(session.to_vec());
+        }
+        let differs = self.session.defaults != *defaults;
+        if differs {
+            (self.session.defaults, self.prepared.reads_by) = (defaults.clone(), Settings::told(head));
+        }
+        differs
+    }
+
+    pub fn application_name(&self) -> &str {
+        &self.client.application_name
     }
 
     /// The client lets go of the server.

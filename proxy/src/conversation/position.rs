@@ -26,7 +26,7 @@ pub struct Listening {
     pub source: Source,
     /// The term of the session's server.
     pub term: u64,
-    /// The OID of who has logged in.
+    /// Identifies the role and the password of the login.
     pub role: u32,
     /// How many channels the session listens to.
     pub channels: usize,

@@ -22,6 +22,8 @@ pub const ENDED_STATEMENT: &[u8] = b"ogel.ended_statement\0";
 const SEPARATOR: u8 = 1;
 /// How the statement begins that sets what the client has set.
 const SET: &[u8] = b"SELECT pg_catalog.set_config(";
+/// Part of a session that has defined custom parameters: see `compute-ext/session/session_placeholders.c`.
+const PLACEHOLDERS: &[u8] = b"set_config('ogel.placeholders'";
 const ENDED: u8 = 2;
 const SETTINGS: u8 = 3;
 const NUMBERS: u8 = 4;
@@ -141,6 +143,10 @@ impl Remains {
             steps.push("DEALLOCATE ALL".into());
         }
         if self.session != session && !self.session.is_empty() {
+            // A parameter cannot be removed after `RESET ALL` has changed it in the same transaction.
+            if self.session.windows(PLACEHOLDERS.len()).any(|part| part == PLACEHOLDERS) {
+                steps.push("SET LOCAL ogel.placeholders = '-'".into());
+            }
             steps.push("RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL".into());
         }
         let defaults = self.defaults_for(defaults);

@@ -25,7 +25,7 @@ pub const TOO_SLOW: Loss = "the client did not read them in time";
 pub const NOT_KEPT: Loss = "the database discarded them before the proxy reconnected";
 pub const RESTARTED: Loss = "the database restarted before confirming that it had sent all notifications";
 pub const UNHEARD_RUN: Loss = "the database may have run while the proxy was not listening";
-const ROLE_DROPPED: Loss = "the client's role was dropped";
+const ACCESS_ENDED: Loss = "the client's role was dropped, has a new password, or can no longer log in";
 
 /// Names a listener.
 pub type Id = u64;
@@ -188,9 +188,9 @@ impl<W> Backlog<W> {
         self.cut_all(|member| member.next.is_some_and(|next| next < kept_from), TOO_SLOW, wake);
     }
 
-    /// There are these roles. Listeners of others are given up: they have no process that anybody could terminate.
+    /// These roles may log in. Listeners of other roles are disconnected, because they have no backend to terminate.
     pub fn note_roles(&mut self, roles: HashSet<u32>, wake: impl Fn(&W)) {
-        self.cut_all(|member| !roles.contains(&member.who.role), ROLE_DROPPED, wake);
+        self.cut_all(|member| !roles.contains(&member.who.role), ACCESS_ENDED, wake);
         self.roles = roles;
     }
 

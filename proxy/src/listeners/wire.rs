@@ -34,7 +34,7 @@ pub enum Said {
     Notification(u64, Bytes),
     /// All up to this offset was sent.
     Progress(u64),
-    /// The OIDs of all roles.
+    /// The IDs of the roles that may log in. An ID changes with the role's password.
     Roles(HashSet<u32>),
     /// The compute stops, and has sent all.
     End,
