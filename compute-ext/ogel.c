@@ -57,6 +57,7 @@
 #include "quorum_probe.h"
 #include "read_after.h"
 #include "read_after_replay.h"
+#include "read_only.h"
 #include "relation_fill.h"
 #include "relsize.h"
 #include "remote_slru.h"
@@ -111,6 +112,7 @@ define_settings(void)
 	owner_cron_define();
 	publish_define();
 	read_after_define();
+	read_only_define();
 	session_report_define();
 	unlogged_tables_define();
 	quorum_probe_define();
@@ -292,6 +294,8 @@ _PG_init(void)
 	shmem_startup_hook = shmem_startup;
 	crc_lanes_init();
 	smgr_select_install(ogel_smgr_install());
+	/* First, so that no other hook runs between it and PostgreSQL's check. */
+	read_only_install();
 	utility_install();
 	backpressure_install();
 	base_backup_install();

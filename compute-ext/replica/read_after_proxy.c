@@ -37,6 +37,7 @@
 #include "read_after.h"
 #include "read_after_proxy.h"
 #include "read_after_replay.h"
+#include "read_only.h"
 #include "replication/walreceiver.h"
 #include "tcop/tcopprot.h"
 #include "utils/backend_status.h"
@@ -193,6 +194,12 @@ serve_wait(const char *positions)
 		ereport(ERROR,
 				(errcode(ERRCODE_PROTOCOL_VIOLATION),
 				 errmsg("invalid WAL positions in the proxy's wait request: \"%s\"", positions)));
+	/* The proxy takes a static replica for a standby, which lacks nothing. */
+	if (!ogel_follows)
+	{
+		tell("ogel.replayed", ogel_start_lsn, true, InvalidXLogRecPtr);
+		return;
+	}
 	/* Activity and log would show a statement that nobody has sent. */
 	debug_query_string = "-- waits until the replica has replayed what was written";
 	pgstat_report_activity(STATE_RUNNING, debug_query_string);
@@ -221,7 +228,7 @@ read_after_proxy_begin(void)
 {
 	if (!ogel_remote)
 		return;
-	if (!ogel_follows)
+	if (!ogel_follows && !ogel_read_only)
 	{
 		RegisterXactCallback(at_xact_event, NULL);
 		return;

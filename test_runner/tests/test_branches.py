@@ -209,8 +209,9 @@ def test_a_look_into_the_past_leaves_nothing(cluster: Cluster):
     assert psql_at(cluster, "main", then.isoformat(), "SELECT a FROM t") == "1"
     refusal = cluster.run("psql", "main", "--at", lsn, "--", "-c", "DELETE FROM t")
     assert "read-only transaction" in refusal.stderr
-    assert psql_at(cluster, "main", lsn, "SELECT pg_is_in_recovery()") == "f"
-    assert psql_at(cluster, "main", lsn, "BEGIN READ WRITE; DELETE FROM t RETURNING a; COMMIT").splitlines()[1] == "1"
+    assert psql_at(cluster, "main", lsn, "SELECT pg_is_in_recovery()") == "t"
+    refusal = cluster.run("psql", "main", "--at", lsn, "--", "-c", "BEGIN READ WRITE; DELETE FROM t; COMMIT")
+    assert "read-only transaction" in refusal.stderr
     api = Api(cluster)
     wait_until(lambda: not api.catalog("SELECT timeline FROM unfinished"), "nothing of the looks stays in the catalog")
     assert cluster.config() == before

@@ -640,7 +640,7 @@ PROOFS = {
     "[Debezium's probe]": "test_debeziums_probes_wake_nothing_and_get_postgresqls_answers",
     "An idle listener releases": "test_it_sleeps_under_its_listeners_whoever_wakes_it test_the_feed_needs_no_role_and_hinders_no_database",
     "A [following replica]": "test_the_two_kinds test_a_replica_is_not_promoted_and_has_no_slots test_a_random_life_reads_the_same_as_on_a_stock_standby",
-    "`ogel psql": "test_a_look_into_the_past_leaves_nothing",
+    "`ogel psql": "test_a_look_into_the_past_leaves_nothing test_clients_cannot_write_to_a_copy",
 }
 
 

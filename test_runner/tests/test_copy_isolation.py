@@ -64,6 +64,7 @@ def system_identifier(url: str) -> bytes | None:
 
 def test_a_disposable_compute_does_not_reach_the_publisher(cluster: Cluster, source: Publisher) -> None:
     target = Publisher(cluster, "target", publishes=False)
+    target.sql("CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
     subscribe(target.url, source, "feed")
     target.api.ask("POST", f"{target.path}/suspend")
     source.sql("INSERT INTO t VALUES (1)")
@@ -71,7 +72,6 @@ def test_a_disposable_compute_does_not_reach_the_publisher(cluster: Cluster, sou
     with point_in_time_query(key, target.id, target.branch) as copy:
         assert sql(copy, "SHOW max_logical_replication_workers") == [("0",)]
         assert sql(copy, "SELECT subconninfo FROM pg_subscription") == [("",)]
-        sql(copy, "CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
         assert source.url not in str(sql(copy, "SELECT query FROM pg_stat_statements"))
         for statement in (
             "DROP SUBSCRIPTION feed",

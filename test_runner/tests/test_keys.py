@@ -193,7 +193,8 @@ def test_a_key_does_what_its_right_says_and_no_more(cluster: Cluster):
     session = reader.ask("POST", f"{own}/sql", {})["session"]
     text = reader.send("POST", f"/ogel/v1/sql/{session}/run", {"sql": "SELECT a + 41 FROM t"})[1]
     assert '"42"' in text, text
-    reader.send("POST", f"/ogel/v1/sql/{session}/run", {"sql": "BEGIN READ WRITE; UPDATE t SET a = 2; COMMIT"})
+    write = {"sql": "BEGIN READ WRITE; UPDATE t SET a = 2; COMMIT"}
+    assert '"25006"' in reader.send("POST", f"/ogel/v1/sql/{session}/run", write)[1]
     with psycopg.connect(url) as client:
         assert client.execute("SELECT a FROM t").fetchall() == [(1,)]
     writers = writer.ask("POST", f"{own}/sql", {})["session"]

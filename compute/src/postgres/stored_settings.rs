@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ogel_api::{
-    copies::{Disposable, KEPT_STATE, REDACT_CREDENTIALS},
+    copies::{Disposable, KEPT_STATE, READ_ONLY, REDACT_CREDENTIALS},
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     slots::{DEFAULT_KEEP_SIZE, KEEP_SIZE, OWNERS_PUBLISH, RUNNING_KEEP_SIZE},
@@ -24,7 +24,7 @@ const PRELOADED: &str = "shared_preload_libraries";
 /// Whether a start must fail rather than continue without this setting (H114).
 fn is_required(name: &str, value: &str) -> bool {
     let is_on = ["on", "true", "yes", "1"].iter().any(|on| value.eq_ignore_ascii_case(on));
-    [KEPT_STATE, REDACT_CREDENTIALS, OWNERS_PUBLISH, KEEP_SIZE, RUNNING_KEEP_SIZE].contains(&name)
+    [KEPT_STATE, READ_ONLY, REDACT_CREDENTIALS, OWNERS_PUBLISH, KEEP_SIZE, RUNNING_KEEP_SIZE].contains(&name)
         || Disposable::PointInTime.settings().any(|fixed| fixed.0 == name && fixed.1 == value)
         // One start without either of these loses data: the changes for logical slots, or the commit timestamps.
         || name == "wal_level" && value == "logical"

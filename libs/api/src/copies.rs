@@ -8,6 +8,9 @@ use utoipa::ToSchema;
 pub const NO_WORKERS: [(&str, &str); 2] = [("max_logical_replication_workers", "0"), ("ogel.rehearsal", "on")];
 /// The setting that marks a [`Disposable`] compute. `compute-ext/branching/disposable.c` enforces it.
 pub const DISPOSABLE: &str = "ogel.disposable";
+/// The setting with which a compute refuses its clients' writes. `compute-ext/replica/read_only.c` enforces it. It is
+/// off only on the temporary computes on which OgelBase itself runs SQL.
+pub const READ_ONLY: &str = "ogel.read_only";
 /// The setting with which a disposable compute removes stored credentials for other systems before it accepts clients.
 /// Any other compute only discards the statements that `pg_stat_statements` has saved.
 pub const REDACT_CREDENTIALS: &str = "ogel.redact_credentials";
@@ -17,7 +20,7 @@ pub const KEPT_STATE: &str = "ogel.kept_state";
 /// tell whether its data comes from the same branch or from another one.
 pub const BRANCH_KEY: &str = "ogel.branch_key";
 
-const READ_ONLY: [(&str, &str); 2] = [("default_transaction_read_only", "on"), ("autovacuum", "off")];
+const NO_WRITES: [(&str, &str); 2] = [("default_transaction_read_only", "on"), ("autovacuum", "off")];
 
 /// A compute on a temporary copy of a branch. It has no effect on other systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub enum Disposable {
 impl Disposable {
     /// The compute's settings. They must override the user's.
     pub fn settings(self) -> impl Iterator<Item = (String, String)> {
-        let read_only = READ_ONLY.into_iter().filter(move |_| self == Self::PointInTime);
+        let read_only = NO_WRITES.into_iter().filter(move |_| self == Self::PointInTime);
         let all = NO_WORKERS.into_iter().chain([(DISPOSABLE, "on")]).chain(read_only);
         all.map(|(name, value)| (name.to_owned(), value.to_owned()))
     }

@@ -57,6 +57,7 @@ fn safety_settings_are_never_omitted() {
         "ogel.disposable=on",
         "ogel.kept_state=on",
         "ogel.owners_publish=on",
+        "ogel.read_only=on",
         "ogel.redact_credentials=on",
         "ogel.rehearsal=on",
         "ogel.slot_wal_keep_size=1GB",

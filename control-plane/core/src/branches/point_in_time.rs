@@ -8,7 +8,7 @@ use control_plane_catalog::{
 };
 use ogel_api::{
     catalog::{Authority, Catalog, Change, Database},
-    copies::REDACT_CREDENTIALS,
+    copies::{READ_ONLY, REDACT_CREDENTIALS},
     postgres::PgMajor,
     proxy::Target,
     reasons::ComputeReason,
@@ -43,6 +43,15 @@ pub struct Shown {
     pub password: String,
 }
 
+/// Who runs SQL on a temporary compute.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum User {
+    /// OgelBase, which may write to the copy.
+    Internal,
+    Client,
+    DirectClient,
+}
+
 pub struct PointInTime {
     pub superusers: Arc<Superusers>,
     pub budgets: Arc<Budgets>,
@@ -58,7 +67,7 @@ pub struct PointInTime {
 impl PointInTime {
     /// Shows a branch as it was, or as it is.
     pub async fn look_at(&self, branch: &Branch, at: Option<String>) -> Result<TemporaryCompute, Problem> {
-        self.start(branch, at, false).await
+        self.start(branch, at, User::Internal).await
     }
 
     /// Shows a branch as it was, on a direct port. Any user of the machine can connect there as any role.
@@ -70,10 +79,10 @@ impl PointInTime {
         }
         let (project, id) = (project.to_owned(), id.to_owned());
         let branch = self.store.with(move |tx| find::meant(tx, &project, &id)).await?;
-        self.start(&branch, Some(at), true).await
+        self.start(&branch, Some(at), User::DirectClient).await
     }
 
-    async fn start(&self, branch: &Branch, at: Option<String>, is_direct: bool) -> Result<TemporaryCompute, Problem> {
+    async fn start(&self, branch: &Branch, at: Option<String>, user: User) -> Result<TemporaryCompute, Problem> {
         let (asked, then) = (branch.clone(), at.clone());
         let found = self.store.with(move |tx| {
             access::check_source(tx, &asked)?;
@@ -88,6 +97,9 @@ impl PointInTime {
             &NewEndpointOptions { replica_kind, ..NewEndpointOptions::of(EndpointType::ReadOnly) },
         );
         endpoint.settings.pg_settings.insert(MINIMAL_PREWARM.0.into(), MINIMAL_PREWARM.1.into());
+        if user == User::Internal {
+            endpoint.settings.pg_settings.insert(READ_ONLY.into(), "off".into());
+        }
         let is_redacted = !access::has(Right::Write);
         if is_redacted {
             endpoint.settings.pg_settings.insert(REDACT_CREDENTIALS.into(), "on".into());
@@ -99,7 +111,7 @@ impl PointInTime {
         let pending = self.pending.begin(project.tenant, Some(&endpoint.id)).await?;
         let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state.timeline, at)).await?;
         let served = (pending.timeline, PgMajor::of_num(made.pg_version_num));
-        if let Some(policy) = project.direct_ports.clone().filter(|_| is_direct) {
+        if let Some(policy) = project.direct_ports.clone().filter(|_| user == User::DirectClient) {
             return reservation.hold(
                 self.direct_ports.open_temporary(state, policy, served).await?,
                 made.start_lsn,
@@ -123,10 +135,10 @@ impl PointInTime {
         Ok(look)
     }
 
-    /// As [`Self::look_at`], for an caller who will run SQL there.
+    /// As [`Self::look_at`], for a caller who will run SQL there. The compute refuses writes.
     pub async fn look_for_sql(&self, branch: &Branch, at: String) -> Result<TemporaryCompute, Problem> {
         self.superusers.check_sql(&branch.project).await?;
-        self.look_at(branch, Some(at)).await
+        self.start(branch, Some(at), User::Client).await
     }
 
     /// Lets a role log in to a look with a new password. Returns the password and its verifier.

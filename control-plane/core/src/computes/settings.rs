@@ -18,7 +18,7 @@ use control_plane_catalog::{
     upgrades::rehearsal_settings,
 };
 use ogel_api::{
-    copies::{BRANCH_KEY, Disposable, KEPT_STATE, NO_WORKERS, REDACT_CREDENTIALS},
+    copies::{BRANCH_KEY, Disposable, KEPT_STATE, NO_WORKERS, READ_ONLY, REDACT_CREDENTIALS},
     slots::add_publisher_settings,
     v2::PgSettings,
 };
@@ -71,6 +71,9 @@ pub fn derive(
     }
     if endpoint.shows_a_moment() {
         all.extend(Disposable::PointInTime.settings());
+        // The API refuses this setting, so only a temporary compute can have its own value.
+        let own = texts(&endpoint.settings.pg_settings).remove(READ_ONLY);
+        all.insert(READ_ONLY.into(), own.unwrap_or_else(|| "on".into()));
     }
     Ok(all)
 }

@@ -182,6 +182,7 @@ impl DirectPorts {
         for one in temporary.iter() {
             let mut door = cache.door(one);
             door.settings.extend(Disposable::PointInTime.settings().map(|(name, value)| format!("{name}={value}")));
+            door.settings.push(format!("{}=on", ogel_api::copies::READ_ONLY));
             wanted.insert(one.node(), door);
         }
         wanted

@@ -16,7 +16,7 @@ use control_plane_catalog::{
 use jiff::Timestamp;
 use ogel_api::{
     branches::SwitchedOff,
-    copies::{DISPOSABLE, REDACT_CREDENTIALS},
+    copies::{DISPOSABLE, READ_ONLY, REDACT_CREDENTIALS},
     doors::DoorAction,
     postgres::PgMajor,
     reasons::ComputeReason,
@@ -100,7 +100,9 @@ impl Endpoints {
             return Ok(());
         }
         let settings = texts(wanted);
-        if let Some(name) = settings.keys().find(|name| [DISPOSABLE, REDACT_CREDENTIALS].contains(&name.trim())) {
+        if let Some(name) =
+            settings.keys().find(|name| [DISPOSABLE, READ_ONLY, REDACT_CREDENTIALS].contains(&name.trim()))
+        {
             return Err(Problem::rule(format!("cannot set {name}: it is reserved for temporary copies of a branch")));
         }
         // Whoever took this setting away again would leave the owners their REPLICATION, without the guard (H70).

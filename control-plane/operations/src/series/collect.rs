@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use control_plane_catalog::{Branch, Endpoint, Record, Store, problem::Problem};
+use control_plane_catalog::{Branch, Endpoint, Record, Store, find, problem::Problem};
 use control_plane_core::{
     computes::{
         runs::{ComputeRuns, Woken},
@@ -149,6 +149,12 @@ impl CollectSeries {
             if is_planned {
                 self.expecting.insert(endpoint.clone());
             }
+            // The charts show only the primary. A temporary compute has no endpoint.
+            let id = branch.clone();
+            if self.store.with(move |tx| find::writer_of(tx, &id)).await?.is_none_or(|primary| primary.id != *endpoint)
+            {
+                continue;
+            }
             let text = if reason.is_empty() { "Started again".into() } else { format!("Awake: {reason}") };
             self.series.mark(branch.clone(), *at, text).await?;
         }
@@ -195,7 +201,7 @@ impl CollectSeries {
     async fn mark_sleepers(&self, gone: impl Iterator<Item = &String>) -> Result<(), Problem> {
         for id in gone.cloned() {
             let found = self.store.with(move |tx| Endpoint::one(tx, "SELECT * FROM endpoint WHERE id = ?", [id]));
-            if let Some(endpoint) = found.await?.filter(|endpoint| !endpoint.is_awake) {
+            if let Some(endpoint) = found.await?.filter(|endpoint| !endpoint.is_awake && !endpoint.is_read_only) {
                 self.series.mark_sleep(endpoint).await?;
             }
         }
