@@ -168,7 +168,6 @@ def test_a_host_reports_the_settings_that_a_compute_ignores(cluster: Cluster):
     api, port, path, wanted = asleep(cluster)
     for name, value, why in (
         ("shared_buffers", "900GB", "shared memory"),
-        ("shared_preload_libraries", "nope", "nope"),
         ("work_mem", "much", "much"),
     ):
         (ignored,) = api.node(port, path, {**wanted, "settings": {name: value}})["ignored_settings"]

@@ -1,13 +1,16 @@
-"""A stored setting with which PostgreSQL cannot start is ignored and reported."""
+"""A stored setting with which PostgreSQL cannot start is ignored and reported, unless it is required."""
 
+import shutil
+import tempfile
 from pathlib import Path
+from typing import Any
 
 import psycopg
 import pytest
 
 from harness.api import Api
 from harness.cluster import Cluster, wait_until
-from harness.project import Project
+from harness.project import MakeProject, Project
 
 VALID = {"statement_timeout": "7min", "max_connections": "57"}
 SHOW_VALID = "SELECT current_setting('statement_timeout'), current_setting('max_connections')"
@@ -36,14 +39,12 @@ def test_a_branch_starts_without_exactly_the_settings_that_fail(cluster: Cluster
         "synchronous_standby_names": "",
         "reserved_connections": "500",
         "include": "/no/such/file",  # PostgreSQL's error does not name this one.
-        "shared_preload_libraries": "pg_prewarm,not_installed",
     } | ({} if HAS_HUGE_PAGES else {"huge_pages": "on"})
     cluster.ogel("branch", "create", "dev")
     store_in_local_branch(cluster, VALID | failing)
     cluster.ogel("compute", "start", "dev")
 
     assert cluster.sql(SHOW_VALID, branch="dev") == [("7min", "57")]
-    assert cluster.sql("SHOW shared_preload_libraries", branch="dev") == [("ogel,pg_prewarm",)]
     assert cluster.sql("SHOW synchronous_standby_names", branch="dev") == [("FIRST 1 (ogel)",)]
     ignored = cluster.node("compute-dev")["detail"]["ignored_settings"]
     assert sorted(setting["name"] for setting in ignored) == sorted(failing)
@@ -110,6 +111,30 @@ def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project,
     project.ogel("compute", "restart", "main", *(f"--pg-setting={name}" for name in failing))
     assert reported() == set()
     assert project.sql("SHOW log_min_messages") == [(log_level,)]
+
+
+def test_a_missing_library_fails_the_start_until_it_is_repaired(make_isolated_project: MakeProject) -> None:
+    project, setting = make_isolated_project(), "shared_preload_libraries"
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory).chmod(0o755)
+        libraries = Path(project.superuser_sql("SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'"))
+        library = Path(shutil.copy(libraries / "passwordcheck.so", directory))
+        project.ogel("compute", "restart", "--pg-setting", f"{setting}={library}")
+        library.unlink()
+        failed = project.run("compute", "restart")
+        assert failed.returncode == 1 and str(library) in failed.stderr, failed.stderr
+        with pytest.raises(psycopg.OperationalError, match="passwordcheck"):
+            project.connect()
+        shutil.copy(libraries / "passwordcheck.so", directory)
+        project.ogel("compute", "start")
+        # The catalog still has this compute as running when its next start fails.
+        library.unlink()
+        project.cluster.chaos("kill", "host")
+        project.cluster.chaos("resume", "host")
+        wait_until(lambda: "passwordcheck" in project.run("why").stdout, "the cause is shown")
+    project.ogel("compute", "restart", "--pg-setting", f"{setting}=passwordcheck")
+    with pytest.raises(psycopg.errors.InvalidParameterValue):
+        project.sql("CREATE ROLE weak PASSWORD 'a'")
 
 
 @pytest.mark.slow

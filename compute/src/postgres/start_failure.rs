@@ -39,13 +39,13 @@ impl StartFailure {
         words(self) == words(other)
     }
 
-    /// Whether the messages point to this parameter or library.
+    /// Whether the messages point to this parameter.
     pub fn suggests(&self, name: &str) -> bool {
         self.errors.iter().chain(&self.hints).any(|text| mentions(text, name))
             || self.errors.iter().any(|error| not_started::concerns_memory_of(error, name))
     }
 
-    /// The error that mentions this parameter or library, or else the first one.
+    /// The error that mentions this parameter, or else the first one.
     pub fn reason(&self, name: &str) -> String {
         let error = self.errors.iter().find(|error| mentions(error, name)).or(self.errors.first());
         error.and_then(|error| error.split(" in file \"").next()).unwrap_or_default().to_owned()

@@ -1,4 +1,4 @@
-//! A stored setting never prevents a start: the compute ignores it, and reports that. Pure.
+//! A compute ignores a stored setting that prevents its start, and reports that, unless it is required. Pure.
 //!
 //! A value that was accepted can fail later, for example after an upgrade or on another host. PostgreSQL does not
 //! always name the setting, so each candidate is tested by a start without it. A setting remains ignored only if
@@ -24,7 +24,8 @@ const PRELOADED: &str = "shared_preload_libraries";
 /// Whether a start must fail rather than continue without this setting (H114).
 fn is_required(name: &str, value: &str) -> bool {
     let is_on = ["on", "true", "yes", "1"].iter().any(|on| value.eq_ignore_ascii_case(on));
-    [KEPT_STATE, READ_ONLY, REDACT_CREDENTIALS, OWNERS_PUBLISH, KEEP_SIZE, RUNNING_KEEP_SIZE].contains(&name)
+    // A preloaded library can enforce rules, as passwordcheck and pgaudit do.
+    [PRELOADED, KEPT_STATE, READ_ONLY, REDACT_CREDENTIALS, OWNERS_PUBLISH, KEEP_SIZE, RUNNING_KEEP_SIZE].contains(&name)
         || Disposable::PointInTime.settings().any(|fixed| fixed.0 == name && fixed.1 == value)
         // One start without either of these loses data: the changes for logical slots, or the commit timestamps.
         || name == "wal_level" && value == "logical"
@@ -59,7 +60,7 @@ impl StoredSettings {
         for (name, text) in by_name.into_iter().filter(|(name, _)| !explicit.contains_key(name)) {
             match parse(&name, text, version, is_replica) {
                 Ok(setting) => stored.accepted.extend(setting),
-                Err(error) => stored.refused.push(IgnoredSetting { name, library: None, reason: format!("{error:#}") }),
+                Err(error) => stored.refused.push(IgnoredSetting { name, reason: format!("{error:#}") }),
             }
         }
         // The slots of a publisher must stay limited (H71).
@@ -72,14 +73,7 @@ impl StoredSettings {
     /// The stored settings for the next start.
     pub fn effective(&self) -> Settings {
         let mut settings = self.accepted.clone();
-        for IgnoredSetting { name, library, .. } in self.omitted() {
-            match (library, settings.get_mut(name)) {
-                (Some(library), Some(list)) => {
-                    *list = libraries(list).filter(|other| other != library).collect::<Vec<_>>().join(",");
-                }
-                _ => _ = settings.remove(name),
-            }
-        }
+        settings.retain(|name, _| self.omitted().all(|omitted| omitted.name != *name));
         settings
     }
 
@@ -96,7 +90,7 @@ impl StoredSettings {
             let phrases = [format!("parameter \"{name}\""), format!("parameter name \"{name}\"")];
             let reason =
                 warnings.iter().find(|text| phrases.iter().any(|phrase| text.to_lowercase().contains(phrase)))?;
-            Some(IgnoredSetting { name, library: None, reason: (*reason).to_owned() })
+            Some(IgnoredSetting { name, reason: (*reason).to_owned() })
         };
         self.effective().into_keys().filter(|name| name.contains('.')).filter_map(rejected).collect()
     }
@@ -141,21 +135,12 @@ fn parse(name: &str, text: &str, version: PgMajor, is_replica: bool) -> anyhow::
     Ok(setting)
 }
 
-fn libraries(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|library| !library.is_empty())
-}
-
 /// What to omit, in order: each setting that the failure suggests, all of those together, and each other setting.
 fn trials(settings: &Settings, failure: &StartFailure) -> VecDeque<Vec<IgnoredSetting>> {
     let (mut suspects, mut others) = (Vec::new(), Vec::new());
-    for (name, value) in settings.iter().filter(|(name, value)| !is_required(name, value)) {
-        let parts = if name == PRELOADED { libraries(value).map(Some).collect() } else { vec![None] };
-        for library in parts {
-            let subject = library.map_or(name.as_str(), |library| library.trim_matches('"'));
-            let (library, reason) = (library.map(str::to_owned), failure.reason(subject));
-            let list = if failure.suggests(subject) { &mut suspects } else { &mut others };
-            list.push(IgnoredSetting { name: name.clone(), library, reason });
-        }
+    for (name, _) in settings.iter().filter(|(name, value)| !is_required(name, value)) {
+        let list = if failure.suggests(name) { &mut suspects } else { &mut others };
+        list.push(IgnoredSetting { name: name.clone(), reason: failure.reason(name) });
     }
     let mut trials: VecDeque<_> = suspects.iter().map(|one| vec![one.clone()]).collect();
     // Without a suspect, this repeats the start unchanged, so that no setting is blamed for a transient failure.

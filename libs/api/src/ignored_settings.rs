@@ -14,9 +14,6 @@ pub const FILE: &str = "ignored_settings.json";
 pub struct IgnoredSetting {
     /// The name of the parameter.
     pub name: String,
-    /// For `shared_preload_libraries`: the library that is not loaded. The other libraries are loaded.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub library: Option<String>,
     /// The error that the setting causes.
     pub reason: String,
 }
@@ -30,8 +27,7 @@ impl IgnoredSetting {
 
 impl fmt::Display for IgnoredSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let library = self.library.as_ref().map(|library| format!("the library {library} in ")).unwrap_or_default();
-        let text = format!("started without {library}the setting {}: {}", self.name, self.reason);
+        let text = format!("started without the setting {}: {}", self.name, self.reason);
         // Users choose these texts, and they are printed on the operator's terminal.
         f.write_str(&text.replace(char::is_control, " "))
     }

@@ -17,22 +17,21 @@ fn start(stored: &mut StoredSettings, mut server: impl FnMut(&Settings) -> Optio
 }
 
 fn ignored(stored: &StoredSettings) -> Vec<String> {
-    stored.ignored().into_iter().map(|one| one.library.unwrap_or(one.name)).collect()
+    stored.ignored().into_iter().map(|one| one.name).collect()
 }
 
 #[test]
 fn only_the_causes_are_ignored() {
-    let preloaded = "shared_preload_libraries=first, gone,last";
+    let preloaded = "shared_preload_libraries=first,last";
     let mut stored = stored(&["jit=off", "max_connections=50", preloaded, "shared_buffers=9TB", "ssl=on"]);
     assert!(start(&mut stored, |settings| {
         let errors = [
-            (settings[PRELOADED].contains("gone"), "could not access file \"gone\": No such file or directory"),
             (settings.contains_key("ssl"), "could not load server certificate file"),
             (settings.contains_key("shared_buffers"), "could not map anonymous shared memory"),
         ];
         errors.into_iter().find(|(occurs, _)| *occurs).map(|(_, error)| error.to_owned())
     }));
-    assert_eq!(ignored(&stored), ["gone", "ssl", "shared_buffers"]);
+    assert_eq!(ignored(&stored), ["ssl", "shared_buffers"]);
     assert_eq!(stored.effective().into_values().collect::<Vec<_>>(), ["off", "50", "first,last"]);
 }
 
@@ -61,6 +60,7 @@ fn safety_settings_are_never_omitted() {
         "ogel.redact_credentials=on",
         "ogel.rehearsal=on",
         "ogel.slot_wal_keep_size=1GB",
+        "shared_preload_libraries=passwordcheck",
         "track_commit_timestamp=on",
         "wal_level=logical",
     ];
