@@ -180,7 +180,8 @@ impl Core {
         let endpoints = part!(Endpoints: config, store, hosts, locks, pending, direct_ports, starter, stopper);
         let deletions = part!(Deletions: config, store, locks, pending, runs, budgets, known_roles);
         let branches = part!(Branches: store, storage, locks, pending, removals, known_roles, starter, deletions);
-        let restorer = part!(Restorer: store, storage, hosts, locks, pauses, pending, runs, known_roles, starter);
+        let restorer = part!(Restorer: store, storage, hosts, locks, pauses, pending, runs, known_roles, starter,
+            deletions);
         let projects = part!(Projects: config, store, vault, storage, hosts, locks, pending, budgets, known_roles,
             launcher, deletions);
         let publishing = part!(Publishing: store, hosts, locks, slots, starter);

@@ -2,7 +2,7 @@
 //! another branch.
 
 use control_plane_catalog::{Branch, find, problem::Problem};
-use fleet::catalog::names::numbered;
+use fleet::catalog::deletions::Manner;
 use jiff::Timestamp;
 use ogel_api::{
     branches::{ResetBranch, WasReset},
@@ -10,19 +10,11 @@ use ogel_api::{
 };
 use rusqlite::Transaction;
 
-use super::{check_name, lineage, restore::Restorer};
+use super::{
+    lineage,
+    restore::{Restorer, previous_state_name},
+};
 use crate::{access, direct_ports::ports};
-
-fn free_name(tx: &Transaction<'_>, branch: &Branch) -> Result<String, Problem> {
-    let mut names = (1..=u32::MAX).map(|number| numbered(&branch.name, "before", number));
-    let free = names.find(|name| check_name(tx, &branch.project, name).is_ok());
-    free.ok_or_else(|| {
-        Problem::rule(
-            "could not find an unused name for the branch's previous state; hint: delete \
-         some of the branches preserved by earlier resets",
-        )
-    })
-}
 
 /// The branch that is meant, and the state of it that has the moment.
 fn source(tx: &Transaction<'_>, target: &Branch, wanted: &ResetBranch) -> Result<(Branch, Branch), Problem> {
@@ -55,7 +47,7 @@ impl Restorer {
         let found = self.store.with(move |tx| {
             let target = find::meant(tx, &asked, &id)?;
             let (source, state) = source(tx, &target, &sought)?;
-            let kept_as = if sought.keep { Some(free_name(tx, &target)?) } else { None };
+            let kept_as = if sought.keep { Some(previous_state_name(tx, &target)?) } else { None };
             Ok((target, source, state, kept_as))
         });
         let (target, source, state, kept_as) = found.await?;
@@ -79,7 +71,7 @@ impl Restorer {
         };
         let preserve_under_name = kept_as.clone();
         let restore = RestoreBranch { source_branch_id: source.id, source_lsn, source_timestamp, preserve_under_name };
-        self.restore(project, &target.id, restore).await?;
+        self.restore_with(project, &target.id, restore, Manner::ForGood).await?;
         let after = self.known_roles.with_password(project, &target.id).await;
         let new_roles = on_source.zip(after).map(|(on_source, after)| {
             let on_target = on_target.unwrap_or_default();
@@ -94,7 +86,7 @@ impl Restorer {
 
 #[cfg(test)]
 mod tests {
-    use fleet::catalog::names::MAX_BRANCH_BYTES;
+    use fleet::catalog::names::{MAX_BRANCH_BYTES, numbered};
 
     use super::*;
     use crate::testing::World;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use control_plane_catalog::{
-    Branch, Endpoint, Operation, Project, Record, Store, Unfinished, find, imports::StoredImport, new::new_id,
-    operation_log, passwords, problem::Problem, roles,
+    Branch, Endpoint, Operation, Project, Record, Store, Unfinished, deleted::Deletion, find, imports::StoredImport,
+    new::new_id, operation_log, passwords, problem::Problem, roles,
 };
-use fleet::catalog::ids::Kind;
+use fleet::catalog::{deletions::Manner, ids::Kind, names::numbered};
 use jiff::Timestamp;
-use ogel_api::{postgres::PgMajor, v2::RestoreBranch};
+use ogel_api::{deleted::DeletedKind, postgres::PgMajor, v2::RestoreBranch};
 use ogel_ids::TimelineId;
 use rusqlite::Transaction;
 
@@ -16,6 +16,7 @@ use super::{BranchWithChildren, Made, check_name, lineage, moment};
 use crate::{
     access,
     computes::{pauses::Pauses, runs::ComputeRuns, start::Starter},
+    deletion::Deletions,
     direct_ports::ports,
     hosts::Hosts,
     projects::{limits::check_branches, locks::ProjectLocks, restrictions},
@@ -33,6 +34,7 @@ pub struct Restorer {
     pub runs: Arc<ComputeRuns>,
     pub known_roles: Arc<KnownRoles>,
     pub starter: Arc<Starter>,
+    pub deletions: Arc<Deletions>,
 }
 
 /// What the catalog knows of a restore before anything is changed.
@@ -80,6 +82,23 @@ impl Plan {
     }
 }
 
+/// An unused name for the state from before a restore.
+pub(super) fn previous_state_name(tx: &Transaction<'_>, branch: &Branch) -> Result<String, Problem> {
+    let mut names = (1..=u32::MAX).map(|number| numbered(&branch.name, "before", number));
+    let free = names.find(|name| check_name(tx, &branch.project, name).is_ok());
+    free.ok_or_else(|| {
+        Problem::rule(
+            "could not find an unused name for the branch's previous state; hint: delete \
+         some of the branches preserved by earlier resets",
+        )
+    })
+}
+
+/// The branch that preserves the state from before a restore.
+fn previous_state(old: &Branch, name: String, at: Timestamp) -> Branch {
+    Branch { id: new_id(Kind::Branch), name, is_default: false, created_at: at, updated_at: at, ..old.clone() }
+}
+
 /// Enters a restored branch, and the branch that keeps its old state.
 fn enter(
     tx: &Transaction<'_>,
@@ -117,8 +136,19 @@ fn enter(
 
 impl Restorer {
     /// Gives a branch the state that another, or it itself, had at a moment. Its addresses stay. The state that it had
-    /// becomes a branch when it is given a name, else it goes.
+    /// becomes a branch when it is given a name, and otherwise a deleted branch.
     pub async fn restore(&self, project_id: &str, id: &str, wanted: RestoreBranch) -> Result<Made, Problem> {
+        self.restore_with(project_id, id, wanted, Manner::Asked).await
+    }
+
+    /// `manner` determines whether a previous state without a name can be undeleted.
+    pub(super) async fn restore_with(
+        &self,
+        project_id: &str,
+        id: &str,
+        wanted: RestoreBranch,
+        manner: Manner,
+    ) -> Result<Made, Problem> {
         let began_at = Timestamp::now();
         let _guard = self.locks.take(project_id).await;
         let at = moment(wanted.source_lsn.clone(), wanted.source_timestamp.as_deref())?;
@@ -131,10 +161,7 @@ impl Restorer {
         self.prepare(&plan, is_of_the_past).await?;
         let Plan { project, old, source, state, above, endpoints } = plan;
         let replacement = Replacement::prepare(&self.store, &self.starter.launcher.vault, &source, &old).await?;
-        let kept = wanted.preserve_under_name.map(|name| {
-            let id = new_id(Kind::Branch);
-            Branch { id, name, is_default: false, created_at: began_at, updated_at: began_at, ..old.clone() }
-        });
+        let kept = wanted.preserve_under_name.map(|name| previous_state(&old, name, began_at));
         let pending = self.pending.begin(project.tenant, None).await?;
         let made = self.storage.make(project.tenant, pending.timeline, &Source::Branch(state, at)).await?;
         self.hosts.check_pg_version(PgMajor::of_num(made.pg_version_num))?;
@@ -154,11 +181,17 @@ impl Restorer {
             ..old.clone()
         };
         let entered = branch.clone();
+        let unnamed = self.deletions.deletion(&project, DeletedKind::Branch, (&old.id, &old.name), manner);
         let operation = self.store.with(move |tx| {
-            if kept.is_none() {
+            let (mut kept, mut deletion) = (kept, None);
+            if kept.is_none() && unnamed.is_kept() {
+                let state = kept.insert(previous_state(&old, previous_state_name(tx, &old)?, began_at));
+                deletion = Some(Deletion { id: state.id.clone(), name: state.name.clone(), ..unnamed });
+            } else if kept.is_none() {
                 Unfinished { timeline: old.timeline, tenant: project.tenant, endpoint: None }.save(tx)?;
             }
-            enter(tx, (&entered, kept.as_ref()), (&source.id, &replacement), is_of_the_past)
+            let operation = enter(tx, (&entered, kept.as_ref()), (&source.id, &replacement), is_of_the_past)?;
+            deletion.map(|deletion| deletion.hide(tx)).transpose().map(|_no_compute_runs| operation)
         });
         let mut made = Made { branch, endpoints: Vec::new(), operations: vec![operation.await?] };
         drop(pending);
@@ -244,7 +277,6 @@ mod tests {
     use std::sync::atomic::Ordering;
 
     use control_plane_catalog::{Database, Role};
-    use fleet::catalog::deletions::Manner;
     use ogel_api::{
         catalog::{Catalog, Role as There},
         host::HostState,
