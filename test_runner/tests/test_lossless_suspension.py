@@ -24,9 +24,11 @@ COUNT = "SELECT count(*) FROM u"
 
 @pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[Cluster]:
-    """The tests stop its services, and fill its disk."""
-    with project_cluster() as cluster:
-        yield cluster
+    """The tests stop its services, and fill its disk. An exhausted budget shortens the idle timeout to a second."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("OGEL_MINUTE_S", "1")
+        with project_cluster() as cluster:
+            yield cluster
 
 
 def set_timeout(project: Project, seconds: int) -> None:
@@ -95,6 +97,23 @@ def test_an_exhausted_budget_empties_no_table(make_project: MakeProject, enforce
     project.cluster.ogel("project", "limits", project.name, "--hours", "none", "--enforce-budget", "no")
     assert project.sql(COUNT) == [(10_000,)]
     wait_for_obstacle(project, "unlogged_tables")
+
+
+def test_a_subscriber_is_suspended_only_by_its_own_timeout(make_project: MakeProject) -> None:
+    publisher, subscriber, witness = make_project(wal_level="logical"), make_project(), make_project()
+    publisher.sql("CREATE TABLE t AS SELECT 1 AS id; CREATE PUBLICATION p FOR TABLE t")
+    subscriber.sql("CREATE TABLE t (id int)")
+    subscriber.sql(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.url()}' PUBLICATION p")
+    wait_until(lambda: subscriber.sql("TABLE t"), "the table is copied")
+    # The idle timeout of the subscriber remains the default, but expires at once.
+    subscriber.cluster.ogel("project", "limits", subscriber.name, "--hours", "0", "--enforce-budget", "no")
+    set_timeout(witness, 5)
+    witness.sql("SELECT 1")
+    wait_until(witness.is_suspended, "the project with the longer timeout is suspended")
+    assert not subscriber.is_suspended()
+    wait_until(lambda: "subscription" in why(subscriber).get("busy", ""), "the reason is shown")
+    set_timeout(subscriber, 1)
+    wait_until(subscriber.is_suspended, "the subscriber is suspended")
 
 
 @contextmanager

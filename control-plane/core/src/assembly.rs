@@ -156,7 +156,7 @@ impl Core {
         let store_sizes = Arc::new(StoreSizes::new(&config)?);
         let budgets = Arc::new(Budgets::new(&store, &prices));
         let activity = Arc::new(Activity::new(&config, &store, &zone));
-        let maintenance = Arc::new(MaintenanceWatch::new(&zone, &hosts, &budgets));
+        let maintenance = Arc::new(MaintenanceWatch::new(&config, &zone, &hosts, &budgets));
         let slots = Arc::new(SlotWatch::new(&store, &hosts, &state_changes));
         let removals = part!(Removals: store, pending, runs);
         let state = Arc::<direct_ports::State>::default();

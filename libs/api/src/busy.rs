@@ -26,6 +26,8 @@ pub struct Busy {
     /// The size of the unlogged tables, if they are too large to survive a suspension.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excess_unlogged_mb: Option<u64>,
+    /// The number of enabled subscriptions.
+    pub subscriptions: u64,
 }
 
 /// A transaction or task in progress.
@@ -56,9 +58,11 @@ impl Busy {
         });
         let statements = of(SESSIONS, RUNNING).filter(|line| !line.contains(OF_AUTOVACUUM));
         let running = of(AGES, RUNNING).filter(|line| !line.contains(OF_AUTOVACUUM));
-        let [unlogged, limit] = ["pg_unlogged_bytes", "pg_unlogged_save_limit_bytes"]
-            .map(|name| of(name, "").find_map(value).unwrap_or(0.0) as u64);
+        let [unlogged, limit, subscriptions] =
+            ["pg_unlogged_bytes", "pg_unlogged_save_limit_bytes", "pg_subscriptions_enabled"]
+                .map(|name| of(name, "").find_map(value).unwrap_or(0.0) as u64);
         Self {
+            subscriptions,
             excess_unlogged_mb: (limit > 0 && unlogged > limit).then(|| unlogged.div_ceil(1 << 20)),
             oldest_transaction_s: running.chain(of(AGES, LEFT_OPEN)).filter_map(value).fold(0.0, f64::max),
             open_transaction: open.max_by(|one, other| one.age_s.total_cmp(&other.age_s)),

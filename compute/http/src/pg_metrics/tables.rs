@@ -46,10 +46,10 @@ const fn plain(name: &'static str, help: &'static str) -> Column {
 }
 
 /// Read in this order, up to the first that fails: the last one needs the pageserver.
-pub const TABLES: [Table; 9] =
-    [DATABASES, ACTIVITY, MAINTENANCE, UNLOGGED, SETTINGS, WRITER, REPLICATION, WRAPAROUND, SIZES];
+pub const TABLES: [Table; 10] =
+    [DATABASES, ACTIVITY, MAINTENANCE, UNLOGGED, SUBSCRIPTIONS, SETTINGS, WRITER, REPLICATION, WRAPAROUND, SIZES];
 /// Those that tell what goes on. They ask nothing of the storage, unlike the sizes of databases.
-pub const OF_WORK: [Table; 3] = [ACTIVITY, MAINTENANCE, UNLOGGED];
+pub const OF_WORK: [Table; 4] = [ACTIVITY, MAINTENANCE, UNLOGGED, SUBSCRIPTIONS];
 
 /// Those with most transactions, where there are many.
 const DATABASES: Table = Table {
@@ -127,6 +127,15 @@ const UNLOGGED: Table = Table {
     query: "SELECT current_setting('ogel.unlogged_bytes'),
                    CASE WHEN pg_is_in_recovery() THEN 0
                    ELSE pg_size_bytes(current_setting('ogel.unlogged_save_limit')) END",
+};
+
+/// Replicas and disposable copies have the subscriptions of their branch, but do not run them.
+const SUBSCRIPTIONS: Table = Table {
+    prefix: "pg_subscriptions",
+    labels: &[],
+    columns: &[gauge("enabled", "Enabled subscriptions that this compute runs")],
+    query: "SELECT count(*) FROM pg_subscription
+            WHERE subenabled AND NOT pg_is_in_recovery() AND current_setting('max_logical_replication_workers') <> '0'",
 };
 
 /// Of several hundred those that dashboards and alerts compare something with.

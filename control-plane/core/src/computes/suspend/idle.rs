@@ -110,7 +110,7 @@ impl SuspendIdle {
                 continue;
             }
             match compute.clients {
-                0 => idle.push(Idle { id: endpoint.id.clone(), last_use: seen.last_use, after: idle_after(endpoint) }),
+                0 => idle.push(self.idle(endpoint, seen)),
                 _ => sleepy.push(endpoint.clone()),
             }
         }
@@ -128,11 +128,16 @@ impl SuspendIdle {
         let now = Timestamp::now();
         let is_due = |seen: &Seen| self.sleeps_at(&endpoint, *seen).is_some_and(|at| at <= now);
         let Some(seen) = self.activity.seen(&id).filter(is_due) else { return Ok(()) };
-        let idle = Idle { id, last_use: seen.last_use, after: idle_after(&endpoint) };
+        let idle = self.idle(&endpoint, seen);
         match self.maintenance.without_maintained(vec![idle], now).await.pop() {
             Some((id, because)) => self.fall_asleep(&id, now, because, false).await,
             None => Ok(()),
         }
+    }
+
+    fn idle(&self, endpoint: &Endpoint, Seen { last_use, .. }: Seen) -> Idle {
+        let has_own_timeout = self.maintenance.has_own_timeout(endpoint);
+        Idle { id: endpoint.id.clone(), last_use, after: idle_after(endpoint), has_own_timeout }
     }
 
     fn sleeps_at(&self, endpoint: &Endpoint, seen: Seen) -> Option<Timestamp> {

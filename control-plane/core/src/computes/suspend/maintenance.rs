@@ -25,9 +25,10 @@ use ogel_api::{
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::activity::sleeps_after;
+use super::activity::{Rest, rest, sleeps_after};
 use crate::{
     computes::scheduled_jobs::{self, SOON},
+    config::Config,
     hosts::Hosts,
     usage::budgets::Budgets,
 };
@@ -41,6 +42,7 @@ const PATIENCE: Duration = Duration::from_secs(11);
 const MAX_SILENCE: SignedDuration = SignedDuration::from_mins(10);
 /// Computes that are asked at once.
 const PARALLEL: usize = 4;
+const SUBSCRIBED: &str = "it has an enabled subscription";
 
 /// What is known of a compute's maintenance. After a restart of the control plane it begins anew, with the shortest
 /// time.
@@ -56,6 +58,7 @@ struct Maintained {
 }
 
 pub struct MaintenanceWatch {
+    default_of_main: Duration,
     zone: TimeZone,
     hosts: Arc<Hosts>,
     budgets: Arc<Budgets>,
@@ -75,17 +78,25 @@ pub struct Idle {
     pub last_use: Timestamp,
     /// How long the compute is idle before it sleeps.
     pub after: SignedDuration,
+    /// Whether a user has chosen that time.
+    pub has_own_timeout: bool,
 }
 
 impl MaintenanceWatch {
-    pub fn new(zone: &TimeZone, hosts: &Arc<Hosts>, budgets: &Arc<Budgets>) -> Self {
+    pub fn new(config: &Config, zone: &TimeZone, hosts: &Arc<Hosts>, budgets: &Arc<Budgets>) -> Self {
         Self {
+            default_of_main: Duration::from_secs(config.main.sleeps_after_s.into()),
             zone: zone.clone(),
             hosts: hosts.clone(),
             budgets: budgets.clone(),
             maintained: Mutex::default(),
             with_jobs: Mutex::default(),
         }
+    }
+
+    /// Whether a user has set the idle timeout. That of the project `main` comes from the deployment.
+    pub fn has_own_timeout(&self, endpoint: &Endpoint) -> bool {
+        matches!(rest(endpoint), Rest::After(after) if after != self.default_of_main)
     }
 
     /// Picks the idle computes that sleep now, some of them for a reason of their own. The others do something that
@@ -104,9 +115,10 @@ impl MaintenanceWatch {
         sleeps.collect()
     }
 
-    async fn next_of(&self, Idle { id, last_use, after }: &Idle, now: Timestamp) -> Next {
+    async fn next_of(&self, Idle { id, last_use, after, has_own_timeout }: &Idle, now: Timestamp) -> Next {
         // It would be woken again at once, unless its budget is enforced.
-        if self.budgets.stage_of_endpoint(id) < Stage::Stopped && self.has_job_soon(id).await {
+        let may_run = self.budgets.stage_of_endpoint(id) < Stage::Stopped;
+        if may_run && self.has_job_soon(id).await {
             return Next::Stays;
         }
         let is_fresh = |at: Timestamp| (SignedDuration::ZERO..LOOK_EVERY).contains(&now.duration_since(at));
@@ -117,6 +129,12 @@ impl MaintenanceWatch {
         // Where visits are short, what has begun a moment ago would begin anew with each of them.
         let (busy, obstacle) = self.inspect(id).await;
         if self.is_obstructed(id, obstacle, busy.is_some(), now) || self.awaits_report(id, busy.is_some(), now) {
+            return Next::Stays;
+        }
+        // A suspended subscriber would serve outdated rows, and make its publisher retain WAL.
+        if may_run && !has_own_timeout && busy.as_ref().is_some_and(|busy| busy.subscriptions > 0) {
+            let seen = Some((SUBSCRIBED.into(), now));
+            self.maintained.lock().insert(id.clone(), Maintained { seen, ..Maintained::default() });
             return Next::Stays;
         }
         // A budget that is nearly exhausted interrupts maintenance, which can be repeated.
@@ -189,9 +207,9 @@ impl MaintenanceWatch {
         is_soon
     }
 
-    /// Whether a suspension may lose a compute's data, or interrupt its pg_cron job.
+    /// Whether a suspension may lose a compute's data, or interrupt its subscription or pg_cron job.
     pub async fn would_lose_work(&self, id: &str) -> bool {
-        !matches!(self.inspect(id).await, (Some(_), None)) || self.has_job_soon(id).await
+        !matches!(self.inspect(id).await, (Some(Busy { subscriptions: 0, .. }), None)) || self.has_job_soon(id).await
     }
 
     /// Whether nothing but its maintenance keeps a compute awake.
@@ -230,7 +248,7 @@ mod tests {
     /// Looks at a compute that sleeps after five seconds, so many seconds after its last use. Tells whether it sleeps,
     /// and why.
     async fn look(world: &World, last_use: Timestamp, after_s: i64) -> Option<Option<String>> {
-        let idle = Idle { id: "ep".into(), last_use, after: SignedDuration::from_secs(5) };
+        let idle = Idle { id: "ep".into(), last_use, after: SignedDuration::from_secs(5), has_own_timeout: false };
         let now = last_use + SignedDuration::from_secs(after_s);
         world.core.maintenance.without_maintained(vec![idle], now).await.pop().map(|(_, reason)| reason)
     }

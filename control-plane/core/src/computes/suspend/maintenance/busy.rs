@@ -7,7 +7,7 @@ use ogel_api::{
     suspension::Obstacle,
 };
 
-use super::MaintenanceWatch;
+use super::{MaintenanceWatch, SUBSCRIBED};
 
 /// The end of a sentence that begins with "it stays awake, because". Maintenance keeps it awake up to a moment, if at
 /// all.
@@ -34,7 +34,9 @@ impl MaintenanceWatch {
     /// What goes on in a compute that is awake; none when that would let it sleep, or when it does not say.
     pub async fn busy(&self, endpoint: &Endpoint) -> Option<String> {
         let busy = self.hosts.busy(&endpoint.id, false).await.ok()?;
+        let is_subscribed = busy.subscriptions > 0 && !self.has_own_timeout(endpoint);
         match sentence(busy, Timestamp::now(), self.maintained_until(endpoint), &self.zone) {
+            None if is_subscribed => Some(SUBSCRIBED.into()),
             None if self.has_job_soon(&endpoint.id).await => Some("a pg_cron job is running, or is due soon".into()),
             other => other,
         }
