@@ -6,6 +6,9 @@
  * The archive is a series of auxiliary files, which docs/formats.md describes.
  * Pages that the next start would create from an init fork anyway are omitted.
  *
+ * The data directory is discarded after the stop, so the relations' disk space
+ * is freed as they are copied, and the WAL needs little additional space.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -54,6 +57,8 @@ copy_page(RelFileLocator relation, ForkNumber fork, BlockNumber block, PGAligned
 
 	LockBuffer(buffer, BUFFER_LOCK_SHARE);
 	memcpy(copy->data, BufferGetPage(buffer), BLCKSZ);
+	/* A later write would allocate the freed space again. */
+	FlushOneBuffer(buffer);
 	UnlockReleaseBuffer(buffer);
 }
 
@@ -103,6 +108,20 @@ end_part(Archive *archive)
 	archive->npages = 0;
 }
 
+/* Frees the pages of the block's segment up to the block, if the file system can. */
+static void
+release_pages(RelFileLocator relation, ForkNumber fork, BlockNumber block)
+{
+#ifdef FALLOC_FL_PUNCH_HOLE
+	int			file = BasicOpenFile(unlogged_segment_path(relation, fork, block), O_WRONLY | PG_BINARY);
+
+	if (file < 0)
+		return;
+	(void) !fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, (off_t) (block % RELSEG_SIZE + 1) * BLCKSZ);
+	(void) close(file);
+#endif
+}
+
 static void
 add_fork(Archive *archive, RelFileLocator relation, ForkNumber fork)
 {
@@ -117,6 +136,8 @@ add_fork(Archive *archive, RelFileLocator relation, ForkNumber fork)
 		page->block = block;
 		copy_page(relation, fork, block, &page->contents);
 		PageSetChecksumInplace(page->contents.data, block);
+		if ((block + 1) % PART_PAGES == 0 || block + 1 == nblocks)
+			release_pages(relation, fork, block);
 		if (archive->npages == PART_PAGES)
 			end_part(archive);
 	}
@@ -182,6 +203,7 @@ unlogged_archive_extract(uint32 nparts)
 	SavedPage  *pages = palloc(PART_BYTES);
 	char	   *path = pstrdup("");
 	int			file = -1;
+	bool		is_wanted = false;
 
 	for (uint32 part = 0; part < nparts; part++)
 	{
@@ -189,12 +211,17 @@ unlogged_archive_extract(uint32 nparts)
 
 		for (SavedPage *page = pages; page < pages + npages; page++)
 		{
+			/* A major upgrade omits invalid indexes. */
 			if (page->block == 0)
+				is_wanted = access(unlogged_segment_path(page->relation, INIT_FORKNUM, 0), F_OK) == 0;
+			if (!is_wanted)
+				continue;
+			if (page->block % RELSEG_SIZE == 0)
 			{
 				if (file >= 0 && close(file) != 0)
 					fail_extraction(path);
 				pfree(path);
-				path = unlogged_path(page->relation, page->fork);
+				path = unlogged_segment_path(page->relation, page->fork, page->block);
 				if ((file = BasicOpenFile(path, O_WRONLY | O_CREAT | O_TRUNC | PG_BINARY)) < 0)
 					fail_extraction(path);
 			}

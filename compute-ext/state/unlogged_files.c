@@ -53,12 +53,20 @@ unlogged_relations(void)
 	return relations;
 }
 
-char *
+static char *
 unlogged_path(RelFileLocator relation, ForkNumber fork)
 {
 	if (fork == MAIN_FORKNUM)
 		return psprintf("base/%u/%u", relation.dbOid, relation.relNumber);
 	return psprintf("base/%u/%u_%s", relation.dbOid, relation.relNumber, forkNames[fork]);
+}
+
+char *
+unlogged_segment_path(RelFileLocator relation, ForkNumber fork, BlockNumber block)
+{
+	char	   *first = unlogged_path(relation, fork);
+
+	return block < RELSEG_SIZE ? first : psprintf("%s.%u", first, block / RELSEG_SIZE);
 }
 
 uint64

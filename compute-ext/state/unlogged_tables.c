@@ -36,9 +36,7 @@
 #define MANIFEST_PATH		UNLOGGED_DIRECTORY "/manifest"
 #define MANIFEST_VERSION	1
 
-/* Keeps each fork within one segment. */
-#define MAX_LIMIT_MB		1024
-
+/* Also in pageserver/src/upgrade/unlogged.rs */
 typedef struct Manifest
 {
 	uint32		version;
@@ -78,9 +76,9 @@ void
 unlogged_tables_define(void)
 {
 	DefineCustomIntVariable("ogel.unlogged_save_limit",
-							"Largest total size of unlogged tables and their indexes that a shutdown preserves.",
-							"A compute with more is not suspended when idle.  0 empties them at each start, and prevents no suspension.",
-							&limit_mb, 128, 0, MAX_LIMIT_MB, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
+							"Largest total size of unlogged tables and their indexes with which an idle compute is suspended.",
+							"Every shutdown saves them, whatever their size.  0 empties them at each start instead, and prevents no suspension.",
+							&limit_mb, 128, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MB, NULL, NULL, NULL);
 	DefineCustomStringVariable("ogel.unlogged_bytes",
 							   "Shows the total size of unlogged tables and their indexes.",
 							   NULL, &shown_size, "", PGC_INTERNAL, GUC_NO_SHOW_ALL | GUC_SUPERUSER_ONLY,
@@ -177,11 +175,10 @@ unlogged_tables_save(bool is_alone)
 		(void) log_deletion();
 	if (limit_mb == 0 || relations == NIL)
 		return !unlogged_archive_is_needed(relations);
-	if (!is_alone || total_bytes(relations) > (uint64) limit_mb << 20)
+	if (!is_alone)
 	{
 		ereport(WARNING,
 				(errmsg("unlogged tables will be empty at the next start"),
-				 is_alone ? errdetail("They exceed \"%s\" (%d MB).", "ogel.unlogged_save_limit", limit_mb) :
 				 errdetail("A background worker has not exited, and may still change them.")));
 		return false;
 	}

@@ -178,6 +178,12 @@ impl Api {
         self.read(&answer.bytes().await?)
     }
 
+    /// A POST without a time limit, for an operation whose duration depends on the data.
+    pub async fn post_and_wait(&self, path: &str) -> anyhow::Result<Value> {
+        let answer = self.send(self.request(Method::POST, path, None).timeout(LONGEST_HELD)).await?;
+        self.read(&answer.bytes().await?)
+    }
+
     /// A POST whose response is read as it arrives, without a time limit.
     pub async fn stream(&self, path: &str, body: &Value) -> anyhow::Result<Held> {
         self.send(self.request(Method::POST, path, Some(body)).timeout(LONGEST_HELD)).await

@@ -99,7 +99,7 @@ def test_a_restart_waits_for_a_transaction_and_keeps_its_session(world: World, c
 
 def test_sessions_end_if_a_restart_empties_unlogged_tables(world: World) -> None:
     servers, fill = world.servers, "INSERT INTO large SELECT generate_series(1, 60000)"
-    world.configure("ogel.unlogged_save_limit=1MB")
+    world.configure("ogel.unlogged_save_limit=0")
     with servers.connect(world.url) as session:
         session.execute(f"CREATE UNLOGGED TABLE large (i int); {fill}")
         world.roll(world.host())

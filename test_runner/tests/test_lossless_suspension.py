@@ -1,4 +1,4 @@
-"""An idle suspension loses nothing, or does not happen. One that fails halfway ends the sessions, and is reported."""
+"""A suspension or a stop loses nothing, or does not happen. A failed one ends the sessions, and is reported."""
 
 import json
 import os
@@ -125,6 +125,14 @@ def without_quorum(cluster: Cluster, fault: str) -> Iterator[None]:
         yield
 
 
+def assert_stops_are_refused(project: Project) -> None:
+    for command in (["compute", "restart"], ["compute", "stop"], ["project", "publish", project.name]):
+        refused = project.run(*command)
+        assert refused.returncode == 1 and "--accept-loss" in refused.stderr, refused.stderr
+    assert "--accept-loss" in project.api.refusal("POST", f"{project.endpoint_path()}/suspend")
+    assert not project.api.ask("GET", f"/projects/{project.id}")["project"]["settings"]["enable_logical_replication"]
+
+
 def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
     with project.connect() as session:
         session.execute(f"{UNLOGGED.format(1000)}; CREATE TABLE t AS SELECT 1 AS i; INSERT INTO t VALUES (2)")
@@ -136,6 +144,7 @@ def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
             assert obstacle_of(suspend_on_host(project)) == "quorum"
             during = wait_for_obstacle(project, "quorum")
             assert (during["is_awake"], during["since"]) == (True, before["since"])
+            assert_stops_are_refused(project)
         wait_until(project.is_suspended, "the compute is suspended after the outage")
         assert session.execute(f"SELECT ({COUNT}), count(*) FROM t").fetchall() == [(1000, 3)]
     assert "last_loss" not in why(project)
@@ -176,6 +185,7 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     leave_free(small_disk, 4)
     assert obstacle_of(suspend_on_host(projects[0])) == "disk_space"
     wait_for_obstacle(projects[0], "disk_space")
+    assert_stops_are_refused(projects[0])
     # A shutdown that stays blocked for ten seconds is forced, so neither request may have to wait for the proxy.
     wait_until(lambda: all(map(has_no_client, projects)), "the proxy releases both computes")
     leave_free(small_disk, 28)
@@ -185,6 +195,31 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     assert {obstacle_of(response.result()) for response in responses} == {None, "disk_space"}
     leave_free(small_disk, 1024)
     assert [project.sql(COUNT) for project in projects] == [[(50_000,)]] * 2
+
+
+def test_a_stop_needs_no_space_for_a_second_copy(small_disk: Path, make_project: MakeProject) -> None:
+    project = make_project(**{"ogel.file_cache_size": "0", "shared_buffers": "16MB"})
+    project.sql(UNLOGGED.format(600_000))
+    leave_free(small_disk, 70)
+    assert "warning" not in project.api.ask("POST", f"{project.endpoint_path()}/suspend")
+    leave_free(small_disk, 1024)
+    assert project.sql(COUNT) == [(600_000,)]
+    leave_free(small_disk, 8)
+    stopped = project.run("compute", "stop", "--accept-loss")
+    assert stopped.returncode == 0 and "warning" in stopped.stderr, stopped.stderr
+
+
+@pytest.mark.slow
+def test_ogel_down_reports_a_loss(make_isolated_project: MakeProject) -> None:
+    project = make_isolated_project()
+    project.sql(UNLOGGED.format(1000))
+    endpoint = project.endpoint()
+    for node in ("safekeeper-1", "safekeeper-2"):
+        project.cluster.chaos("kill", node)
+    down = project.cluster.run("down")
+    assert down.returncode == 0 and f"warning: {endpoint}" in down.stderr, down.stderr
+    project.cluster.up("--no-compute")
+    assert wait_until(lambda: why(project).get("last_loss"), "the loss is still shown")["unlogged_rows"]
 
 
 @pytest.mark.parametrize("restarted", [None, pytest.param("control-plane", marks=pytest.mark.slow)])

@@ -65,7 +65,7 @@ def test_indexes_stay_correct_across_suspensions(project: Project) -> None:
     assert project.sql(CONTENTS) == EMPTY
 
 
-def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakeProject) -> None:
+def test_tables_above_the_limit_prevent_an_idle_suspension_and_survive_other_stops(make_project: MakeProject) -> None:
     large, small = (make_project(**{"ogel.unlogged_save_limit": limit}) for limit in ("1MB", "64MB"))
 
     def is_suspended(project: Project) -> bool:
@@ -78,18 +78,32 @@ def test_tables_above_the_limit_prevent_an_idle_suspension(make_project: MakePro
     assert not is_suspended(large)
     wait_until(lambda: "ogel.unlogged_save_limit" in large.run("why").stdout, "the reason is shown")
     assert large.sql(CONTENTS)[0][0] == small.sql(CONTENTS)[0][0] == 1000
-    assert large.run("extension", "enable", "auto_explain").returncode == 1 and large.sql(CONTENTS)[0][0] == 1000
-    assert "ogel.unlogged_save_limit" in large.run("compute", "restart").stderr
-    assert large.sql(CONTENTS) == EMPTY
+    expected = large.sql(CONTENTS)
+    large.ogel("compute", "restart", "--pg-setting", "work_mem=16MB")
+    large.cluster.ogel("project", "publish", large.name)
+    suspend(large)
+    assert large.sql(CONTENTS) == expected
 
 
 @pytest.mark.slow
-def test_a_local_branch_says_why_it_keeps_running(make_cluster: Callable[..., Cluster]) -> None:
+def test_a_table_of_several_segments_survives_a_restart(project: Project) -> None:
+    project.sql("""
+        CREATE UNLOGGED TABLE u (id int, body text) WITH (fillfactor = 10);
+        INSERT INTO u SELECT i, repeat('x', 500) FROM generate_series(1, 140000) i""")
+    assert project.sql("SELECT pg_relation_size('u') > 2 ^ 30") == [(True,)]
+    expected = project.sql(CONTENTS)
+    project.ogel("compute", "restart")
+    assert project.sql(CONTENTS) == expected
+
+
+@pytest.mark.slow
+def test_a_local_branch_above_the_limit_keeps_running_and_survives_a_shutdown(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster(**{"ogel.unlogged_save_limit": "1MB"}).up()
     cluster.ogel("branch", "create", "dev")
     cluster.sql(f"{TABLE}; {INSERT.format(1000, 170)}", branch="dev")
     wait_until(lambda: "ogel.unlogged_save_limit" in cluster.run("why", "dev").stdout, "the reason is shown", 30)
-    assert "ogel.unlogged_save_limit" in cluster.run("down").stderr
+    assert "warning" not in cluster.run("down").stderr
+    assert cluster.up().sql(CONTENTS, branch="dev")[0][0] == 1000
 
 
 @pytest.mark.slow

@@ -165,7 +165,7 @@ impl Host {
             bundles,
             users: Mutex::default(),
             handover: Handover::default(),
-            suspensions: Suspensions::default(),
+            suspensions: Suspensions::new(&config.data_dir),
             ports: Ports::new(&config.data_dir),
             config,
             http,
@@ -508,7 +508,7 @@ impl Host {
         // The name of a compute with a direct port can pass to another branch.
         if entry.direct.is_some() {
             self.suspensions.forget(&entry.id);
-        } else if !entry.spec.settings.contains_key(ogel_api::copies::DISPOSABLE) {
+        } else if !entry.is_disposable() {
             server_log::retain(self, entry);
         }
         self.ended.take(&entry.node.spec.data).context("could not move the compute's directory for deletion")?;
@@ -527,7 +527,14 @@ impl Host {
     /// Returns those whose stop has lost something.
     pub async fn stop_all(&self) -> Vec<String> {
         let ids: Vec<String> = self.computes.lock().keys().cloned().collect();
-        let stops = ids.iter().map(|id| self.stop(id, StopOptions { keep_cache: true }));
+        let stops = ids.iter().map(|id| async move {
+            let holds_data = self.find(id).is_some_and(|entry| entry.pid().is_some() && !entry.is_disposable());
+            let stopped = self.stop(id, StopOptions { keep_cache: true }).await;
+            if holds_data && stopped.as_ref().is_ok_and(|stopped| stopped.is_lossy) {
+                self.suspensions.record_loss(id, None);
+            }
+            stopped
+        });
         let mut lossy = Vec::new();
         for (id, stopped) in ids.iter().zip(join_all(stops).await) {
             lossy.extend((!stopped.as_ref().is_ok_and(|stopped| !stopped.is_lossy)).then(|| id.clone()));

@@ -10,7 +10,7 @@ use std::{
 };
 
 use compute::exit_code::CLEAN_STOP_FILE;
-use ogel_api::{host::ComputeSpec, proxy::TicketSecret};
+use ogel_api::{copies::DISPOSABLE, host::ComputeSpec, proxy::TicketSecret};
 use ogel_ids::TimelineId;
 use ogel_process::node::{Node, Phase};
 use tokio::sync::Mutex;
@@ -66,6 +66,11 @@ impl Entry {
     /// Whether the compute is registered only for the sake of its direct port.
     pub fn is_dormant(&self) -> bool {
         self.direct.is_some() && self.pid().is_none()
+    }
+
+    /// Whether the compute serves a temporary copy of a branch.
+    pub fn is_disposable(&self) -> bool {
+        self.spec.settings.contains_key(DISPOSABLE)
     }
 
     /// The supervisor's log.

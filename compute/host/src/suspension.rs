@@ -1,6 +1,6 @@
-//! Suspends idle computes, and remembers the suspensions that failed halfway.
+//! Suspends idle computes, and remembers the shutdowns that failed halfway.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{
     Json,
@@ -9,11 +9,14 @@ use axum::{
 use jiff::Timestamp;
 use ogel_api::{
     host::{StopOptions, Stopped, Suspend},
-    suspension::{Assessment, Loss, Obstacle, ObstacleKind},
+    suspension::{Assessment, LOSSES_FILE, Loss, Obstacle, ObstacleKind},
 };
-use ogel_service::http::{
-    ApiError,
-    described::{Routes, get},
+use ogel_service::{
+    durable_file,
+    http::{
+        ApiError,
+        described::{Routes, get},
+    },
 };
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -26,8 +29,8 @@ const ASSESSMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For a supervisor to confirm that its compute is idle.
 const IDLE_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
 pub struct Suspensions {
+    file: PathBuf,
     /// Computes reserve disk space one at a time. Otherwise each would count the same space as free.
     reserving: tokio::sync::Mutex<()>,
     /// By compute. The control plane can miss the response to a suspension, and forgets it when it restarts.
@@ -35,6 +38,12 @@ pub struct Suspensions {
 }
 
 impl Suspensions {
+    /// Reads the losses of earlier runs of the host.
+    pub fn new(data_dir: &std::path::Path) -> Self {
+        let losses = Mutex::new(Loss::read_all(data_dir));
+        Self { file: data_dir.join(LOSSES_FILE), reserving: tokio::sync::Mutex::default(), losses }
+    }
+
     pub fn last_loss(&self, id: &str) -> Option<Loss> {
         self.losses.lock().get(id).copied()
     }
@@ -46,18 +55,29 @@ impl Suspensions {
     }
 
     pub fn forget(&self, id: &str) {
-        self.losses.lock().remove(id);
+        let mut losses = self.losses.lock();
+        if losses.remove(id).is_some() {
+            self.store(&losses);
+        }
+    }
+
+    fn store(&self, losses: &BTreeMap<String, Loss>) {
+        if let Err(error) = durable_file::replace(&self.file, json!(losses).to_string().as_bytes()) {
+            tracing::warn!(%error, "could not record the failed shutdowns for the next run of the host");
+        }
     }
 
     /// `unlogged_bytes` is known if the supervisor has confirmed that the quorum had all commits.
-    fn record_loss(&self, id: &str, unlogged_bytes: Option<u64>) {
+    pub fn record_loss(&self, id: &str, unlogged_bytes: Option<u64>) {
         let loss = Loss {
             at: Timestamp::now(),
             unlogged_rows: unlogged_bytes != Some(0),
             asynchronous_commits: unlogged_bytes.is_none(),
         };
-        tracing::warn!(compute = id, loss = loss.text(), "the suspension of a compute failed");
-        self.losses.lock().insert(id.to_owned(), loss);
+        tracing::warn!(compute = id, loss = loss.text(), "the shutdown of a compute failed");
+        let mut losses = self.losses.lock();
+        losses.insert(id.to_owned(), loss);
+        self.store(&losses);
     }
 }
 
@@ -117,7 +137,7 @@ impl Host {
 
     async fn request_suspension(&self, entry: &Entry, request: &Suspend) -> Verdict {
         // On a full disk, the stop request would fail before it could name the obstacle.
-        let Assessment { obstacle, unlogged_bytes } = self.assess(entry).await.unwrap_or_default();
+        let Assessment { obstacle, unlogged_bytes, .. } = self.assess(entry).await.unwrap_or_default();
         if let Some(obstacle) = obstacle {
             return Verdict::Obstructed(obstacle);
         }

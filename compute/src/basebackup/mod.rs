@@ -4,7 +4,7 @@ mod manifest;
 mod unpack;
 
 pub use manifest::Manifest;
-pub use unpack::UnpackError;
+pub use unpack::{UNLOGGED_ARCHIVE, UnpackError};
 
 use std::path::Path;
 

@@ -20,6 +20,9 @@ const CONTROL_BYTES: u64 = 8192;
 /// The status of 2³² transactions is 1 GiB, members of multixacts reach 16 GiB; the rest is small.
 const MAX_TOTAL_BYTES: u64 = 64 << 30;
 const MAX_ENTRIES: u64 = 4_000_000;
+/// The directory with the parts of the archive of unlogged tables.
+pub const UNLOGGED_ARCHIVE: &str = "ogel_unlogged";
+const MAX_PART_BYTES: u64 = 4 << 20;
 
 /// Why a basebackup is not used. The folder then holds a part of it.
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +81,10 @@ impl Unpacker<'_> {
         let path = safe_path(&name).ok_or_else(|| bad("points outside the data directory"))?;
         let size = entry.size();
         self.entries += 1;
-        self.bytes = self.bytes.saturating_add(size);
+        // Only the disk limits the size of unlogged tables.
+        if !path.starts_with(UNLOGGED_ARCHIVE) || size > MAX_PART_BYTES {
+            self.bytes = self.bytes.saturating_add(size);
+        }
         if self.bytes > MAX_TOTAL_BYTES || self.entries > MAX_ENTRIES {
             return Err(UnpackError::TooLarge);
         }

@@ -133,8 +133,8 @@ impl DataDir {
         let _otherwise_they_are_ended = File::create(self.path.join(CLEAN_STOP_FILE));
     }
 
-    /// Tells the host to wait for a stop that is making progress.
-    pub fn mark_stop_progress(&self) {
+    /// Tells the host to wait for a start or a stop that is making progress.
+    pub fn mark_progress(&self) {
         let _otherwise_the_usual_limit_applies = fs::write(self.path.join(STOP_PROGRESS_FILE), "\n");
     }
 

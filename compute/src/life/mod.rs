@@ -13,7 +13,8 @@
 //! - `ignored_settings`: retries a start without the stored settings that prevent it.
 //! - [`kept_cache`]: hands the file cache from a clean stop to the next start.
 //! - [`gate`]: when clients are let in.
-//! - [`suspension`]: whether a shutdown can save the state of an idle compute.
+//! - [`suspension`]: whether a shutdown can save the state of a compute.
+//! - `unlogged_archive`: how long a start may take to restore unlogged tables.
 //! - [`board`]: what the supervisor shows of itself over HTTP; [`status_file`] tells Postgres.
 //! - [`switch`]: another pageserver for the running Postgres.
 //! - [`stop`]: the wish to stop; [`headway`] says how long a stop may take.
@@ -41,3 +42,4 @@ pub mod stop;
 pub mod supervisor;
 pub mod suspension;
 pub mod switch;
+mod unlogged_archive;

@@ -30,6 +30,7 @@ use crate::{
         slot_limit::SlotLimit,
         slots,
         start_checkpoint::{self, StartPlan},
+        unlogged_archive,
     },
     postgres::{
         conf_file::ConfFile,
@@ -164,7 +165,7 @@ impl Starter<'_> {
         self.board.phase(State::Starting, "postgres start");
         pipe.announce_wal();
         started
-            .wait_ready(READY_WITHIN)
+            .wait_ready(READY_WITHIN + unlogged_archive::extraction_limit(&self.life.pgdata))
             .await
             .map_err(|error| explain(self.data_dir, self.config, error, log_start))?;
         basebackup::check_slru_support(&self.life.pgdata)?;

@@ -22,6 +22,7 @@ use crate::{
         start::{StartOver, Starter},
         status_file::StatusFile,
         stop::{Stop, StopMode},
+        unlogged_archive,
     },
     limits::{Watch, free_space},
     postgres::{
@@ -223,6 +224,7 @@ impl Supervisor {
     ) -> LifeEnd {
         let started = tokio::select! {
             started = starter.start(postmaster) => started,
+            never = unlogged_archive::report_progress(&starter.life.pgdata, &self.data_dir) => match never {},
             () = self.stop.wait(StopMode::Fast) => return LifeEnd::Stopped,
         };
         let (manifest, postmaster) = match (started, postmaster) {
@@ -331,7 +333,7 @@ impl Supervisor {
             }
             if headway.since() > reported + PROGRESS_REPORT {
                 reported = headway.since();
-                self.data_dir.mark_stop_progress();
+                self.data_dir.mark_progress();
             }
             let Some(stuck) = headway.look(Instant::now(), look(savers.bytes())) else { continue };
             let Seen { commit_lsn, flush_lsn, .. } = look(0);

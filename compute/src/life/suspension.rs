@@ -1,4 +1,4 @@
-//! Checks that the shutdown of an idle compute can save its state, and reserves the disk space for that (hazard H19).
+//! Checks that the shutdown of a compute can save its state, and reserves the disk space for that (hazard H19).
 //!
 //! A shutdown cannot be undone, and a compute's directory is discarded afterward. So whatever the shutdown needs is
 //! verified while the compute can still keep running.
@@ -34,6 +34,8 @@ const MIN_MARGIN_BYTES: u64 = 16 << 20;
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 /// A quorum that takes longer to acknowledge WAL counts as unavailable.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+/// Without a quorum, a session may not start either.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(1);
 const QUORUM_POLL: Duration = Duration::from_millis(2);
 
 /// The checks of one compute.
@@ -75,7 +77,7 @@ impl Drop for Prepared {
 }
 
 /// What a shutdown has to save.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Unlogged {
     bytes: u64,
     /// 0 if the user has chosen not to save the tables.
@@ -99,19 +101,29 @@ impl Unlogged {
         if self.limit_bytes > 0 && self.bytes > self.limit_bytes {
             return Some(Obstacle::unlogged_tables(self.bytes.div_ceil(1 << 20)));
         }
-        (free_bytes < self.needed_bytes()).then(|| self.lack_of_space(free_bytes))
+        (free_bytes < self.needed_bytes()).then(|| lack_of_space(self.needed_bytes(), free_bytes))
+    }
+
+    /// A requested stop reserves no space, and relies on PostgreSQL to free the tables' files as it saves them.
+    fn stop_obstacle(self, has_quorum: bool, free_bytes: u64) -> Option<Obstacle> {
+        let needed_bytes = self.bytes / 64 + self.bytes.clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES);
+        match self.archive_bytes() {
+            0 => None,
+            _ if !has_quorum => Some(no_quorum()),
+            _ => (free_bytes < needed_bytes).then(|| lack_of_space(needed_bytes, free_bytes)),
+        }
     }
 
     fn needed_bytes(self) -> u64 {
         self.archive_bytes() + self.archive_bytes().clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES)
     }
+}
 
-    fn lack_of_space(self, free_bytes: u64) -> Obstacle {
-        let (needed_mb, free_mb) = (self.needed_bytes().div_ceil(1 << 20), free_bytes >> 20);
-        let because =
-            format!("its shutdown needs {needed_mb} MB of disk space to save its state, and the host has {free_mb} MB");
-        Obstacle { kind: ObstacleKind::DiskSpace, because }
-    }
+fn lack_of_space(needed_bytes: u64, free_bytes: u64) -> Obstacle {
+    let (needed_mb, free_mb) = (needed_bytes.div_ceil(1 << 20), free_bytes >> 20);
+    let because =
+        format!("its shutdown needs {needed_mb} MB of disk space to save its state, and the host has {free_mb} MB");
+    Obstacle { kind: ObstacleKind::DiskSpace, because }
 }
 
 fn no_quorum() -> Obstacle {
@@ -125,17 +137,24 @@ async fn show(session: &mut Client, name: &str) -> anyhow::Result<String> {
 }
 
 impl Suspension {
-    /// Reports what prevents a suspension now. It writes nothing, so it can miss a quorum that has just become
-    /// unreachable.
+    /// Reports what prevents a suspension or a stop now. It writes nothing, so it can miss a quorum that has just
+    /// become unreachable.
     pub async fn assess(&self) -> anyhow::Result<Assessment> {
         let Some((socket, pgdata)) = self.running_primary() else { return Ok(Assessment::default()) };
         let flush_lsn = self.progress.flush_lsn();
         let is_current = |commit_lsn| !Seen { commit_lsn, flush_lsn, saver_bytes: 0 }.lacks_quorum();
-        if !self.has_streaming_quorum().await || !self.commit_reaches(is_current).await {
-            return Ok(Assessment { obstacle: Some(no_quorum()), unlogged_bytes: 0 });
-        }
-        let unlogged = Unlogged::read(&mut session::connect_to_server(&socket).await?).await?;
-        Ok(Assessment { obstacle: unlogged.obstacle(free_bytes(&pgdata)?), unlogged_bytes: unlogged.bytes })
+        let has_quorum = self.has_streaming_quorum().await && self.commit_reaches(is_current).await;
+        let read = async { Unlogged::read(&mut session::connect_to_server(&socket).await?).await };
+        let unlogged = match has_quorum {
+            true => read.await?,
+            false => tokio::time::timeout(SIZE_TIMEOUT, read).await.ok().and_then(Result::ok).unwrap_or_default(),
+        };
+        let free_bytes = free_bytes(&pgdata)?;
+        Ok(Assessment {
+            obstacle: if has_quorum { unlogged.obstacle(free_bytes) } else { Some(no_quorum()) },
+            stop_obstacle: unlogged.stop_obstacle(has_quorum, free_bytes),
+            unlogged_bytes: unlogged.bytes,
+        })
     }
 
     /// Reserves the disk space for the unlogged tables, and waits until the quorum has a new WAL record, and with it
@@ -197,7 +216,7 @@ fn reserve(unlogged: Unlogged, pgdata: &Path, owner: RunUser) -> anyhow::Result<
     match fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(unlogged.archive_bytes())?) {
         // Some file systems cannot reserve space. The check above is then the only protection.
         Ok(()) | Err(Errno::EOPNOTSUPP) => Ok(Ok(prepared)),
-        Err(Errno::ENOSPC | Errno::EDQUOT) => Ok(Err(unlogged.lack_of_space(free_bytes))),
+        Err(Errno::ENOSPC | Errno::EDQUOT) => Ok(Err(lack_of_space(unlogged.needed_bytes(), free_bytes))),
         Err(error) => Err(error).context(failure),
     }
 }

@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use ogel_api::{
     host::StopOptions,
     reasons::ComputeReason,
+    suspension::AcceptLoss,
     v2::{
         CreateEndpoint, Right, UpdateEndpoint,
         answers::{ChangedEndpoint, Endpoints, OneEndpoint},
@@ -180,7 +181,11 @@ async fn start(State(parts): Server, Path((project, id)): Ids) -> Result<Json<Ch
     Ok(Json(done(&parts, &project, &started.await?).await?))
 }
 
-async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
+async fn suspend(
+    State(parts): Server,
+    Path((project, id)): Ids,
+    QueryParams(AcceptLoss { accept_loss }): QueryParams<AcceptLoss>,
+) -> Result<Json<ChangedEndpoint>, Problem> {
     let (asked, of) = (parts.clone(), project.clone());
     let suspended = run_to_completion(async move {
         let _guard = asked.locks.take(&of).await;
@@ -192,21 +197,25 @@ async fn suspend(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             _ => Ok(()),
         });
         checked.await?;
-        let (began, warning) = (Timestamp::now(), asked.hosts.warn_of_stop(&id).await);
+        let stop = asked.hosts.permit_stop(&id, accept_loss).await?;
         let suspended = asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?;
-        Ok((suspended, warning.or_else(|| asked.hosts.warn_of_loss(&id, began))))
+        Ok((suspended, asked.hosts.warn_of_loss(stop)))
     });
     let (suspended, warning) = suspended.await?;
     Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &suspended).await? }))
 }
 
-async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
+async fn restart(
+    State(parts): Server,
+    Path((project, id)): Ids,
+    QueryParams(AcceptLoss { accept_loss }): QueryParams<AcceptLoss>,
+) -> Result<Json<ChangedEndpoint>, Problem> {
     let (asked, of) = (parts.clone(), project.clone());
     let started = run_to_completion(async move {
         let mut guard = asked.locks.take(&of).await;
         let (project, named) = (of.clone(), id.clone());
         let (endpoint, _) = asked.store.with(move |tx| find::endpoint(tx, &project, &named)).await?;
-        let (began, warning) = (Timestamp::now(), asked.hosts.warn_of_stop(&id).await);
+        let stop = asked.hosts.permit_stop(&id, accept_loss).await?;
         let drain = async {
             let _compute = asked.locks.take_part(&id).await;
             quiesce::for_restart(&asked.hosts, &asked.pauses, &endpoint).await
@@ -216,8 +225,7 @@ async fn restart(State(parts): Server, Path((project, id)): Ids) -> Result<Json<
             false => None,
         };
         asked.stopper.suspend_with(&of, &id, StopOptions { keep_cache: true }).await?;
-        warning.iter().for_each(|_| asked.hosts.note_loss(&id));
-        let warning = warning.or_else(|| asked.hosts.warn_of_loss(&id, began));
+        let warning = asked.hosts.warn_of_loss(stop);
         // Clients now wait for the project's lock.
         drop(pause);
         Ok((asked.starter.start_in(&mut guard, &of, &id, ComputeReason::UserStarted.text()).await?, warning))

@@ -168,7 +168,9 @@ async fn current_work(parts: &Parts, project: &str, endpoint: &Endpoint) -> Resu
     }
     let (id, sources) = (&endpoint.id, super::optional::sources(parts, project, &endpoint.id).await?);
     let work = async {
-        Ok(tokio::join!(parts.maintenance.busy(endpoint), parts.hosts.obstacle(id), parts.hosts.warn_of_stop(id)))
+        let (busy, assessment) = tokio::join!(parts.maintenance.busy(endpoint), parts.hosts.assess(id));
+        let stop_warning = assessment.stop_warning();
+        Ok((busy, assessment.obstacle, stop_warning))
     };
     optional::wait("current activity", &sources, WORK_TIMEOUT, work).await.unwrap_or_else(|| Ok(Work::default()))
 }

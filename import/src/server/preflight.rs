@@ -19,7 +19,7 @@ const MAX_SHOWN_DEPENDENTS: u32 = 10;
 /// Queries for objects of the source, each with what the user must know about them.
 const NOTES: [(&str, &str); 7] = [
     (
-        "this unlogged table is empty on branches, and after a stop above ogel.unlogged_save_limit; consider SET LOGGED",
+        "this unlogged table is empty on branches, and after a crash; consider SET LOGGED",
         "SELECT oid::regclass FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'",
     ),
     (

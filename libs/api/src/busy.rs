@@ -23,7 +23,7 @@ pub struct Busy {
     pub oldest_transaction_s: f64,
     /// The oldest running maintenance task, such as `VACUUM public.orders`.
     pub maintenance: Option<Ongoing>,
-    /// The size of the unlogged tables, if they are too large to survive a suspension.
+    /// The size of the unlogged tables, if they are too large for an idle suspension.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excess_unlogged_mb: Option<u64>,
     /// The number of enabled subscriptions.
@@ -40,14 +40,6 @@ pub struct Ongoing {
 }
 
 impl Busy {
-    /// What the user must be told if the compute is stopped in this state.
-    pub fn stop_warning(&self) -> Option<String> {
-        let size_mb = self.excess_unlogged_mb?;
-        Some(format!(
-            "the stop empties the unlogged tables, because their {size_mb} MB exceed ogel.unlogged_save_limit"
-        ))
-    }
-
     /// Reads it from a compute's metrics: its host does, and so does whoever asks a host that is too old for that.
     pub fn from_metrics(metrics: &str) -> Self {
         let of =

@@ -54,6 +54,9 @@ pub struct ComputeMove {
     pub cached_bytes: Option<u64>,
     /// Why the move failed.
     pub error: Option<String>,
+    /// What the shutdown on the original host may have lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl ComputeMove {

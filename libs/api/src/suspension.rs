@@ -1,4 +1,6 @@
-//! What prevents an idle suspension because it would lose data, and what a failed shutdown may have lost.
+//! What prevents a shutdown because it would lose data, and what a failed shutdown may have lost.
+
+use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -6,6 +8,19 @@ use utoipa::ToSchema;
 
 /// A loss is shown for this long.
 const LOSS_SHOWN_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
+
+/// The file in a host's data directory with the last [`Loss`] of each compute.
+pub const LOSSES_FILE: &str = "losses.json";
+/// The limit for a start or a stop that is making progress. Both take time in proportion to the unlogged tables.
+pub const LONGEST_TRANSFER: Duration = Duration::from_hours(6);
+
+/// The query of a request that stops a compute.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
+pub struct AcceptLoss {
+    /// Stop the compute even if that empties its unlogged tables.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
 
 /// The path of a compute's [`Assessment`] on its host.
 pub fn assessment_path(id: &str) -> String {
@@ -16,11 +31,33 @@ pub fn assessment_path(id: &str) -> String {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Assessment {
-    /// Why it could not; null if it could.
+    /// What prevents an idle suspension.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
+    /// Why a requested stop could not save the unlogged tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_obstacle: Option<Obstacle>,
     /// The size of its unlogged tables and their indexes, if that was measured.
     pub unlogged_bytes: u64,
+}
+
+impl Assessment {
+    /// What a requested stop would lose.
+    pub fn stop_warning(&self) -> Option<String> {
+        Some(format!("a stop empties the unlogged tables, because {}", self.stop_obstacle.as_ref()?.because))
+    }
+
+    /// The decision for every requested stop or restart (H19). Returns the loss that the user has accepted, or else
+    /// the refusal.
+    pub fn permit_stop(&self, compute: &str, accept_loss: bool) -> Result<Option<String>, String> {
+        match self.stop_warning() {
+            Some(warning) if !accept_loss => Err(format!(
+                "cannot stop or restart compute {compute}: {warning}; hint: correct that and try again, or accept the \
+                 loss with --accept-loss of `ogel compute stop` or `ogel compute restart` (?accept_loss=true)"
+            )),
+            warning => Ok(warning),
+        }
+    }
 }
 
 /// A condition under which a shutdown would lose data.
@@ -50,8 +87,7 @@ pub enum ObstacleKind {
 impl Obstacle {
     /// Unlogged tables of this size exceed the limit.
     pub fn unlogged_tables(size_mb: u64) -> Self {
-        let because =
-            format!("its unlogged tables ({size_mb} MB) exceed ogel.unlogged_save_limit, and would be emptied");
+        let because = format!("its unlogged tables ({size_mb} MB) exceed ogel.unlogged_save_limit");
         Self { kind: ObstacleKind::UnloggedTables, because }
     }
 }
@@ -71,6 +107,12 @@ impl Loss {
     /// The loss of a compute whose state before the shutdown is not known.
     pub fn unknown(at: Timestamp) -> Self {
         Self { at, unlogged_rows: true, asynchronous_commits: true }
+    }
+
+    /// Reads the losses that the host with this data directory has recorded, by compute.
+    pub fn read_all(directory: &Path) -> BTreeMap<String, Self> {
+        let json = fs::read(directory.join(LOSSES_FILE)).unwrap_or_default();
+        serde_json::from_slice(&json).unwrap_or_default()
     }
 
     /// Whether users are still told of it.

@@ -16,6 +16,7 @@ use std::{
 use anyhow::{Context, bail};
 use nix::sys::signal::Signal;
 pub use ogel_api::process::{Phase, State};
+use ogel_api::suspension::LONGEST_TRANSFER;
 use ogel_service::shared_memory;
 use ogel_util::Backoff;
 use tokio::{
@@ -160,7 +161,9 @@ impl Node {
             let State { phase, last_exit, last_words, restarts: now, .. } = self.state();
             let has_ended =
                 matches!(phase, Phase::Failed | Phase::Stopped | Phase::Fenced) || now > restarts + PATIENCE_RESTARTS;
-            if has_ended || since.elapsed() > READY_TIMEOUT {
+            let may_go_on =
+                || since.elapsed() < LONGEST_TRANSFER && stop_progress::is_recent(&self.spec.data, READY_TIMEOUT);
+            if has_ended || since.elapsed() > READY_TIMEOUT && !may_go_on() {
                 let last_words = last_words.filter(|_| has_ended).unwrap_or_else(|| log::last_line(&self.spec.log));
                 return Err(NotReady { has_ended, exit: last_exit, last_words });
             }
@@ -348,7 +351,7 @@ impl Task {
             let began = Instant::now();
             let cut_short = loop {
                 let is_late = timeout(limit, ended(&mut self.child)).await.is_err();
-                let may_go_on = began.elapsed() < stop_progress::LONGEST_STOP;
+                let may_go_on = began.elapsed() < LONGEST_TRANSFER;
                 if !(is_late && may_go_on && stop_progress::is_recent(&self.spec.data, limit)) {
                     break is_late;
                 }

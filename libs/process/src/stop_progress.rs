@@ -1,12 +1,9 @@
-//! Lets a compute take longer than the usual limit to stop, as long as it makes progress.
+//! Lets a compute take longer than the usual limit to start or stop, as long as it makes progress.
 
 use std::{path::Path, time::Duration};
 
-/// In a compute's data directory. Its supervisor rewrites it while a stop makes progress.
+/// In a compute's data directory. Its supervisor rewrites it while a start or a stop makes progress.
 pub const STOP_PROGRESS_FILE: &str = "stop-progress";
-
-/// No progress extends a stop beyond this.
-pub(crate) const LONGEST_STOP: Duration = Duration::from_secs(15 * 60);
 
 /// Whether the compute in `data` has reported progress within this time. For a host, any of its computes counts.
 pub(crate) fn is_recent(data: &Path, within: Duration) -> bool {

@@ -60,6 +60,9 @@ enum Verb {
         /// First set a PostgreSQL parameter, as `ogel compute start` does
         #[arg(long = "pg-setting", value_name = "NAME=VALUE")]
         pg_settings: Vec<String>,
+        /// Proceed even if the unlogged tables cannot be saved, and are emptied
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Move the running compute to another host, which fills its file cache first. Ctrl-C cancels the move
     Move {
@@ -74,6 +77,9 @@ enum Verb {
     Stop {
         /// Branch [default: main, or the project's default branch]
         branch: Option<String>,
+        /// Proceed even if the unlogged tables cannot be saved, and are emptied
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// Show the state of the compute; exits with status 3 if it is not running
     Status {
@@ -98,7 +104,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
     let (branch, action, name, done) = match verb {
         Verb::Start { branch, .. } | Verb::Restart { branch, .. } => (branch, NodeAction::Start, "start", "is running"),
-        Verb::Stop { branch } => (branch, NodeAction::Stop, "stop", "is stopped"),
+        Verb::Stop { branch, .. } => (branch, NodeAction::Stop, "stop", "is stopped"),
         Verb::Kill { branch } => {
             (branch, NodeAction::KillAndForget, "kill", "was killed, and its data directory was deleted")
         }
@@ -130,10 +136,11 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
             configure(&Project::local(layout).await?, Some(&branch.name), pg_settings, verb).await?;
         }
     }
-    if let Verb::Restart { .. } = verb {
-        restart(&Project::local(layout).await?, Some(&branch.name)).await?;
+    if let Verb::Restart { accept_loss, .. } = verb {
+        restart(&Project::local(layout).await?, Some(&branch.name), *accept_loss).await?;
     }
-    let code = act(layout, branch.node(), action, text, json).await?;
+    let accept_loss = matches!(verb, Verb::Stop { accept_loss: true, .. });
+    let code = act(layout, branch.node(), (action, accept_loss), text, json).await?;
     if let Verb::Start { pg_settings, .. } | Verb::Restart { pg_settings, .. } = verb {
         ignored_settings::check_local(layout, &branch.node(), pg_settings)?;
     }
@@ -142,12 +149,12 @@ async fn local(layout: &Layout, verb: &Verb, json: bool) -> anyhow::Result<ExitC
 
 async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Result<ExitCode> {
     let (value, text) = match verb {
-        Verb::Start { branch, pg_settings } | Verb::Restart { branch, pg_settings } => {
+        Verb::Start { branch, pg_settings } | Verb::Restart { branch, pg_settings, .. } => {
             if !pg_settings.is_empty() {
                 configure(project, branch.as_deref(), pg_settings, verb).await?;
             }
-            if let Verb::Restart { .. } = verb
-                && to_the_end(restart(project, branch.as_deref()), true).await?.is_none()
+            if let Verb::Restart { accept_loss, .. } = verb
+                && to_the_end(restart(project, branch.as_deref(), *accept_loss), true).await?.is_none()
             {
                 return Ok(ExitCode::from(130));
             }
@@ -160,10 +167,13 @@ async fn on_project(project: &Project, verb: &Verb, json: bool) -> anyhow::Resul
             let value = json!({ "node": reached.endpoint, "state": { "phase": "running" }, "connection_string": url });
             (value, text)
         }
-        Verb::Stop { branch } => {
+        Verb::Stop { branch, accept_loss } => {
             let id = project.branch(branch.as_deref()).await?;
-            let stopped = to_the_end(project.tell::<SwitchedOff>(&id, "stop", &json!({})), true).await?;
-            let Some(SwitchedOff { branch, endpoint, warning }) = stopped else { return Ok(ExitCode::from(130)) };
+            let path = format!("/ogel/v1/projects/{}/branches/{id}/stop{}", project.id, loss_query(*accept_loss));
+            let Some(stopped) = to_the_end(project.api.post_and_wait(&path), true).await? else {
+                return Ok(ExitCode::from(130));
+            };
+            let SwitchedOff { branch, endpoint, warning } = parse(stopped)?;
             warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
             let connection_string = project.state(&id).await?.connection_string;
             let state = json!({ "phase": "stopped" });
@@ -242,9 +252,14 @@ async fn configure(project: &Project, branch: Option<&str>, changes: &[String], 
     project.api.ask(Method::PATCH, &path, Some(&changed)).await.map(drop)
 }
 
-async fn restart(project: &Project, branch: Option<&str>) -> anyhow::Result<()> {
-    let path = format!("/projects/{}/endpoints/{}/restart", project.id, project.reach(branch, false).await?.endpoint);
-    if let Some(warning) = parse::<ChangedEndpoint>(project.api.ask(Method::POST, &path, None).await?)?.warning {
+fn loss_query(accept_loss: bool) -> &'static str {
+    if accept_loss { "?accept_loss=true" } else { "" }
+}
+
+async fn restart(project: &Project, branch: Option<&str>, accept_loss: bool) -> anyhow::Result<()> {
+    let endpoint = project.reach(branch, false).await?.endpoint;
+    let path = format!("/projects/{}/endpoints/{endpoint}/restart{}", project.id, loss_query(accept_loss));
+    if let Some(warning) = parse::<ChangedEndpoint>(project.api.post_and_wait(&path).await?)?.warning {
         say(&format!("warning: {warning}"));
     }
     Ok(())

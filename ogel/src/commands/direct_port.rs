@@ -55,7 +55,7 @@ async fn stored_or_new(layout: &Layout, cluster: &Cluster, branch: &Branch) -> a
         return Err(unknown);
     }
     // The control plane does not store a password that was set with SQL, and it must not be replaced.
-    let start = Request::Node { node: branch.node(), action: NodeAction::Start };
+    let start = Request::Node { node: branch.node(), action: NodeAction::Start, accept_loss: false };
     Client::connect_running(layout).await?.ask::<NodeState>(&start, |_| {}).await?;
     if verifier(layout, cluster, branch).await?.is_some() {
         return Err(unknown);

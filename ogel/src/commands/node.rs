@@ -68,7 +68,7 @@ pub async fn chaos(layout: &Layout, args: &ChaosArgs, json: bool) -> anyhow::Res
             (node, NodeAction::Wipe, "was restarted without its data".to_owned())
         }
     };
-    act(layout, node.clone(), action, format!("{node} {done}"), json).await
+    act(layout, node.clone(), (action, false), format!("{node} {done}"), json).await
 }
 
 /// Two of three lost safekeepers cannot be replaced: the only copy of the last commits would be one that nobody may
@@ -90,12 +90,13 @@ async fn refuse_second_loss(layout: &Layout, node: &str) -> anyhow::Result<()> {
 pub async fn act(
     layout: &Layout,
     node: String,
-    action: NodeAction,
+    (action, accept_loss): (NodeAction, bool),
     text: String,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
     let mut client = Client::connect_running(layout).await?;
-    let Some(done) = ask_to_the_end::<Received<NodeState>>(&mut client, &Request::Node { node, action }, true).await?
+    let Some(done) =
+        ask_to_the_end::<Received<NodeState>>(&mut client, &Request::Node { node, action, accept_loss }, true).await?
     else {
         return Ok(ExitCode::from(130));
     };

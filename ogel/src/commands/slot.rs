@@ -4,10 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use ogel_api::{
-    platform::Why,
-    slots::{Slot, SlotState, Slots},
-};
+use ogel_api::slots::{Slot, SlotState, Slots};
 use reqwest::Method;
 use serde_json::json;
 
@@ -88,10 +85,6 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 /// Carries out `ogel project publish`.
 pub async fn publish(project: Project, json: bool) -> anyhow::Result<()> {
-    let computes: Vec<Why> = parse(project.api.get(&format!("/ogel/v1/projects/{}/why", project.id)).await?)?;
-    for warning in computes.into_iter().filter_map(|why| why.stop_warning) {
-        super::say(&format!("warning: unless it publishes already, a compute restarts: {warning}"));
-    }
     let wanted = json!({ "project": { "settings": { "enable_logical_replication": true } } });
     let answer = project.api.ask(Method::PATCH, &format!("/projects/{}", project.id), Some(&wanted)).await?;
     // An older one ignores fields that it does not know.

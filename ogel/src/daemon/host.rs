@@ -6,14 +6,13 @@ use std::{path::PathBuf, sync::atomic::AtomicBool, time::Duration};
 use anyhow::{anyhow, bail};
 use nix::sys::signal::Signal;
 use ogel_api::{
-    busy::Busy,
     client,
     client::optional,
     doors::{Door, DoorAction, Doors, Reason},
     host::Computes,
     platform::Why,
     reasons::ComputeReason,
-    suspension::{Assessment, assessment_path},
+    suspension::{Assessment, LONGEST_TRANSFER, Loss, assessment_path},
 };
 use ogel_health::process::ProcessReport;
 use ogel_process::{node::Phase, tree};
@@ -141,22 +140,20 @@ impl Daemon {
         let branch = cluster.branch(branch)?.clone();
         let door = self.optional_doors().await.doors.remove(&branch.node()).unwrap_or_default();
         let (Reason { text: reason, since }, is_awake) = (door.explain(self.began), door.process.phase.is_awake());
-        let (path, assessment) = (format!("/v1/computes/{}/busy", branch.node()), assessment_path(&branch.node()));
         let (http, host) = (self.http.within(ANSWER_TIMEOUT), local(self.host.port));
         let sources = [self.source("host", self.host.port), self.source("pageserver", cluster.pageserver.http_port)];
-        let work = async {
-            let (busy, assessed) = tokio::join!(http.get(&host, &path), http.get(&host, &assessment));
-            anyhow::Ok((busy.unwrap_or_default(), assessed.unwrap_or_default()))
-        };
+        let path = assessment_path(&branch.node());
+        let work = async { anyhow::Ok(http.get(&host, &path).await.unwrap_or_default()) };
         let work = match is_awake && branch.sleeps_after_s.is_some() {
             true => optional::wait("current activity", &sources, 2 * ANSWER_TIMEOUT, work).await,
             false => None,
         };
-        let (busy, Assessment { obstacle, .. }): (Busy, _) = work.and_then(Result::ok).unwrap_or_default();
+        let assessment: Assessment = work.and_then(Result::ok).unwrap_or_default();
+        let (stop_warning, obstacle) = (assessment.stop_warning(), assessment.obstacle);
         let listed = http.get::<Computes>(&host, "/v1/computes?direct_ports=true");
         let listed = optional::wait("recent losses", &sources[..1], ANSWER_TIMEOUT, listed).await;
         let why = Why {
-            stop_warning: busy.stop_warning(),
+            stop_warning,
             last_loss: listed.and_then(|listed| listed.ok()?.losses.remove(&branch.node())),
             endpoint: branch.node(),
             branch: branch.name,
@@ -175,21 +172,18 @@ impl Daemon {
         Ok(WhyAnswer { why: why.into(), wakes: !is_awake && door.wakes })
     }
 
-    /// Reports what a stop of this compute, or of all, will lose.
-    pub(super) async fn warn_of_stop(&self, node: Option<&str>, progress: &UnboundedSender<String>) {
-        let http = &self.http.within(ANSWER_TIMEOUT / 5);
-        let Ok(running) = http.get::<Computes>(&local(self.host.port), "/v1/computes?direct_ports=true").await else {
-            return;
-        };
-        let stopped =
-            running.computes.into_iter().map(|compute| compute.id).filter(|id| node.is_none_or(|node| node == id));
-        futures::future::join_all(stopped.map(|id| async move {
-            let busy = http.get::<Busy>(&local(self.host.port), &format!("/v1/computes/{id}/busy?fresh=true")).await;
-            if let Some(warning) = busy.ok().and_then(|busy| busy.stop_warning()) {
-                let _ = progress.send(format!("warning: {id}: {warning}"));
-            }
-        }))
-        .await;
+    /// Refuses a stop that would empty unlogged tables. A compute that does not respond can be stopped.
+    pub(super) async fn permit_stop(&self, node: &str, accept_loss: bool) -> anyhow::Result<()> {
+        let (http, host) = (self.http.within(ANSWER_TIMEOUT), local(self.host.port));
+        let assessment: Assessment = http.get(&host, &assessment_path(node)).await.unwrap_or_default();
+        assessment.permit_stop(node, accept_loss).map(drop).map_err(|refusal| anyhow!(refusal))
+    }
+
+    /// Reports the computes whose shutdown has failed to save their state since this time.
+    pub(super) fn warn_of_losses(&self, since: jiff::Timestamp, progress: &UnboundedSender<String>) {
+        for (id, loss) in Loss::read_all(&self.layout.data(HOST)).into_iter().filter(|(_, loss)| loss.at >= since) {
+            let _ = progress.send(format!("warning: {id}: {}", loss.text()));
+        }
     }
 
     fn host_phase(&self) -> Phase {
@@ -208,7 +202,7 @@ impl Daemon {
             return Vec::new();
         }
         let path = format!("/v1/doors?immediate={immediate}");
-        match self.http.delete::<Stopped>(&local(self.host.port), &path).await {
+        match self.http.within(LONGEST_TRANSFER).delete::<Stopped>(&local(self.host.port), &path).await {
             Ok(stopped) => stopped.cut_short,
             Err(refusal) => {
                 eprintln!("ogel: could not stop the computes; they will stop with their host: {}", refusal.error);

@@ -219,10 +219,11 @@ impl Daemon {
         Ok(match request {
             Request::Up { compute } => Answer::Up(self.bring_up(compute, progress).await?),
             Request::Down { immediate } => {
-                if !immediate {
-                    self.warn_of_stop(None, progress).await;
-                }
+                let began = jiff::Timestamp::now();
                 let mut cut_short = self.stop_all(immediate).await;
+                if !immediate {
+                    self.warn_of_losses(began, progress);
+                }
                 let nodes = self.all_nodes().into_iter().filter(|(_, node)| !immediate && node.state().cut_short);
                 cut_short.extend(nodes.map(|(name, _)| name));
                 Answer::Down(Stopped { stopped: true, cut_short })
@@ -239,11 +240,16 @@ impl Daemon {
                 branches: with_omissions(self.branches_with_times(&self.current().await), progress).await,
             },
             Request::ApplyKeys => Answer::ApplyKeys(self.apply_keys(progress).await?),
-            Request::Node { node, action } => {
-                if action == NodeAction::Stop {
-                    self.warn_of_stop(Some(&node), progress).await;
+            Request::Node { node, action, accept_loss } => {
+                let began = jiff::Timestamp::now();
+                if action == NodeAction::Stop && node.starts_with("compute-") {
+                    self.permit_stop(&node, accept_loss).await?;
                 }
-                Answer::Node(NodeState { state: self.act(&node, action).await?, node })
+                let state = self.act(&node, action).await?;
+                if action == NodeAction::Stop {
+                    self.warn_of_losses(began, progress);
+                }
+                Answer::Node(NodeState { state, node })
             }
         })
     }

@@ -44,7 +44,13 @@ pub enum Request {
     /// Restart the services that need the encryption keys, one at a time, with the saved settings.
     ApplyKeys,
     /// Do something to one node.
-    Node { node: String, action: NodeAction },
+    Node {
+        node: String,
+        action: NodeAction,
+        /// Stop a compute even if that empties its unlogged tables.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        accept_loss: bool,
+    },
 }
 
 /// What the daemon tells of branches.

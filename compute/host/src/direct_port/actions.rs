@@ -64,20 +64,30 @@ impl Host {
             _ => {}
         }
         self.save_run_states();
+        let was_running = entry.phase() == Phase::Running;
         match action {
             DoorAction::Kill | DoorAction::Forget => entry.node.kill(*action == DoorAction::Forget).await?,
             DoorAction::Freeze => return entry.node.freeze().await,
             DoorAction::Sleep | DoorAction::SleepIfReconfigured if entry.is_dormant() => {
                 return entry.shut_down().await;
             }
-            DoorAction::Sleep | DoorAction::SleepIfReconfigured if entry.phase() == Phase::Running => {
+            DoorAction::Sleep | DoorAction::SleepIfReconfigured if was_running => {
                 self.request_kept_cache(entry).await;
-                entry.shut_down().await?;
+                self.shut_down_running(entry).await?;
                 return Ok(self.kept_caches.keep(entry)?);
             }
+            _ if was_running => self.shut_down_running(entry).await?,
             _ => entry.shut_down().await?,
         }
         Ok(self.kept_caches.clear(entry)?)
+    }
+
+    async fn shut_down_running(&self, entry: &Entry) -> anyhow::Result<()> {
+        entry.shut_down().await?;
+        if entry.was_stop_lossy() {
+            self.suspensions.record_loss(&entry.id, None);
+        }
+        Ok(())
     }
 
     /// Starts the compute unless it is running. The caller holds its lock.

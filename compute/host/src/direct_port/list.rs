@@ -189,11 +189,15 @@ impl Host {
         let stops = self.all().into_iter().map(|entry| async move {
             entry.direct.as_ref()?.close(&entry.node).await;
             let _lock = self.lock(&entry.id).await;
+            let saves_state = !immediate && !entry.is_dormant() && !is_point_in_time(&entry.id);
             if !immediate {
                 self.request_kept_cache(&entry).await;
             }
             if let Err(error) = if immediate { entry.node.kill(false).await } else { entry.node.stop(true).await } {
                 tracing::error!(error = format!("{error:#}"), "could not stop a compute");
+            }
+            if saves_state && entry.was_stop_lossy() {
+                self.suspensions.record_loss(&entry.id, None);
             }
             (!immediate && entry.node.state().cut_short).then(|| entry.id.clone())
         });

@@ -122,7 +122,7 @@ const UNLOGGED: Table = Table {
     labels: &[],
     columns: &[
         gauge("bytes", "Size of unlogged tables and their indexes"),
-        gauge("save_limit_bytes", "Largest size of unlogged tables that a shutdown preserves"),
+        gauge("save_limit_bytes", "Largest size of unlogged tables with which an idle compute is suspended"),
     ],
     query: "SELECT current_setting('ogel.unlogged_bytes'),
                    CASE WHEN pg_is_in_recovery() THEN 0

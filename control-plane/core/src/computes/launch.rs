@@ -63,7 +63,15 @@ impl Launcher {
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = self.settings(project, &endpoint, timeline).await?;
         self.hosts.until_placeable(&endpoint.id, pg_version, endpoint.is_awake).await;
-        let _pause = self.stop_if_outdated(project, &endpoint, &settings_digest(&settings)).await?;
+        let moves = self.hosts.should_move(&endpoint.id);
+        let mut _pause = None;
+        if self.is_outdated(&endpoint, moves, &settings_digest(&settings)).await {
+            // A host that is shutting down stops the compute in any case. New settings can wait.
+            if !moves && self.hosts.permit_stop(&endpoint.id, false).await.is_err() {
+                return Ok(endpoint);
+            }
+            _pause = Some(self.stop_for_restart(project, &endpoint, StopOptions { keep_cache: !moves }).await?);
+        }
         let life = (self.runs.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
         let start = async {
@@ -127,21 +135,11 @@ impl Launcher {
         self.store.with_late_copy(move |tx| settings::derive(tx, &project, &endpoint, Some(timeline))).await
     }
 
-    /// Stops a compute between transactions, if it has other settings or its host is shutting down.
-    async fn stop_if_outdated(
-        &self,
-        project: &Project,
-        endpoint: &Endpoint,
-        digest: &str,
-    ) -> Result<Option<(Pause, Lease)>, Problem> {
-        let moves = self.hosts.should_move(&endpoint.id);
-        if !endpoint.is_awake
-            || moves && !self.pauses.is_good_time_to_move()
-            || !self.hosts.needs_restart(&endpoint.id, digest).await
-        {
-            return Ok(None);
-        }
-        self.stop_for_restart(project, endpoint, StopOptions { keep_cache: !moves }).await.map(Some)
+    /// Whether a running compute has other settings, or `moves` because its host is shutting down.
+    async fn is_outdated(&self, endpoint: &Endpoint, moves: bool, digest: &str) -> bool {
+        endpoint.is_awake
+            && (!moves || self.pauses.is_good_time_to_move())
+            && self.hosts.needs_restart(&endpoint.id, digest).await
     }
 
     /// Stops a compute between transactions. Its clients wait until the result is dropped.

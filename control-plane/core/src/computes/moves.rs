@@ -96,6 +96,7 @@ impl ComputeMoves {
         if project.direct_ports.is_some() {
             return Err(Problem::rule("a compute with a direct port cannot leave its machine"));
         }
+        self.hosts.permit_stop(id, false).await?;
         let mut moves = self.move_registry.0.lock();
         if let Some(running) = moves.get(id).map(|one| one.borrow().clone()).filter(ComputeMove::is_running) {
             return match host.is_none_or(|host| host == running.to) {
@@ -120,6 +121,7 @@ impl ComputeMoves {
             pass_bytes: 0,
             cached_bytes: None,
             error: None,
+            warning: None,
         };
         let (this, progress) = (self.clone(), Progress::new(begun.clone()));
         moves.insert(id.to_owned(), progress.clone());
@@ -261,9 +263,11 @@ impl ComputeMoves {
             if !self.hosts.is_running(&plan.replica).await? {
                 return Err(Problem::not_now(TARGET_FAILED));
             }
+            let stop = self.hosts.permit_stop(id, false).await?;
             // Both keep their caches. If the target fails now, the compute returns to its original host.
             let options = StopOptions { keep_cache: true };
             let _pause = self.launcher.stop_for_restart(&current, &endpoint, options).await?;
+            progress.send_modify(|one| one.warning = self.hosts.warn_of_loss(stop));
             let is_ready = self.hosts.stop(&plan.replica, options).await.is_ok_and(|used| used.is_some())
                 && self.hosts.move_target(&plan.from, Some(&plan.to), plan.branch.pg_version).is_ok();
             self.hosts.prefer_host(id, if is_ready { &plan.to } else { &plan.from });

@@ -5,6 +5,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use control_plane_catalog::{
     Branch, Endpoint, Operation, Project, Record, Store, Unfinished, find, operation_log, problem::Problem, roles,
 };
+use futures::future::try_join_all;
 use jiff::Timestamp;
 use ogel_api::{reasons::ComputeReason, v2::NewEndpointOptions};
 use ogel_ids::TimelineId;
@@ -220,13 +221,25 @@ impl Starter {
         Ok(endpoint)
     }
 
-    /// Restarts the running computes of a project whose settings have changed.
-    pub async fn apply_settings(&self, project: &str, reason: &str) -> Result<(), Problem> {
-        let (direct_ports, id) = (&self.launcher.direct_ports, project.to_owned());
-        direct_ports.refresh(project).await?;
+    /// Refuses a change of a project's settings whose restarts would empty unlogged tables.
+    pub async fn permit_restarts(&self, project: &str) -> Result<(), Problem> {
+        let running = self.running_endpoints(project).await?;
+        try_join_all(running.iter().map(|endpoint| self.hosts.permit_stop(&endpoint.id, false))).await.map(drop)
+    }
+
+    /// Primaries come first.
+    async fn running_endpoints(&self, project: &str) -> Result<Vec<Endpoint>, Problem> {
         let query = "SELECT endpoint.* FROM endpoint JOIN branch ON branch.id = endpoint.branch
                      WHERE project = ? AND is_awake ORDER BY is_read_only";
-        for endpoint in self.store.with(move |tx| Endpoint::all(tx, query, [id])).await? {
+        let id = project.to_owned();
+        self.store.with(move |tx| Endpoint::all(tx, query, [id])).await
+    }
+
+    /// Restarts the running computes of a project whose settings have changed.
+    pub async fn apply_settings(&self, project: &str, reason: &str) -> Result<(), Problem> {
+        let direct_ports = &self.launcher.direct_ports;
+        direct_ports.refresh(project).await?;
+        for endpoint in self.running_endpoints(project).await? {
             // A host does not restart a compute with a direct port when its settings change.
             if self.hosts.is_door(&endpoint.id) {
                 direct_ports

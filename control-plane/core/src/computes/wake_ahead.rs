@@ -104,7 +104,7 @@ mod tests {
         let world = World::new().await;
         let project = world.enter("ep").await;
         world.settle().await;
-        world.core.endpoints.switch_off(&project, "main").await.expect("stopped");
+        world.core.endpoints.switch_off(&project, "main", false).await.expect("stopped");
         let then = Timestamp::UNIX_EPOCH;
         let due = Habit { endpoint: "ep".into(), learnt: Vec::new(), planned_at: None, look_at: Some(then) };
         world.core.store.with(move |tx| due.save(tx)).await.expect("written");

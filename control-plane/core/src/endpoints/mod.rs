@@ -180,7 +180,7 @@ impl Endpoints {
     }
 
     /// Stops the compute of a branch. Whoever connects is told so until somebody starts it.
-    pub async fn switch_off(&self, project: &str, id: &str) -> Result<SwitchedOff, Problem> {
+    pub async fn switch_off(&self, project: &str, id: &str, accept_loss: bool) -> Result<SwitchedOff, Problem> {
         let _guard = self.locks.take(project).await;
         let (asked, id) = (project.to_owned(), id.to_owned());
         let found = self.store.with(move |tx| {
@@ -188,9 +188,10 @@ impl Endpoints {
             Ok((find::writer(tx, &asked, Some(&branch.id))?, branch))
         });
         let (endpoint, branch) = found.await?;
-        let warning = self.hosts.warn_of_stop(&endpoint.id).await;
+        let stop = self.hosts.permit_stop(&endpoint.id, accept_loss).await?;
         if self.hosts.is_door(&endpoint.id) {
             self.direct_ports.order(project, &endpoint, DoorAction::Stop, ComputeReason::UserStopped.text()).await?;
+            let warning = self.hosts.warn_of_loss(stop);
             return Ok(SwitchedOff { branch: branch.name, endpoint: endpoint.id, warning });
         }
         if !endpoint.is_awake {
@@ -198,6 +199,7 @@ impl Endpoints {
         }
         let suspension =
             if endpoint.is_awake { Some(self.stopper.suspend(project, &endpoint.id).await?.operation) } else { None };
+        let warning = self.hosts.warn_of_loss(stop);
         let noted = self.store.with(move |tx| {
             let reason = if endpoint.is_awake { ComputeReason::UserStopped.text() } else { endpoint.reason.as_str() };
             if let Some(operation) = suspension {
@@ -270,14 +272,14 @@ mod tests {
         let world = World::new().await;
         let project = world.enter("ep").await;
         world.settle().await;
-        world.core.endpoints.switch_off(&project, "main").await.expect("stopped");
+        world.core.endpoints.switch_off(&project, "main", false).await.expect("stopped");
         for _ in 0..2 {
             let refused = world.core.waker.wake("ep").await.expect_err("it is off").message;
             assert!(refused.contains("is stopped; hint: start it with `ogel compute start main -p ep`"), "{refused}");
             world.settle().await;
             assert!(world.machines.running.lock().is_empty());
             // Switching off a compute that is off already succeeds.
-            world.core.endpoints.switch_off(&project, "main").await.expect("stopped");
+            world.core.endpoints.switch_off(&project, "main", false).await.expect("stopped");
         }
         let (_, endpoint) = world.core.endpoints.reach(&project, "-", true).await.expect("started");
         assert!(endpoint.is_awake);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use control_plane_catalog::{Endpoint, Project, Record, Store, default_roles, find, problem::Problem, roles};
+use control_plane_catalog::{Project, Store, default_roles, find, problem::Problem, roles};
 use ogel_api::{
     catalog::CatalogQuery,
     extensions::{CreateExtension, EnableExtension, Needs, Setup},
@@ -111,21 +111,8 @@ impl ProjectExtensions {
     /// Refuses a change whose restart would lose rows.
     async fn check_restart(&self, project: &str, name: &str, setup: Setup) -> Result<(), Problem> {
         let (id, name) = (project.to_owned(), name.to_owned());
-        let restarted = self.store.with(move |tx| {
-            let changes = find::project(tx, &id)?.extensions.0.remove(&name).unwrap_or_default() != setup;
-            let query =
-                "SELECT * FROM endpoint WHERE ? AND is_awake AND branch IN (SELECT id FROM branch WHERE project = ?)";
-            Endpoint::all(tx, query, (changes, id))
-        });
-        for Endpoint { id, .. } in restarted.await? {
-            if let Some(warning) = self.hosts.warn_of_stop(&id).await {
-                return Err(Problem::rule(format!(
-                    "cannot restart compute {id}: {warning}; hint: make them logged, or accept the loss with `ogel \
-                     compute restart`, then try again"
-                )));
-            }
-        }
-        Ok(())
+        let before = self.store.with(move |tx| Ok(find::project(tx, &id)?.extensions.0.remove(&name))).await?;
+        if before.unwrap_or_default() == setup { Ok(()) } else { self.starter.permit_restarts(project).await }
     }
 
     /// Returns the previous setup.

@@ -50,6 +50,7 @@ use ogel_api::{
     ignored_settings::IgnoredSetting,
     postgres::PgMajor,
     proxy::TicketSecret,
+    suspension::LONGEST_TRANSFER,
     suspension::Loss,
 };
 use ogel_ids::{TenantId, TimelineId};
@@ -71,6 +72,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for reading a whole database.
 const DUMP_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// A request to the only host fails when that has not responded for this long.
+const MAX_SILENCE: Duration = Duration::from_secs(90);
 
 /// How long a compute waits for the machine that shall run it. Whoever asked for it waits no longer.
 const MACHINE_TIMEOUT: Duration = Duration::from_secs(85);
@@ -322,8 +325,9 @@ impl Hosts {
         let path = path(id, &format!("?life={life}"));
         let mut headers = vec![(TICKET_SECRET, &*secret.0)];
         headers.extend(architecture.as_deref().map(|architecture| (ARCHITECTURE, architecture)));
+        let http = self.http.within(LONGEST_TRANSFER);
         let compute: Compute = tokio::select! {
-            started = self.http.put_with_headers(&host, &path, &spec, &headers) => started.map_err(|error| {
+            started = http.put_with_headers(&host, &path, &spec, &headers) => started.map_err(|error| {
                 if error.code == ErrorCode::HostLeaving {
                     self.placement.lock().note_leaving(&host);
                 }
@@ -373,12 +377,14 @@ impl Hosts {
     }
 
     /// Returns when a host is lost. Some requests take their time, but a host that hangs is given up all the same, if
-    /// there is another one.
+    /// there is another one, or after [`MAX_SILENCE`].
     async fn until_lost(&self, host: &str) {
-        loop {
+        let mut heard_at = tokio::time::Instant::now();
+        while heard_at.elapsed() < MAX_SILENCE {
             tokio::time::sleep(PROBE_INTERVAL).await;
             if self.http.ready(host).await {
                 self.placement.lock().note_heard(host);
+                heard_at = tokio::time::Instant::now();
                 continue;
             }
             let mut placement = self.placement.lock();
@@ -402,7 +408,8 @@ impl Hosts {
             all.filter(|host| own.as_ref().is_none_or(|own| own == host)).collect::<Vec<_>>()
         };
         let id_path = path(id, &format!("?keep_cache={keep_cache}"));
-        let stopped = join_all(hosts.iter().map(|host| self.answer(host, self.http.delete::<Stopped>(host, &id_path))));
+        let http = self.http.within(LONGEST_TRANSFER);
+        let stopped = join_all(hosts.iter().map(|host| self.answer(host, http.delete::<Stopped>(host, &id_path))));
         let stopped = stopped.await.into_iter().collect::<Result<Vec<_>, Problem>>()?;
         self.placement.lock().note_stopped(id, self.now());
         if stopped.iter().any(|stopped| stopped.is_lossy) {

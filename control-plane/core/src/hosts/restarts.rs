@@ -2,18 +2,26 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
+use control_plane_catalog::problem::Problem;
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
     host::{Compute, ComputeState},
-    suspension::{Assessment, Loss, Obstacle},
+    suspension::{Assessment, Loss},
 };
 
 use super::{ANSWER_TIMEOUT, Hosts, path};
 
-/// A stop does not wait longer for the size of the unlogged tables.
-const SIZE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A host waits five seconds for the compute's assessment.
 const ASSESSMENT_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A requested stop that may proceed.
+pub struct PermittedStop {
+    id: String,
+    began: Timestamp,
+    /// The loss that the user has accepted.
+    accepted: Option<String>,
+}
 
 impl Hosts {
     /// Whether a compute's host is shutting down, and another one can run it.
@@ -33,22 +41,30 @@ impl Hosts {
         found.is_ok_and(|one| one.state == ComputeState::Running && is_due(&one))
     }
 
-    /// A warning if a stop of this compute will empty its unlogged tables.
-    pub async fn warn_of_stop(&self, id: &str) -> Option<String> {
-        tokio::time::timeout(SIZE_TIMEOUT, self.busy(id, true)).await.ok()?.ok()?.stop_warning()
+    /// Why a suspension or a stop would lose data now. A compute that does not respond reports nothing, so that it can
+    /// be stopped.
+    pub async fn assess(&self, id: &str) -> Assessment {
+        let Ok((host, path)) = self.place(id, "/suspension") else { return Assessment::default() };
+        self.http.within(ASSESSMENT_TIMEOUT).get(&host, &path).await.unwrap_or_default()
     }
 
-    /// Why a suspension would lose data now. If that cannot be determined, the host checks again at the suspension.
-    pub async fn obstacle(&self, id: &str) -> Option<Obstacle> {
-        let (host, path) = self.place(id, "/suspension").ok()?;
-        self.http.within(ASSESSMENT_TIMEOUT).get::<Assessment>(&host, &path).await.ok()?.obstacle
+    /// Refuses a stop or restart that would empty unlogged tables (H19). Every operation that keeps a branch's data
+    /// calls this before it changes anything.
+    pub async fn permit_stop(&self, id: &str, accept_loss: bool) -> Result<PermittedStop, Problem> {
+        let accepted = self.assess(id).await.permit_stop(id, accept_loss);
+        let refused = |message| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "UNLOGGED_ROWS_AT_RISK", message);
+        Ok(PermittedStop { id: id.to_owned(), began: Timestamp::now(), accepted: accepted.map_err(refused)? })
     }
 
-    /// A warning if a stop of this compute has lost something since then.
-    pub fn warn_of_loss(&self, id: &str, since: Timestamp) -> Option<String> {
+    /// After a stop: a warning if it may have lost something.
+    pub fn warn_of_loss(&self, PermittedStop { id, began, accepted }: PermittedStop) -> Option<String> {
+        if accepted.is_some() {
+            self.note_loss(&id);
+            return accepted;
+        }
         let warning = "the compute could not save its state at shutdown, so its sessions have ended and its unlogged \
                        tables may be empty; hint: check the safekeepers with `ogel status`";
-        (self.last_loss(id)? >= since).then(|| warning.to_owned())
+        (self.last_loss(&id)? >= began).then(|| warning.to_owned())
     }
 
     /// Ends the sessions that have begun so far, when they next use the compute.

@@ -25,6 +25,10 @@ impl Publishing {
     /// Sets whether the owners of a project may publish. Computes that run without that are restarted.
     pub async fn let_publish(&self, id: &str, is_wanted: bool) -> Result<(), Problem> {
         let (_guard, asked) = (self.locks.take(id).await, id.to_owned());
+        let read = asked.clone();
+        if is_wanted && !self.store.with(move |tx| find::project(tx, &read)).await?.publishes {
+            self.starter.permit_restarts(id).await?;
+        }
         let saved = self.store.with(move |tx| {
             let mut project = find::project(tx, &asked)?;
             if project.publishes && !is_wanted {

@@ -104,7 +104,7 @@ mod tests {
         let project = world.enter("ep").await;
         world.settle().await;
         let branch = world.endpoint("ep").await.branch;
-        world.core.endpoints.switch_off(&project, &branch).await.expect("stopped");
+        world.core.endpoints.switch_off(&project, &branch, false).await.expect("stopped");
         let refused = world.core.roles.change(&project, &branch, Vec::new()).await.expect_err("it is off").message;
         assert!(refused.contains("its compute is stopped"), "{refused}");
     }

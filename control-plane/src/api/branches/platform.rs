@@ -20,6 +20,7 @@ use ogel_api::{
     },
     copies::StartedWorkers,
     deleted::HowToDelete,
+    suspension::AcceptLoss,
     v2::Right,
 };
 use ogel_service::http::described::{Answers, Operation, delete, get, post};
@@ -161,8 +162,12 @@ async fn reach_branch(
     }))
 }
 
-async fn stop(State(parts): Server, Path((project, id)): Ids) -> Result<Json<SwitchedOff>, Problem> {
-    run_to_completion(async move { parts.endpoints.switch_off(&project, &id).await }).await.map(Json)
+async fn stop(
+    State(parts): Server,
+    Path((project, id)): Ids,
+    QueryParams(AcceptLoss { accept_loss }): QueryParams<AcceptLoss>,
+) -> Result<Json<SwitchedOff>, Problem> {
+    run_to_completion(async move { parts.endpoints.switch_off(&project, &id, accept_loss).await }).await.map(Json)
 }
 
 /// A look, and the line that tells of it.

@@ -60,6 +60,7 @@ pub async fn run(
         }
         ended = moving => ended?,
     };
+    ended.warning.iter().for_each(|warning| say(&format!("warning: {warning}")));
     if ended.state != ComputeMoveState::Done {
         let reason = ended.error.as_deref().unwrap_or("another request canceled the move");
         bail!("could not move the compute of {} to {}: {reason}", reached.branch, ended.to);

@@ -20,7 +20,7 @@ use futures::{StreamExt, stream};
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use ogel_api::{
     busy::Busy,
-    suspension::{Obstacle, ObstacleKind},
+    suspension::{Assessment, Obstacle, ObstacleKind},
 };
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -51,7 +51,7 @@ struct Maintained {
     rule: Maintenance,
     /// What goes on, and when that was looked at, while it keeps the compute awake.
     seen: Option<(String, Timestamp)>,
-    /// A suspension would empty its unlogged tables, so it is postponed without a time limit.
+    /// Its unlogged tables are too large or cannot be saved, so its suspension is postponed without a time limit.
     holds_unlogged_rows: bool,
     /// Since when it has not reported its activity.
     silent_since: Option<Timestamp>,
@@ -162,7 +162,8 @@ impl MaintenanceWatch {
 
     /// The activity of a compute, if it reports that, and why its suspension would lose data.
     async fn inspect(&self, id: &str) -> (Option<Busy>, Option<Obstacle>) {
-        let (busy, obstacle) = tokio::join!(timeout(PATIENCE, self.hosts.busy(id, true)), self.hosts.obstacle(id));
+        let (busy, Assessment { obstacle, .. }) =
+            tokio::join!(timeout(PATIENCE, self.hosts.busy(id, true)), self.hosts.assess(id));
         let busy = busy.ok().and_then(Result::ok);
         // Hosts of earlier releases report only the size.
         let obstacle = obstacle.or_else(|| busy.as_ref()?.excess_unlogged_mb.map(Obstacle::unlogged_tables));
