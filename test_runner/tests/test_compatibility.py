@@ -613,7 +613,7 @@ PROOFS = {
     "A crash skips up": "test_sequences_after_a_crash",
     "After a crash": "test_statistics_are_kept test_free_space_is_known_after_a_start",
     "Unlogged tables": "test_rows_survive_clean_stops_but_no_crash test_unlogged_tables_are_empty_after_a_restart",
-    "Unlogged sequences": "test_unlogged_sequences_survive_a_clean_stop test_unlogged_sequences_survive_an_upgrade",
+    "Unlogged sequences": "test_unlogged_sequences_survive_a_clean_stop test_unlogged_tables_and_sequences_survive_an_upgrade",
     "A background worker": "test_the_state_keeper_is_a_worker_that_must_be_allowed",
     "`pg_walinspect`": "test_saved_state_shows_in_the_wal_and_to_no_subscriber",
     "Creating or dropping a": "test_slots_are_made_and_dropped_by_the_quorum",

@@ -370,16 +370,13 @@ def test_only_a_rehearsal_tries_statements_and_it_runs_no_jobs(cluster: Cluster)
 @pytest.mark.timeout(3600)
 def test_the_regression_database_is_the_same_afterwards(make_cluster: Callable[..., Cluster]) -> None:
     assert PG_MAJOR == OLD, f"the suite that runs is that of OGEL_PG_MAJOR: set it to {OLD}"
-    cluster = make_cluster(**{"max_prepared_transactions": "10", "ogel.unlogged_save_limit": "0"}).up()
+    cluster = make_cluster(max_prepared_transactions="10").up()
     regression(cluster)
     url = make_conninfo(cluster.url(), dbname="regression")
     # The library of 18's suite lacks these.
     gone = ["ttdummy()", "set_ttdummy(integer)", "autoinc()", "check_foreign_key()", "check_primary_key()"]
     gone += ["expanded_record_field_text", "expanded_record_identity", "expanded_record_info", "make_tuple_unversioned"]
     run(url, *(f"DROP FUNCTION IF EXISTS {function} CASCADE" for function in gone))
-    # An upgrade empties unlogged tables. With a save limit of 0, so does a restart.
-    cluster.ogel("compute", "stop", "main")
-    cluster.ogel("compute", "start", "main")
     old, new = (f"{pg_manifest(major)['patched']}/suites" for major in (OLD, NEW))
     before = [line.replace(old, new) for line in dump("pg_dump", url)]
     run(url, f"UPDATE pg_proc SET probin = replace(probin, '{old}', '{new}') WHERE probin LIKE '{old}%'")

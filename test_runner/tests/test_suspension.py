@@ -11,6 +11,7 @@ from harness.cluster import Cluster, freeze, wait_until
 from harness.consumers import Publisher, Recvlogical
 from harness.major_upgrade import OLD, upgrade
 from harness.project import Project
+from test_unlogged_tables import CONTENTS, EMPTY, INSERT, TABLE
 
 SEQUENCES = """CREATE UNLOGGED SEQUENCE used; CREATE UNLOGGED SEQUENCE unused; CREATE UNLOGGED SEQUENCE moved;
     CREATE UNLOGGED SEQUENCE dropped; CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY);
@@ -31,13 +32,21 @@ def test_unlogged_sequences_survive_a_clean_stop(project: Project) -> None:
     assert project.sql(NEXT) == [(2, 1, 50, 8)]
 
 
-def test_unlogged_sequences_survive_an_upgrade(make_cluster: Callable[..., Cluster]) -> None:
+def test_unlogged_tables_and_sequences_survive_an_upgrade(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster().up("--pg-version", str(OLD))
     cluster.sql(SEQUENCES)
     cluster.sql("CREATE DATABASE copied TEMPLATE postgres")
     with cluster.connect(dbname="copied") as copied:
         copied.execute(NEXT)
+    cluster.sql(f"{TABLE}; {INSERT.format(1000, 170)}")
+    expected = cluster.sql(CONTENTS)
     upgrade(cluster, "main")
+    assert cluster.sql(CONTENTS) == expected
+    cluster.sql(INSERT.format(1000, 1))
+    with cluster.connect(options="-c enable_seqscan=off") as connection:
+        assert connection.execute("SELECT count(*) FROM u WHERE place <@ box '0,0,1,1'").fetchall() == [(2000,)]
+    cluster.ogel("branch", "create", "child")
+    assert cluster.sql(CONTENTS, branch="child") == EMPTY
     assert cluster.sql(NEXT) == [(2, 1, 50, 8)]
     with cluster.connect(dbname="copied") as copied:
         assert copied.execute(NEXT).fetchall() == [(3, 2, 51, 9)]

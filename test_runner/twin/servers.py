@@ -194,14 +194,6 @@ class Stock:
             if init.read_bytes()[8184:] == SEQUENCE_MAGIC:
                 shutil.copyfile(init.with_name(init.name.removesuffix("_init")), init)
 
-    def empty_unlogged(self) -> None:
-        """As our major upgrade does."""
-        for init in self.data.glob("base/*/*_init"):
-            main = init.with_name(init.name.removesuffix("_init"))
-            for path in [*init.parent.glob(f"{main.name}_[fv]*"), *init.parent.glob(f"{main.name}.*")]:
-                path.unlink()
-            shutil.copyfile(init, main)
-
     def remove(self) -> None:
         try:
             if (self.data / "postmaster.pid").exists():

@@ -81,7 +81,6 @@ class UpgradedLife(Life):
             self.kept_as = server.upgrade(NEW)
         else:
             server.stop("restart")
-            server.empty_unlogged()
             server.upgrade(NEW)
 
     def moment(self) -> Moment:

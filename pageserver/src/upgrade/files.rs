@@ -21,6 +21,7 @@ use super::{
     DataDirectory, Misfit, UpgradeError,
     data_directory::bad_file,
     fit::{self, Old},
+    unlogged,
 };
 use crate::{
     keyspace::{AuxFile, Key, KeyRange, RunningState, Timestamp},
@@ -37,8 +38,9 @@ use crate::{
 };
 
 /// The auxiliary files that remain valid: the list of hot pages, because tables keep their file numbers, and the record
-/// of a fork with its paused jobs (`compute/src/life/fork/`).
-const KEPT_FILES: [&str; 4] = [
+/// of a fork with its paused jobs (`compute/src/life/fork/`). The manifest of unlogged tables is rewritten.
+const KEPT_FILES: [&str; 5] = [
+    unlogged::MANIFEST_PATH,
     "pg_stat/ogel_hot_pages",
     "pg_logical/ogel_fork",
     "pg_logical/ogel_paused_subscriptions",
@@ -63,7 +65,7 @@ pub(super) fn write(
     new: &DataDirectory,
     packing: Packing,
 ) -> Result<Written, UpgradeError> {
-    let (old, old_state, kept_files) = read_ancestor(ancestor)?;
+    let (old, old_state, mut kept_files) = read_ancestor(ancestor)?;
     fit::check_control(&old, &new.control, &new.description)?;
     let has_database = |db| new.relation_maps.contains_key(&(DEFAULT_TABLESPACE, db));
     let inherited = fit::inherit(&old, &new.description, has_database, new.relations.keys().map(|fork| fork.rel))?;
@@ -81,12 +83,13 @@ pub(super) fn write(
         checkpoint: CheckpointState::from_control_file(&new.control),
     };
     let mut values = small_values(new, &state);
+    let shared_keys = unlogged::pass_on(&mut kept_files, (ancestor.timeline.id, &old_state), (id, &state), start_lsn)?;
     values.extend(kept_files);
     for (path, state) in new.slots()? {
         values.insert(Key::aux_file(path), AuxFile::encode_raw(path, start_lsn, &state).into());
     }
 
-    let (parent, tombstones) = (&ancestor.timeline, hidden_keys(&inherited.hidden));
+    let (parent, tombstones) = (&ancestor.timeline, hidden_keys(&inherited.hidden, shared_keys));
     let name = parent.store().tenant().name_layer(start_lsn);
     let (kind, lsns, keys) = (LayerKind::Delta, LsnRange { start: ancestor.lsn, end: start_lsn }, KeyRange::ALL);
     let header = LayerHeader { kind, tenant: parent.tenant, timeline: id, lsns, keys };
@@ -174,10 +177,13 @@ fn write_control_and_wal(folder: &Path, old: &Old, new: &DataDirectory) -> Resul
 }
 
 /// The keys that the ancestor must not answer for (H78). Each relation has tombstones of its own, because readers find
-/// those by key, but look through all wider ones. The one wide range covers every kind of key that is no relation's.
-fn hidden_keys(relations: &BTreeSet<Rel>) -> Vec<KeyRange> {
+/// those by key, but look through all wider ones. The one wide range covers every kind of key that is no relation's,
+/// except for the `shared` ones.
+fn hidden_keys(relations: &BTreeSet<Rel>, shared: Option<KeyRange>) -> Vec<KeyRange> {
     let relations = relations.iter().flat_map(|rel| [KeyRange::rel_pages(*rel), KeyRange::rel_sizes(*rel)]);
-    relations.chain([KeyRange { start: KeyRange::all_rel_sizes().end, end: Key::MAX }]).collect()
+    let (start, end) = (KeyRange::all_rel_sizes().end, shared.map_or(Key::MAX, |shared| shared.start));
+    let after_shared = shared.map(|shared| KeyRange { start: shared.end, end: Key::MAX });
+    relations.chain([KeyRange { start, end }]).chain(after_shared).collect()
 }
 
 /// All values but pages.

@@ -12,6 +12,7 @@
 //! - `data_directory`: the archive, as it waits on the local disk. `origins`: the one file that no template has.
 //! - `fit`: whether it goes on from the ancestor. Pure.
 //! - `files`: the layer, `pg_control`, the WAL prefix and the manifest that it becomes.
+//! - `unlogged`: the rows of unlogged tables, which the ancestor's last shutdown has saved.
 //! - `import`: the order in which that becomes durable.
 
 mod data_directory;
@@ -19,6 +20,7 @@ mod files;
 mod fit;
 mod import;
 mod origins;
+mod unlogged;
 
 use ogel_ids::TimelineId;
 

@@ -114,9 +114,13 @@ impl Upgrades {
         run.unless_cancelled(self.known_roles.refresh(&project.id, &branch.id)).await?;
         let (host, _) = self.hosts.host_and_name(&writer.id)?;
 
+        let stop = self.hosts.permit_stop(&writer.id, false).await?;
         run.step(UpgradeStep::Stop).await?;
         run.stored.told.findings.warnings.extend(still_busy.as_ref().map(cut_short));
         self.stop_computes(plan, waiting).await?;
+        let unsaved =
+            |message| Finding { kind: "unsaved_state".into(), database: None, object: writer.id.clone(), message };
+        run.stored.told.findings.warnings.extend(self.hosts.warn_of_loss(stop).map(unsaved));
         let end = run.unless_cancelled(self.storage.log_end(project.tenant, branch.timeline)).await?;
 
         self.make_timeline(run, plan, &host, end.lsn).await?;

@@ -76,7 +76,7 @@ const OF_THE_SERVER: [Case; 7] = [
     },
 ];
 
-const OF_A_DATABASE: [Case; 5] = [
+const OF_A_DATABASE: [Case; 4] = [
     Case {
         kind: "subscription_syncs",
         is_refusal: true,
@@ -119,12 +119,6 @@ const OF_A_DATABASE: [Case; 5] = [
         query: "SELECT NULL, indexrelid::regclass::text FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
                 WHERE relkind = 'i' AND NOT (indisvalid AND indisready)",
         message: "The index {} is invalid, and the upgrade omits it. Create it again afterwards.",
-    },
-    Case {
-        kind: "unlogged_table",
-        is_refusal: false,
-        query: "SELECT NULL, oid::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'",
-        message: "The unlogged table {} will be empty after the upgrade.",
     },
 ];
 
