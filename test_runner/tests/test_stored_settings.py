@@ -102,15 +102,34 @@ def test_an_invalid_setting_of_a_preloaded_library_is_reported(project: Project,
         problems = project.api.ask("GET", "/ogel/v1/troubles").get("settings", [])
         return {one["setting"]["name"] for one in problems if one["project"] == project.id}
 
-    failing = {"ogel.file_cache_size": "64mb", "ogel.readahead": "-1", "ogel.file_cache_sise": "64MB"}
-    failing |= {"pg_stat_statements.track": "some"}
+    failing = {"pg_stat_statements.track": "some", "pg_stat_statements.trakc": "all"}
     valid = {"app.tenant": "64mb", "log_min_messages": log_level}
     changes = [f"--pg-setting={name}={value}" for name, value in (failing | valid).items()]
     assert project.run("compute", "restart", "main", *changes).returncode == 1
     assert reported() == set(failing)
+    endpoint = project.api.ask("GET", project.endpoint_path())["endpoint"]
+    assert {one["name"] for one in endpoint["ignored_settings"]} == set(failing)
     project.ogel("compute", "restart", "main", *(f"--pg-setting={name}" for name in failing))
     assert reported() == set()
     assert project.sql("SHOW log_min_messages") == [(log_level,)]
+
+
+def test_the_api_refuses_an_invalid_setting_of_the_extension_and_reports_a_pending_restart(project: Project) -> None:
+    def change(name: str, value: str | None) -> dict[str, Any]:
+        return {"endpoint": {"pg_settings_changes": {name: value}}}
+
+    def is_pending() -> bool:
+        return bool(project.api.ask("GET", path)["endpoint"]["restart_pending"])
+
+    path = project.endpoint_path()
+    for name, value in [("ogel.file_cache_size", "abc"), ("ogel.readahead", "-1"), ("ogel.file_cache_sise", "64MB")]:
+        assert name in project.api.refusal("PATCH", path, change(name, value))
+    assert not is_pending()
+    assert project.api.ask("PATCH", path, change("ogel.file_cache_size", "64MB"))["endpoint"]["restart_pending"]
+    assert is_pending()
+    project.api.ask("POST", f"{path}/restart")
+    wait_until(lambda: not is_pending(), "the compute runs with its settings")
+    assert project.sql("SHOW ogel.file_cache_size") == [("64MB",)]
 
 
 def test_a_missing_library_fails_the_start_until_it_is_repaired(make_isolated_project: MakeProject) -> None:

@@ -298,6 +298,7 @@ impl Host {
             failing_workers: if is_ready { workers::failing(&entry.node.spec.data) } else { Vec::new() },
             pageserver: used.pageserver,
             settings_digest: entry.direct.is_none().then(|| ogel_api::host::settings_digest(&entry.spec.settings)),
+            is_reconfigured: entry.direct.as_ref().is_some_and(DirectPort::is_reconfigured),
             last_loss: self.suspensions.last_loss(&entry.id),
             ignored_settings: if is_ready { IgnoredSetting::read_all(&entry.node.spec.data) } else { Vec::new() },
         }
@@ -341,7 +342,9 @@ impl Host {
         // Tenants get the first of them.
         let user = nix::unistd::geteuid().is_root().then_some(*self.config.run_uids.end());
         let memory_bytes = self.bounds.memory_bytes();
-        settings::check(&settings::Postgres { major: *major, prefix, libraries, user, memory_bytes }, wanted).await
+        let scratch = &self.config.data_dir;
+        settings::check(&settings::Postgres { major: *major, prefix, libraries, user, memory_bytes, scratch }, wanted)
+            .await
     }
 
     /// The TCP address of a compute's PostgreSQL.

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, ffi::OsString, path::Path, process::Stdio, time::Duration};
 
-use anyhow::{bail, ensure};
-use compute::postgres::{not_started, settings, versioned_settings};
+use anyhow::{Context, bail, ensure};
+use compute::postgres::{not_started, run_user::RunUser, settings, versioned_settings};
 use ogel_api::postgres::{DESCRIBE, PgMajor, meant_settings};
 use ogel_service::memory;
 use tokio::{process::Command, time::timeout};
@@ -29,6 +29,8 @@ pub struct Postgres<'a> {
     pub user: Option<u32>,
     /// What a compute may have, its shared buffers included.
     pub memory_bytes: u64,
+    /// A directory for temporary files, which `user` can traverse.
+    pub scratch: &'a Path,
 }
 
 /// Fails when a compute would not start with these.
@@ -49,6 +51,7 @@ pub async fn check(postgres: &Postgres<'_>, settings: &BTreeMap<String, String>)
     }
     let pages = ask(postgres, &settings, SHARED_BUFFERS).await?;
     check_minimums(postgres, &settings).await?;
+    check_extension(postgres, &settings).await?;
     check_memory(postgres, &settings, pages).await
 }
 
@@ -71,6 +74,64 @@ async fn check_minimums(postgres: &Postgres<'_>, settings: &BTreeMap<String, Str
         );
     }
     Ok(())
+}
+
+/// Has the extension validate the `ogel.*` parameters. `postgres -C` loads libraries only for a parameter that it must
+/// compute, and then requires a control file, which `pg_resetwal` creates.
+async fn check_extension(postgres: &Postgres<'_>, settings: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    let own = settings.iter().filter(|(name, _)| name.starts_with("ogel."));
+    let own: Vec<String> = own.map(|(name, value)| format!("--{name}={value}")).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
+    let directory = match empty_data_directory(postgres) {
+        Ok(directory) => directory,
+        // The start reports an invalid setting too.
+        Err(error) => {
+            tracing::warn!(error = format!("{error:#}"), "could not validate the ogel.* settings");
+            return Ok(());
+        }
+    };
+    let libraries: Vec<_> = postgres.libraries.iter().map(|path| path.display().to_string()).collect();
+    let mut server = program(postgres, "postgres");
+    server
+        .args(["-C", "shared_memory_size", "--config_file=/dev/null", "--log_line_prefix=", "-D"])
+        .arg(directory.path());
+    server.arg(format!("--{PRELOADED}=ogel")).arg(format!("--dynamic_library_path={}", libraries.join(":"))).args(own);
+    let run = async {
+        program(postgres, "pg_resetwal").args(["--force", "--wal-segsize=1"]).arg(directory.path()).output().await?;
+        server.output().await
+    };
+    let Ok(Ok(output)) = timeout(LONGEST, run).await else { return Ok(()) };
+    let log = String::from_utf8_lossy(&output.stderr);
+    let mut lines = log.lines().skip_while(|line| !line.starts_with("WARNING:") || !line.contains("\"ogel."));
+    let Some(warning) = lines.next() else { return Ok(()) };
+    let hints = lines.take_while(|line| !line.starts_with("WARNING:")).filter_map(|line| line.strip_prefix("HINT:  "));
+    let cause = warning.trim_start_matches("WARNING:").trim().trim_end_matches(", removing it");
+    bail!([cause].into_iter().chain(hints).collect::<Vec<_>>().join(": "))
+}
+
+fn empty_data_directory(postgres: &Postgres<'_>) -> anyhow::Result<tempfile::TempDir> {
+    let owner = postgres.user.map_or(RunUser::Same, |uid| RunUser::Other { uid, gid: uid });
+    let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+    let directory = tempfile::Builder::new().prefix("settings-").permissions(private).tempdir_in(postgres.scratch);
+    let directory = directory.context("could not create a temporary directory")?;
+    for name in ["global", "pg_wal", "pg_wal/archive_status", "pg_wal/summaries"] {
+        owner.create_dir(&directory.path().join(name))?;
+    }
+    owner.write_file(&directory.path().join("PG_VERSION"), format!("{}\n", postgres.major.0).as_bytes())?;
+    owner.write_file(&directory.path().join("global/pg_control"), &[])?;
+    owner.own(directory.path())?;
+    Ok(directory)
+}
+
+fn program(postgres: &Postgres<'_>, name: &str) -> Command {
+    let mut command = Command::new(postgres.prefix.join("bin").join(name));
+    if let Some(user) = postgres.user {
+        command.uid(user).gid(user);
+    }
+    command.env_clear().stdin(Stdio::null()).kill_on_drop(true);
+    command
 }
 
 /// `NAME=VALUE` as a command-line argument, which cannot contain NUL. The compute refuses a line break likewise.
@@ -108,15 +169,12 @@ async fn check_memory(postgres: &Postgres<'_>, settings: &BTreeMap<String, Strin
 /// Has PostgreSQL validate all settings without starting. Returns the parameter `shown` in its base unit, or 0 if that
 /// is negative or unknown.
 async fn ask(postgres: &Postgres<'_>, settings: &BTreeMap<String, String>, shown: &str) -> anyhow::Result<u64> {
-    let mut command = Command::new(postgres.prefix.join("bin").join("postgres"));
-    if let Some(user) = postgres.user {
-        command.uid(user).gid(user);
-    }
+    let mut command = program(postgres, "postgres");
     command.args(["-C", shown, "-D", "/", "-c", "config_file=/dev/null", "-c", "log_line_prefix="]);
     for (name, value) in settings {
         command.arg("-c").arg(format!("{name}={value}"));
     }
-    let asked = command.env_clear().stdin(Stdio::null()).kill_on_drop(true).output();
+    let asked = command.output();
     // If it cannot be asked, the start will tell.
     let Ok(Ok(said)) = timeout(LONGEST, asked).await else { return Ok(0) };
     let errors = String::from_utf8_lossy(&said.stderr);

@@ -97,6 +97,7 @@ fn described(id: &str, spec: &ComputeSpec) -> Compute {
     Compute {
         last_loss: None,
         settings_digest: None,
+        is_reconfigured: false,
         id: id.to_owned(),
         tenant: spec.tenant,
         timeline: spec.timeline,

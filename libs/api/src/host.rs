@@ -139,7 +139,10 @@ pub struct Compute {
     /// Identifies the settings with which it was started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_digest: Option<String>,
-    /// Its last idle suspension on this host that failed.
+    /// Only with a direct port: its settings have changed since it was started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reconfigured: bool,
+    /// Its last shutdown on this host that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_loss: Option<Loss>,
 }

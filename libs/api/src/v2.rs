@@ -192,6 +192,12 @@ pub struct Endpoint {
     pub autoscaling_limit_max_cu: f64,
     pub suspend_timeout_seconds: i64,
     pub settings: EndpointSettings,
+    /// Whether the compute runs with other settings than a restart would give it; an OgelBase extension.
+    #[serde(default)]
+    pub restart_pending: bool,
+    /// The stored settings that the running compute ignores; an OgelBase extension.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ignored_settings: Vec<crate::ignored_settings::IgnoredSetting>,
     pub disabled: bool,
     pub pooler_enabled: bool,
     pub pooler_mode: String,

@@ -63,7 +63,7 @@ impl DirectPort {
         self.0.lock().wanted.clone()
     }
 
-    fn is_reconfigured(&self) -> bool {
+    pub fn is_reconfigured(&self) -> bool {
         let state = self.0.lock();
         state.started_with != state.wanted.settings
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use control_plane_catalog::{Endpoint, Project, Store, problem::Problem, secrets::Vault};
+use control_plane_catalog::{Branch, Endpoint, Project, Record, Store, find, problem::Problem, secrets::Vault};
 use jiff::Timestamp;
 use ogel_api::{
     doors::DoorAction,
@@ -140,6 +140,22 @@ impl Launcher {
         endpoint.is_awake
             && (!moves || self.pauses.is_good_time_to_move())
             && self.hosts.needs_restart(&endpoint.id, digest).await
+    }
+
+    /// Whether a compute runs with other settings than a start would give it.
+    pub async fn is_restart_pending(&self, endpoint: &Endpoint) -> Result<bool, Problem> {
+        let running = self.hosts.running_settings(&endpoint.id);
+        let Some(digest) = running.digest.filter(|_| endpoint.is_awake) else {
+            return Ok(endpoint.is_awake && running.is_reconfigured);
+        };
+        let endpoint = endpoint.clone();
+        let wanted = self.store.with_late_copy(move |tx| {
+            let branch = Branch::one(tx, "SELECT * FROM branch WHERE id = ?", [&endpoint.branch])?;
+            let Some(branch) = branch else { return Ok(None) };
+            let timeline = endpoint.timeline.unwrap_or(branch.timeline);
+            settings::derive(tx, &find::project(tx, &branch.project)?, &endpoint, Some(timeline)).map(Some)
+        });
+        Ok(wanted.await?.is_some_and(|wanted| settings_digest(&wanted) != digest))
     }
 
     /// Stops a compute between transactions. Its clients wait until the result is dropped.

@@ -61,9 +61,8 @@ impl Hosts {
             }
         }
         *self.lags.lock() = running.iter().filter_map(lag_of).collect();
-        *self.ignored_settings.lock() =
-            running.iter().map(|one| (one.id.clone(), one.ignored_settings.clone())).collect();
         running.extend(direct.into_iter().filter_map(|compute| self.with_endpoint_id(compute)));
+        *self.running_settings.lock() = running.iter().map(super::restarts::RunningSettings::of).collect();
         self.extension_reports.note_workers(&running);
         match refusal {
             Some(error) if !answered => Err(error.into()),

@@ -106,8 +106,8 @@ pub struct Hosts {
     doors: Mutex<KnownDoors>,
     /// How far replicas were behind, and when their hosts said so.
     lags: Mutex<HashMap<String, (Lag, Instant)>>,
-    /// The stored settings that running computes ignore.
-    ignored_settings: Mutex<BTreeMap<String, Vec<IgnoredSetting>>>,
+    /// By endpoint.
+    running_settings: Mutex<BTreeMap<String, restarts::RunningSettings>>,
     /// The computes of each host, as it has last reported them.
     reported: Mutex<HashMap<String, Vec<Compute>>>,
     /// By endpoint.
@@ -166,7 +166,7 @@ impl Hosts {
             first: addresses.first().cloned(),
             doors: Mutex::default(),
             lags: Mutex::default(),
-            ignored_settings: Mutex::default(),
+            running_settings: Mutex::default(),
             reported: Mutex::default(),
             losses: Mutex::default(),
         })
@@ -199,8 +199,10 @@ impl Hosts {
 
     /// The stored settings that each compute ignores, as last reported.
     pub fn ignored_settings(&self) -> Vec<(String, IgnoredSetting)> {
-        let all = self.ignored_settings.lock();
-        all.iter().flat_map(|(id, settings)| settings.iter().map(|setting| (id.clone(), setting.clone()))).collect()
+        let all = self.running_settings.lock();
+        // The daemon reports those of the direct ports.
+        let placed = all.iter().filter(|(id, _)| !self.is_door(id));
+        placed.flat_map(|(id, settings)| settings.ignored.iter().map(|setting| (id.clone(), setting.clone()))).collect()
     }
 
     /// The release of this major version that hosts have.
@@ -341,7 +343,7 @@ impl Hosts {
         self.placement.lock().note_started(id, &host, self.now());
         self.lags.lock().extend(lag_of(&compute));
         self.merge_loss(id, compute.last_loss);
-        self.ignored_settings.lock().insert(id.to_owned(), compute.ignored_settings.clone());
+        self.running_settings.lock().extend([restarts::RunningSettings::of(&compute)]);
         Ok(compute)
     }
 

@@ -7,6 +7,7 @@ use control_plane_catalog::problem::Problem;
 use jiff::{SignedDuration, Timestamp};
 use ogel_api::{
     host::{Compute, ComputeState},
+    ignored_settings::IgnoredSetting,
     suspension::{Assessment, Loss},
 };
 
@@ -23,7 +24,27 @@ pub struct PermittedStop {
     accepted: Option<String>,
 }
 
+/// The settings with which a compute runs, as its host has last reported them.
+#[derive(Clone, Default)]
+pub struct RunningSettings {
+    pub digest: Option<String>,
+    /// The host compares the settings of a direct port itself.
+    pub is_reconfigured: bool,
+    pub ignored: Vec<IgnoredSetting>,
+}
+
+impl RunningSettings {
+    pub(super) fn of(compute: &Compute) -> (String, Self) {
+        let (digest, ignored) = (compute.settings_digest.clone(), compute.ignored_settings.clone());
+        (compute.id.clone(), Self { digest, is_reconfigured: compute.is_reconfigured, ignored })
+    }
+}
+
 impl Hosts {
+    pub fn running_settings(&self, id: &str) -> RunningSettings {
+        self.running_settings.lock().get(id).cloned().unwrap_or_default()
+    }
+
     /// Whether a compute's host is shutting down, and another one can run it.
     pub fn should_move(&self, id: &str) -> bool {
         self.placement.lock().should_move(id)
