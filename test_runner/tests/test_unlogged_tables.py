@@ -97,7 +97,9 @@ def test_a_table_of_several_segments_survives_a_restart(project: Project) -> Non
 
 
 @pytest.mark.slow
-def test_a_local_branch_above_the_limit_keeps_running_and_survives_a_shutdown(make_cluster: Callable[..., Cluster]) -> None:
+def test_a_local_branch_above_the_limit_keeps_running_and_survives_a_shutdown(
+    make_cluster: Callable[..., Cluster],
+) -> None:
     cluster = make_cluster(**{"ogel.unlogged_save_limit": "1MB"}).up()
     cluster.ogel("branch", "create", "dev")
     cluster.sql(f"{TABLE}; {INSERT.format(1000, 170)}", branch="dev")
