@@ -58,6 +58,7 @@
 #include "quorum_probe.h"
 #include "read_after.h"
 #include "read_after_replay.h"
+#include "read_only.h"
 #include "relation_fill.h"
 #include "relsize.h"
 #include "remote_slru.h"
@@ -113,6 +114,7 @@ define_settings(void)
 	owner_cron_define();
 	publish_define();
 	read_after_define();
+	read_only_define();
 	session_report_define();
 	unlogged_tables_define();
 	quorum_probe_define();
@@ -296,6 +298,8 @@ _PG_init(void)
 	smgr_select_install(ogel_smgr_install());
 	/* First, because it runs some COPY statements without the earlier hooks. */
 	owner_row_security_install();
+	/* Next, so that no hook writes between it and PostgreSQL's check. */
+	read_only_install();
 	utility_install();
 	backpressure_install();
 	base_backup_install();

@@ -613,7 +613,7 @@ PROOFS = {
     "A crash skips up": "test_sequences_after_a_crash",
     "After a crash": "test_statistics_are_kept test_free_space_is_known_after_a_start",
     "Unlogged tables": "test_rows_survive_clean_stops_but_no_crash test_unlogged_tables_are_empty_after_a_restart",
-    "Unlogged sequences": "test_unlogged_sequences_survive_a_clean_stop test_unlogged_sequences_survive_an_upgrade",
+    "Unlogged sequences": "test_unlogged_sequences_survive_a_clean_stop test_unlogged_tables_and_sequences_survive_an_upgrade",
     "A background worker": "test_the_state_keeper_is_a_worker_that_must_be_allowed",
     "`pg_walinspect`": "test_saved_state_shows_in_the_wal_and_to_no_subscriber",
     "Creating or dropping a": "test_slots_are_made_and_dropped_by_the_quorum",
@@ -640,7 +640,7 @@ PROOFS = {
     "[Debezium's probe]": "test_debeziums_probes_wake_nothing_and_get_postgresqls_answers",
     "An idle listener releases": "test_it_sleeps_under_its_listeners_whoever_wakes_it test_the_feed_needs_no_role_and_hinders_no_database",
     "A [following replica]": "test_the_two_kinds test_a_replica_is_not_promoted_and_has_no_slots test_a_random_life_reads_the_same_as_on_a_stock_standby",
-    "`ogel psql": "test_a_look_into_the_past_leaves_nothing",
+    "`ogel psql": "test_a_look_into_the_past_leaves_nothing test_clients_cannot_write_to_a_copy",
 }
 
 

@@ -1,4 +1,4 @@
-"""An idle suspension loses nothing, or does not happen. One that fails halfway ends the sessions, and is reported."""
+"""A suspension or a stop loses nothing, or does not happen. A failed one ends the sessions, and is reported."""
 
 import json
 import os
@@ -24,9 +24,11 @@ COUNT = "SELECT count(*) FROM u"
 
 @pytest.fixture(scope="module")
 def shared_cluster() -> Iterator[Cluster]:
-    """The tests stop its services, and fill its disk."""
-    with project_cluster() as cluster:
-        yield cluster
+    """The tests stop its services, and fill its disk. An exhausted budget shortens the idle timeout to a second."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("OGEL_MINUTE_S", "1")
+        with project_cluster() as cluster:
+            yield cluster
 
 
 def set_timeout(project: Project, seconds: int) -> None:
@@ -97,6 +99,23 @@ def test_an_exhausted_budget_empties_no_table(make_project: MakeProject, enforce
     wait_for_obstacle(project, "unlogged_tables")
 
 
+def test_a_subscriber_is_suspended_only_by_its_own_timeout(make_project: MakeProject) -> None:
+    publisher, subscriber, witness = make_project(wal_level="logical"), make_project(), make_project()
+    publisher.sql("CREATE TABLE t AS SELECT 1 AS id; CREATE PUBLICATION p FOR TABLE t")
+    subscriber.sql("CREATE TABLE t (id int)")
+    subscriber.sql(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.url()}' PUBLICATION p")
+    wait_until(lambda: subscriber.sql("TABLE t"), "the table is copied")
+    # The idle timeout of the subscriber remains the default, but expires at once.
+    subscriber.cluster.ogel("project", "limits", subscriber.name, "--hours", "0", "--enforce-budget", "no")
+    set_timeout(witness, 5)
+    witness.sql("SELECT 1")
+    wait_until(witness.is_suspended, "the project with the longer timeout is suspended")
+    assert not subscriber.is_suspended()
+    wait_until(lambda: "subscription" in why(subscriber).get("busy", ""), "the reason is shown")
+    set_timeout(subscriber, 1)
+    wait_until(subscriber.is_suspended, "the subscriber is suspended")
+
+
 @contextmanager
 def without_quorum(cluster: Cluster, fault: str) -> Iterator[None]:
     with ExitStack() as recovery:
@@ -104,6 +123,14 @@ def without_quorum(cluster: Cluster, fault: str) -> Iterator[None]:
             cluster.chaos(fault, node)
             recovery.callback(cluster.chaos, "resume", node)
         yield
+
+
+def assert_stops_are_refused(project: Project) -> None:
+    for command in (["compute", "restart"], ["compute", "stop"], ["project", "publish", project.name]):
+        refused = project.run(*command)
+        assert refused.returncode == 1 and "--accept-loss" in refused.stderr, refused.stderr
+    assert "--accept-loss" in project.api.refusal("POST", f"{project.endpoint_path()}/suspend")
+    assert not project.api.ask("GET", f"/projects/{project.id}")["project"]["settings"]["enable_logical_replication"]
 
 
 def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
@@ -117,6 +144,7 @@ def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
             assert obstacle_of(suspend_on_host(project)) == "quorum"
             during = wait_for_obstacle(project, "quorum")
             assert (during["is_awake"], during["since"]) == (True, before["since"])
+            assert_stops_are_refused(project)
         wait_until(project.is_suspended, "the compute is suspended after the outage")
         assert session.execute(f"SELECT ({COUNT}), count(*) FROM t").fetchall() == [(1000, 3)]
     assert "last_loss" not in why(project)
@@ -157,6 +185,7 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     leave_free(small_disk, 4)
     assert obstacle_of(suspend_on_host(projects[0])) == "disk_space"
     wait_for_obstacle(projects[0], "disk_space")
+    assert_stops_are_refused(projects[0])
     # A shutdown that stays blocked for ten seconds is forced, so neither request may have to wait for the proxy.
     wait_until(lambda: all(map(has_no_client, projects)), "the proxy releases both computes")
     leave_free(small_disk, 28)
@@ -166,6 +195,31 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     assert {obstacle_of(response.result()) for response in responses} == {None, "disk_space"}
     leave_free(small_disk, 1024)
     assert [project.sql(COUNT) for project in projects] == [[(50_000,)]] * 2
+
+
+def test_a_stop_needs_no_space_for_a_second_copy(small_disk: Path, make_project: MakeProject) -> None:
+    project = make_project(**{"ogel.file_cache_size": "0", "shared_buffers": "16MB"})
+    project.sql(UNLOGGED.format(600_000))
+    leave_free(small_disk, 70)
+    assert "warning" not in project.api.ask("POST", f"{project.endpoint_path()}/suspend")
+    leave_free(small_disk, 1024)
+    assert project.sql(COUNT) == [(600_000,)]
+    leave_free(small_disk, 8)
+    stopped = project.run("compute", "stop", "--accept-loss")
+    assert stopped.returncode == 0 and "warning" in stopped.stderr, stopped.stderr
+
+
+@pytest.mark.slow
+def test_ogel_down_reports_a_loss(make_isolated_project: MakeProject) -> None:
+    project = make_isolated_project()
+    project.sql(UNLOGGED.format(1000))
+    endpoint = project.endpoint()
+    for node in ("safekeeper-1", "safekeeper-2"):
+        project.cluster.chaos("kill", node)
+    down = project.cluster.run("down")
+    assert down.returncode == 0 and f"warning: {endpoint}" in down.stderr, down.stderr
+    project.cluster.up("--no-compute")
+    assert wait_until(lambda: why(project).get("last_loss"), "the loss is still shown")["unlogged_rows"]
 
 
 @pytest.mark.parametrize("restarted", [None, pytest.param("control-plane", marks=pytest.mark.slow)])

@@ -23,9 +23,11 @@ pub struct Busy {
     pub oldest_transaction_s: f64,
     /// The oldest running maintenance task, such as `VACUUM public.orders`.
     pub maintenance: Option<Ongoing>,
-    /// The size of the unlogged tables, if they are too large to survive a suspension.
+    /// The size of the unlogged tables, if they are too large for an idle suspension.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excess_unlogged_mb: Option<u64>,
+    /// The number of enabled subscriptions.
+    pub subscriptions: u64,
 }
 
 /// A transaction or task in progress.
@@ -38,14 +40,6 @@ pub struct Ongoing {
 }
 
 impl Busy {
-    /// What the user must be told if the compute is stopped in this state.
-    pub fn stop_warning(&self) -> Option<String> {
-        let size_mb = self.excess_unlogged_mb?;
-        Some(format!(
-            "the stop empties the unlogged tables, because their {size_mb} MB exceed ogel.unlogged_save_limit"
-        ))
-    }
-
     /// Reads it from a compute's metrics: its host does, and so does whoever asks a host that is too old for that.
     pub fn from_metrics(metrics: &str) -> Self {
         let of =
@@ -56,9 +50,11 @@ impl Busy {
         });
         let statements = of(SESSIONS, RUNNING).filter(|line| !line.contains(OF_AUTOVACUUM));
         let running = of(AGES, RUNNING).filter(|line| !line.contains(OF_AUTOVACUUM));
-        let [unlogged, limit] = ["pg_unlogged_bytes", "pg_unlogged_save_limit_bytes"]
-            .map(|name| of(name, "").find_map(value).unwrap_or(0.0) as u64);
+        let [unlogged, limit, subscriptions] =
+            ["pg_unlogged_bytes", "pg_unlogged_save_limit_bytes", "pg_subscriptions_enabled"]
+                .map(|name| of(name, "").find_map(value).unwrap_or(0.0) as u64);
         Self {
+            subscriptions,
             excess_unlogged_mb: (limit > 0 && unlogged > limit).then(|| unlogged.div_ceil(1 << 20)),
             oldest_transaction_s: running.chain(of(AGES, LEFT_OPEN)).filter_map(value).fold(0.0, f64::max),
             open_transaction: open.max_by(|one, other| one.age_s.total_cmp(&other.age_s)),

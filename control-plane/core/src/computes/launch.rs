@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use control_plane_catalog::{Endpoint, Project, Store, problem::Problem, secrets::Vault};
+use control_plane_catalog::{Branch, Endpoint, Project, Record, Store, find, problem::Problem, secrets::Vault};
 use jiff::Timestamp;
 use ogel_api::{
     doors::DoorAction,
@@ -63,7 +63,15 @@ impl Launcher {
         let port = before.and_then(|address| address.rsplit(':').next()?.parse().ok());
         let settings = self.settings(project, &endpoint, timeline).await?;
         self.hosts.until_placeable(&endpoint.id, pg_version, endpoint.is_awake).await;
-        let _pause = self.stop_if_outdated(project, &endpoint, &settings_digest(&settings)).await?;
+        let moves = self.hosts.should_move(&endpoint.id);
+        let mut _pause = None;
+        if self.is_outdated(&endpoint, moves, &settings_digest(&settings)).await {
+            // A host that is shutting down stops the compute in any case. New settings can wait.
+            if !moves && self.hosts.permit_stop(&endpoint.id, false).await.is_err() {
+                return Ok(endpoint);
+            }
+            _pause = Some(self.stop_for_restart(project, &endpoint, StopOptions { keep_cache: !moves }).await?);
+        }
         let life = (self.runs.next_number(&endpoint.id).await?, self.vault.ticket_secret(&endpoint.id, timeline));
         let (tenant, follows) = (project.tenant, endpoint.follows || self.config.follows_copies);
         let start = async {
@@ -127,21 +135,27 @@ impl Launcher {
         self.store.with_late_copy(move |tx| settings::derive(tx, &project, &endpoint, Some(timeline))).await
     }
 
-    /// Stops a compute between transactions, if it has other settings or its host is shutting down.
-    async fn stop_if_outdated(
-        &self,
-        project: &Project,
-        endpoint: &Endpoint,
-        digest: &str,
-    ) -> Result<Option<(Pause, Lease)>, Problem> {
-        let moves = self.hosts.should_move(&endpoint.id);
-        if !endpoint.is_awake
-            || moves && !self.pauses.is_good_time_to_move()
-            || !self.hosts.needs_restart(&endpoint.id, digest).await
-        {
-            return Ok(None);
-        }
-        self.stop_for_restart(project, endpoint, StopOptions { keep_cache: !moves }).await.map(Some)
+    /// Whether a running compute has other settings, or `moves` because its host is shutting down.
+    async fn is_outdated(&self, endpoint: &Endpoint, moves: bool, digest: &str) -> bool {
+        endpoint.is_awake
+            && (!moves || self.pauses.is_good_time_to_move())
+            && self.hosts.needs_restart(&endpoint.id, digest).await
+    }
+
+    /// Whether a compute runs with other settings than a start would give it.
+    pub async fn is_restart_pending(&self, endpoint: &Endpoint) -> Result<bool, Problem> {
+        let running = self.hosts.running_settings(&endpoint.id);
+        let Some(digest) = running.digest.filter(|_| endpoint.is_awake) else {
+            return Ok(endpoint.is_awake && running.is_reconfigured);
+        };
+        let endpoint = endpoint.clone();
+        let wanted = self.store.with_late_copy(move |tx| {
+            let branch = Branch::one(tx, "SELECT * FROM branch WHERE id = ?", [&endpoint.branch])?;
+            let Some(branch) = branch else { return Ok(None) };
+            let timeline = endpoint.timeline.unwrap_or(branch.timeline);
+            settings::derive(tx, &find::project(tx, &branch.project)?, &endpoint, Some(timeline)).map(Some)
+        });
+        Ok(wanted.await?.is_some_and(|wanted| settings_digest(&wanted) != digest))
     }
 
     /// Stops a compute between transactions. Its clients wait until the result is dropped.
