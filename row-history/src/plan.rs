@@ -278,12 +278,20 @@ impl<'a> Plan<'a> {
         }))
     }
 
+    /// R17: whether the same new value on both sides can be the result of two increments, of which one would be lost.
+    fn can_hide_increment(&self, at: usize) -> bool {
+        let Layout { columns, key, kept, .. } = &self.layout;
+        columns[at].can_accumulate && !key.contains(&at) && !kept.contains(&at)
+    }
+
     /// Locks the target's rows, and decides under these locks what becomes of each (R12). The plan is in the physical
     /// order of these rows, and new rows follow in key order.
     pub fn decide(&self, on_conflict: OnConflict) -> String {
         let (plan, Range { start: compared, end: writable }) = (self.name(), self.layout.extra.clone());
         let (own, extra) = (format!("present[1:{compared}]"), format!("present[{}:{writable}]", compared + 1));
         let cells = format!("FROM unnest(old_row, new_row, {own}) WITH ORDINALITY u(o, n, p, i)");
+        let subscripts = join((0..compared).filter(|at| self.can_hide_increment(*at)).map(|at| at + 1), ",");
+        let may_be_sum = format!("n IS NOT NULL AND i = ANY ('{{{subscripts}}}'::int8[])");
         let mut sql = format!(
             "INSERT INTO {plan}
              SELECT tid, old_row IS NULL, is_conflict, is_equal AND NOT is_conflict,
@@ -291,12 +299,13 @@ impl<'a> Plan<'a> {
                  CASE WHEN is_conflict OR is_equal THEN old_row END, CASE WHEN is_conflict OR is_equal THEN new_row END,
                  present, wanted
              FROM (SELECT *,
-                 CASE WHEN old_row IS NULL THEN coalesce({own} <> new_row, false)
+                 CASE WHEN old_row IS NULL THEN present IS NOT NULL
+                         AND ({own} <> new_row OR {is_merge} AND EXISTS (SELECT {cells} WHERE {may_be_sum}))
                      WHEN present IS NULL THEN new_row IS NOT NULL OR {needs_row}
                      WHEN new_row IS NULL THEN {own} <> old_row OR {extra} <> {defaults}
                      WHEN {own} = old_row THEN false
                      ELSE EXISTS (SELECT {cells}
-                         WHERE o IS DISTINCT FROM n AND p IS DISTINCT FROM o AND p IS DISTINCT FROM n)
+                         WHERE o IS DISTINCT FROM n AND p IS DISTINCT FROM o AND (p IS DISTINCT FROM n OR {may_be_sum}))
                  END AS is_conflict,
                  CASE WHEN present IS NULL THEN new_row IS NULL
                      WHEN old_row IS NULL THEN {own} = new_row
@@ -311,6 +320,7 @@ impl<'a> Plan<'a> {
              ORDER BY d.tid, {by_key} is_conflict;",
             by_key = by_key(&self.layout.key),
             overwrites = on_conflict == OnConflict::Overwrite,
+            is_merge = !self.is_undo,
             needs_row = self.lookup.is_none() || self.may_move_rows,
             defaults = self.unchanged_extra(),
             matched = self.with_kept_columns(self.matched_rows()),
@@ -332,13 +342,13 @@ impl<'a> Plan<'a> {
 
     /// Returns the JSON of a [`Summary`].
     pub fn summarize(&self) -> String {
+        let (plan, compared) = (self.name(), self.layout.extra.start);
         // R16: keeping either of two rows with the same key would give it the children of the other.
         let is_fatal = match (&self.lookup, self.referencing_table()) {
-            (None, _) => "is_conflict",
-            (Some(_), Some(_)) => "is_conflict AND is_insertion",
-            (Some(_), None) => "false",
+            (None, _) => "is_conflict".to_owned(),
+            (Some(_), Some(_)) => format!("is_conflict AND is_insertion AND present[1:{compared}] <> new_row"),
+            (Some(_), None) => "false".to_owned(),
         };
-        let (plan, compared) = (self.name(), self.layout.extra.start);
         let row = "json_build_object('old_row', old_row, 'new_row', new_row, 'present', present)";
         let is_update = "is_written AND tid IS NOT NULL AND wanted IS NOT NULL";
         format!(
@@ -365,7 +375,7 @@ impl<'a> Plan<'a> {
         join(shown.map(|at| format!("{}={}", self.layout.columns[at].name, show(row[at].as_deref()))), ", ")
     }
 
-    /// R17: an equal result can hide a lost increment, so these rows are always reported.
+    /// The rows in which the target has made the same change.
     pub fn equal_rows(&self, summary: &Summary) -> Vec<String> {
         summary.equal.iter().map(|row| format!("{} ({})", short_name(&self.table().name), self.key_text(row))).collect()
     }
@@ -373,8 +383,13 @@ impl<'a> Plan<'a> {
     pub fn conflicts(&self, summary: &Summary, context: &Context<'_>) -> Vec<RowConflict> {
         let Context { source, target, .. } = context;
         let conflict = |listed: &ListedRow| {
-            let children = self.referencing_table().filter(|_| listed.old_row.is_none());
+            let is_equal = listed.new_row.iter().zip(&listed.present).any(|(new, present)| present.starts_with(new));
+            let children = self.referencing_table().filter(|_| listed.old_row.is_none() && !is_equal);
             let message = match (&listed.old_row, &listed.new_row, &listed.present, children) {
+                (None, ..) if is_equal => format!(
+                    "{source} and {target} have both inserted this row; if its values are amounts, they may have to be \
+                     added"
+                ),
                 (None, _, _, Some(children)) => format!(
                     "{source} and {target} have different rows with this key, which {children} references; change one \
                      of the keys"
@@ -388,12 +403,15 @@ impl<'a> Plan<'a> {
                 (Some(_), _, None, _) => format!("{source} updates the row, but {target} has deleted it"),
                 (Some(_), None, ..) => format!("{source} deletes the row, but {target} has changed it"),
                 (Some(old), Some(new), Some(present), _) => {
-                    let is_conflict =
-                        |at: &usize| old[*at] != new[*at] && ![&old[*at], &new[*at]].contains(&&present[*at]);
+                    let is_conflict = |at: &usize| {
+                        let may_be_sum = new[*at].is_some() && self.can_hide_increment(*at);
+                        old[*at] != new[*at] && present[*at] != old[*at] && (present[*at] != new[*at] || may_be_sum)
+                    };
                     let cells = (0..old.len()).filter(is_conflict).map(|at| {
+                        let doubt = if new[at] == present[at] { ", which may be a separate increment" } else { "" };
                         let [old, new, present] = [old, new, present].map(|row| show(row[at].as_deref()));
                         format!(
-                            "column {}: was {old}, {source} has {new}, {target} has {present}",
+                            "column {}: was {old}, {source} has {new}, {target} has {present}{doubt}",
                             self.layout.columns[at].name
                         )
                     });

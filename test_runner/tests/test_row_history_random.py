@@ -42,6 +42,8 @@ INSERT INTO parts SELECT i, i FROM generate_series(1, 300) i"""
 FILL_SEGMENT = """SELECT pg_logical_emit_message(
   true, 'test', repeat('x', (16777216 - (pg_current_wal_insert_lsn() - '0/0') % 16777216)::int))"""
 TABLES = ["parent", "child", "bag", "part0", '"Part 1"']
+# The position of the only column of a string type in each table with a key.
+STRING_COLUMN = {"parent": 3, "child": 3, "part0": 2, '"Part 1"': 2}
 WRITTEN = ["parent", "child", "bag", "parts"]
 
 Row = tuple[str | None, ...]
@@ -84,7 +86,15 @@ def tree(table: str) -> str:
     return table if table in WRITTEN else "parts"
 
 
-def three_way(old: Bags, new: Bags, present: Bags) -> Bags | None:
+def may_hide_increment(table: str, old: Row | None, new: Row | None, present: Row | None, is_merge: bool) -> bool:
+    """Whether both sides have given a column that is neither the key nor a string the same new value."""
+    if not new or not present or not (old or is_merge):
+        return False
+    positions = set(range(1, len(new))) - {STRING_COLUMN[table]}
+    return any(new[at] is not None and new[at] == present[at] and (not old or old[at] != new[at]) for at in positions)
+
+
+def three_way(old: Bags, new: Bags, present: Bags, is_merge: bool) -> Bags | None:
     """The result of applying the change from `old` to `new`, or None for a conflict."""
     if old["bag"] - new["bag"] - present["bag"]:
         return None
@@ -99,6 +109,8 @@ def three_way(old: Bags, new: Bags, present: Bags) -> Bags | None:
             three = [side.get(key) for side in sides]
             cells: list[Any] = list(zip(*filter(None, three), strict=True)) if all(three) else [three]
             if any(was != wanted and now not in (was, wanted) for was, wanted, now in cells):
+                return None
+            if may_hide_increment(table, three[0], three[1], three[2], is_merge):
                 return None
             merged = tuple(now if was == wanted else wanted for was, wanted, now in cells)
             sides[2][key] = merged if all(three) else merged[0]
@@ -237,7 +249,7 @@ class Run:
         """Returns whether the change remains applied."""
         with self.project.connect(self.top) as connection:
             present = bags(copy(connection))
-            expected = three_way(bags(old), bags(new), present)
+            expected = three_way(bags(old), bags(new), present, kind == "merges")
             report = apply()
             assert (report["outcome"] == "conflicts") == (expected is None), report
             assert bags(copy(connection)) == (expected or present), report

@@ -356,6 +356,23 @@ def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Con
         assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (status, [(1,), (2,)])
 
 
+def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, paid_until date, tags int[], state text);
+        INSERT INTO wallet SELECT generate_series(1, 5), 100, '2026-01-01', '{}', 'new'""")
+    changes = ["balance = balance + 10", "paid_until = paid_until + 30", "tags = tags || 1", "state = 'ok'", "tags = NULL"]
+    with shop.branch("increments") as branch:
+        for connection in db, branch:
+            for number, change in enumerate(changes, 1):
+                connection.execute(f"UPDATE wallet SET {change} WHERE id = {number}")
+            connection.execute("INSERT INTO wallet (id, balance) VALUES (6, 10), (7, NULL)")
+    status, report = run(shop, "branch", "merge", "increments")
+    assert (status, sorted(one["key"] for one in report["conflicts"])) == (3, ["id=1", "id=2", "id=3", "id=6"])
+    assert report["already_equal_count"] == 3 and all(one["can_override"] for one in report["conflicts"])
+    debit = commit(db, "UPDATE wallet SET balance = balance - 30 WHERE id = 2")
+    db.execute("UPDATE wallet SET balance = balance + 30 WHERE id = 2")
+    assert [run(shop, "undo", debit, *option)[0] for option in ([], ["--on-conflict", "keep"])] == [3, 0]
+
+
 def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.Connection) -> None:
     db.execute("CREATE TABLE visits AS SELECT 1 AS n")
     xid = commit(db, "DELETE FROM visits")
