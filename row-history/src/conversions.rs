@@ -8,7 +8,34 @@ use std::collections::HashSet;
 use crate::catalog::{Catalog, Column, Table};
 
 /// The OID of a table and the number of its column, as in the undone transaction.
-pub type Conversions = HashSet<(u32, i16)>;
+type Columns = HashSet<(u32, i16)>;
+
+/// The columns whose old values an undo cannot use as they are.
+#[derive(Debug, Default)]
+pub struct Conversions {
+    /// An undo that needs one of these is refused.
+    pub(crate) converted: Columns,
+    /// The history neither shows nor rules out a conversion. An undo that needs one of these has a conflict.
+    pub(crate) doubtful: Columns,
+}
+
+impl Conversions {
+    pub fn add(&mut self, other: Self) {
+        self.converted.extend(other.converted);
+        self.doubtful.extend(other.doubtful);
+    }
+}
+
+/// What the `xmin` of the rows shows about a rewrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rows {
+    /// It was `VACUUM FULL` or `CLUSTER`.
+    Kept,
+    /// It can have changed the values of existing rows.
+    Replaced,
+    /// The table was empty, so any command can have rewritten it.
+    Absent,
+}
 
 /// The table to which an undo applies the changes of `table`: the same one, or else the one that now has its name.
 pub fn successor<'a>(table: &Table, present: &'a Catalog) -> Option<&'a Table> {
@@ -29,12 +56,12 @@ pub fn are_possible(then: &Table, now: &Table) -> bool {
     then.oid != now.oid || then.file != now.file && then.columns.iter().any(is_altered)
 }
 
-/// The columns that count as converted if the history does not show all rewrites between two states of a table.
+/// What must be assumed if the history does not show all rewrites between two states of a table.
 pub fn suspected(then: &Table, now: &Table) -> Conversions {
     if then.oid != now.oid || then.file == now.file {
-        return Conversions::new();
+        return Conversions::default();
     }
-    Rewrite { old: then, new: now }.doubtful([then, now])
+    Rewrite { old: then, new: now }.conversions([then, now], Rows::Replaced)
 }
 
 /// A table before and after a transaction that rewrote it.
@@ -56,36 +83,45 @@ impl<'a> Rewrite<'a> {
         self.old.writable_columns().filter_map(|old| Some([old, numbered(self.new, old)?]))
     }
 
-    /// The column of `then` that a column of the rewritten table continues.
-    fn original<'b>(&self, [then, now]: [&'b Table; 2], old: &Column) -> Option<&'b Column> {
+    /// The column of `then` that a column of the rewritten table continues. A later column stands for itself.
+    fn original<'b>(&self, [then, now]: [&'b Table; 2], old: &'b Column) -> Option<&'b Column> {
         let name = match self.old.oid {
-            oid if oid == then.oid => return numbered(then, old),
+            oid if oid == then.oid => return numbered(then, old).or(Some(old)),
             oid if oid == now.oid => &numbered(now, old)?.name,
             _ => &old.name,
         };
         then.columns.iter().find(|own| own.name == *name)
     }
 
-    fn select(&self, tables: [&Table; 2], is_wanted: impl Fn(&Column, [&Column; 2]) -> bool) -> Conversions {
-        let wanted =
-            |versions: [&Column; 2]| self.original(tables, versions[0]).filter(|column| is_wanted(column, versions));
-        self.columns().filter_map(wanted).map(|column| (tables[0].oid, column.number)).collect()
+    fn shows_conversion(&self, [old, new]: [&Column; 2]) -> bool {
+        let has_new_index = is_key(self.old, old) && !self.new.has_key_index_of(self.old);
+        new.was_retyped_since(old) || new.was_altered_since(old) && has_new_index
     }
 
-    /// The conversions that the catalogs show.
-    pub fn conversions(&self, tables: [&Table; 2]) -> Conversions {
-        let has_new_index = |old: &Column| is_key(self.old, old) && !self.new.has_key_index_of(self.old);
-        self.select(tables, |_, [old, new]| {
-            new.was_retyped_since(old) || new.was_altered_since(old) && has_new_index(old)
-        })
+    fn may_hide_conversion(&self, [old, new]: [&Column; 2]) -> bool {
+        !is_key(self.old, old) && new.may_be_retyped_since(old)
     }
 
-    /// The columns whose conversion the catalogs do not rule out, and that identify the rows of `then`, so that a
-    /// warning would not be enough. The values cannot decide it, because a conversion can exchange them.
-    pub fn doubtful(&self, [then, now]: [&Table; 2]) -> Conversions {
-        self.select([then, now], |original, [old, new]| {
-            (then.key.is_empty() || is_key(then, original)) && !is_key(self.old, old) && new.may_be_retyped_since(old)
-        })
+    /// Whether the result of [`Self::conversions`] depends on the rows.
+    pub fn is_ambiguous(&self) -> bool {
+        self.columns().any(|versions| self.may_hide_conversion(versions))
+    }
+
+    /// A column that identifies the rows of `then` counts as converted in case of doubt, because the undo would
+    /// change other rows. The values cannot decide it, because a conversion can exchange them.
+    pub fn conversions(&self, [then, now]: [&Table; 2], rows: Rows) -> Conversions {
+        let mut found = Conversions::default();
+        for versions in self.columns() {
+            let Some(original) = self.original([then, now], versions[0]) else { continue };
+            let is_doubtful = rows != Rows::Kept && self.may_hide_conversion(versions);
+            let identifies_rows = then.key.is_empty() || is_key(then, original);
+            if self.shows_conversion(versions) || is_doubtful && identifies_rows && rows == Rows::Replaced {
+                found.converted.insert((then.oid, original.number));
+            } else if is_doubtful {
+                found.doubtful.insert((then.oid, original.number));
+            }
+        }
+        found
     }
 
     /// The history does not have the rows of an unlogged table.

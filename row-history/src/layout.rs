@@ -6,7 +6,8 @@ use crate::{
     Refusal,
     catalog::{Column, Table},
     compare::Comparison,
-    later_columns::{self, LaterValues},
+    conversions::Conversions,
+    later_columns,
     output::short_name,
     plan::Context,
     quote::{join, text_array},
@@ -26,8 +27,8 @@ pub(crate) struct Layout {
     pub key: Vec<usize>,
     /// The positions of the columns whose type was changed with an unknown conversion.
     pub converted: Vec<usize>,
-    /// The names of other columns that were altered, in a table that was rewritten. A conversion cannot be ruled out.
-    pub possibly_converted: Vec<String>,
+    /// The positions of other columns whose conversion the history does not rule out.
+    pub possibly_converted: Vec<usize>,
     /// The positions of the columns whose later changes are not conflicts.
     pub kept: Vec<usize>,
     /// The compared columns that the target has dropped.
@@ -95,13 +96,13 @@ impl Layout {
             match table.writable_columns().find(is_same) {
                 Some(own) => {
                     let may_be_converted = by_number && is_rewritten && own.was_altered_since(column);
-                    // A converted key would select other rows, so a warning is not enough.
                     let is_converted_key = may_be_converted && is_key && !table.has_key_index_of(&comparison.table);
-                    let is_in_history = context.conversions.contains(&(comparison.table.oid, column.number));
+                    let place = (comparison.table.oid, column.number);
+                    let is_in_history = context.conversions.converted.contains(&place);
                     if is_in_history || is_converted_key || by_number && !reads_alike(column, own, is_rewritten) {
                         converted.push(columns.len());
-                    } else if may_be_converted && !is_key {
-                        possibly_converted.push(own.name.clone());
+                    } else if context.conversions.doubtful.contains(&place) {
+                        possibly_converted.push(columns.len());
                     }
                     columns.push(own.clone());
                     subscripts.push(subscript);
@@ -113,7 +114,7 @@ impl Layout {
         }
         let is_extra = |own: &&Column| columns.iter().all(|column: &Column| column.number != own.number);
         let extras: Vec<Column> = table.writable_columns().filter(is_extra).cloned().collect();
-        let extra_values = extras.iter().map(|own| extra_value(comparison, table, own, context.later_values)).collect();
+        let extra_values = extras.iter().map(|own| extra_value(comparison, table, own, context)).collect();
         let extra = columns.len()..columns.len() + extras.len();
         columns.extend(extras);
         let is_kept = |at: &usize| context.keep_columns.iter().any(|name| table.is_column_named(&columns[*at], name));
@@ -130,11 +131,15 @@ impl Layout {
     }
 }
 
-fn extra_value(comparison: &Comparison, table: &Table, own: &Column, found: &LaterValues) -> Option<Option<String>> {
+fn extra_value(comparison: &Comparison, table: &Table, own: &Column, context: &Context<'_>) -> Option<Option<String>> {
     // The comparison omits a generated column, which `DROP EXPRESSION` turns into an ordinary one.
     let was_generated = |column: &Column| column.is_generated && column.number == own.number;
     if table.oid == comparison.table.oid && comparison.table.columns.iter().any(was_generated) {
         return None;
     }
-    later_columns::initial_value(table, own, comparison.is_rewritten_in(table), found)
+    let (Conversions { converted, doubtful }, place) = (context.conversions, (table.oid, own.number));
+    let may_be_converted = converted.contains(&place) || doubtful.contains(&place);
+    // A conversion of NULL is assumed to be NULL.
+    later_columns::initial_value(table, own, comparison.is_rewritten_in(table), context.later_values)
+        .filter(|value| value.is_none() || !may_be_converted)
 }

@@ -233,6 +233,10 @@ class Scenario:
             statements.append(self.move(table, uid))
         return rng.choice(statements)
 
+    def fills_each_partition(self, table: Table) -> bool:
+        (filled,) = row(self.unchanged.connection, f"SELECT count(DISTINCT tableoid) FROM {table.name}")
+        return bool(filled == (3 if table.kind == "partitioned" else 1))
+
     def migrate(self, table: Table) -> None:
         rng, new, columns = self.rng, f"c{next(self.numbers)}", table.columns
         old, alter = rng.choice(list(columns)), f"ALTER TABLE {table.name}"
@@ -262,7 +266,9 @@ class Scenario:
         sql, migrated = rng.choice(choices)
         if self.run_everywhere("migration", sql):
             table.columns = migrated
-        if rng.random() < 0.3 and not (self.is_ordinary and any("TYPE text" in line for line in self.log)):
+        # In an empty table, clearing the initial value of a column without a default looks like a conversion.
+        hiding = ["TYPE text", *["DROP DEFAULT"] * (self.is_undo and not self.fills_each_partition(table))]
+        if rng.random() < 0.3 and not (self.is_ordinary and any(one in line for one in hiding for line in self.log)):
             rewritten = rng.choice([self.target, self.source or self.target])
             rewritten.connection.execute(f"VACUUM FULL {table.name}")
             self.log.append(f"{'target' if rewritten is self.target else 'source'}: VACUUM FULL {table.name}")

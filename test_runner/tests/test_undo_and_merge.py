@@ -250,7 +250,31 @@ def test_r4_the_history_shows_a_hidden_conversion(
     else:
         warnings = shop.undo(xid)["warnings"]
         assert rows(db, table) == [(1,)]
-        assert any(table in warning for warning in warnings)
+        assert any("created again" in warning for warning in warnings) == any("DROP TABLE" in step for step in steps)
+
+
+WITH_DEFAULT = "ALTER TABLE {} ADD price int DEFAULT 5"
+TO_CENTS = "ALTER TABLE {} ALTER price TYPE int USING price * 100"
+# The statements before the undone DELETE of row 1, and the transactions after it.
+DOUBTFUL_CONVERSIONS = {
+    "added_before": (WITH_DEFAULT, [TO_CENTS]),
+    "added_after": ("SELECT", [WITH_DEFAULT, TO_CENTS]),
+    "empty": (f"{WITH_DEFAULT}; DELETE FROM {{}} WHERE id = 2", [TO_CENTS]),
+    "renamed": ("ALTER TABLE {} ADD price int; UPDATE {} SET price = 5", [f"{TO_CENTS}; ALTER TABLE {{}} RENAME price TO c"]),
+}
+
+
+@pytest.mark.parametrize("case", first_in_ci(*DOUBTFUL_CONVERSIONS))
+def test_r4_a_value_that_may_have_been_converted_is_a_conflict(shop: Project, db: psycopg.Connection, case: str) -> None:
+    table, (before, after) = f"doubtful_{case}", DOUBTFUL_CONVERSIONS[case]
+    db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1), (2)")
+    db.execute(before.replace("{}", table))
+    xid = commit(db, f"DELETE FROM {table} WHERE id = 1")
+    for transaction in after:
+        db.execute(transaction.replace("{}", table))
+    converted = rows(db, table)
+    assert (run(shop, "undo", xid, "--on-conflict", "keep")[0], rows(db, table)) == (3, converted)
+    assert (run(shop, "undo", xid, "--on-conflict", "overwrite")[0], rows(db, table)) == (0, [(1, 5), *converted])
 
 
 @pytest.mark.slow

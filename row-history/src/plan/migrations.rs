@@ -20,19 +20,34 @@ impl Plan<'_> {
         ))
     }
 
+    /// Returns a row if the decided plan needs the old value of a column.
+    fn needs_value(&self, at: usize) -> String {
+        format!(
+            "SELECT 1 FROM {} c WHERE new_row IS NOT NULL AND old_row[{i}] IS DISTINCT FROM new_row[{i}]
+             UNION ALL SELECT 1 FROM {} WHERE is_written AND tid IS NULL AND wanted[{i}] IS NOT NULL LIMIT 1",
+            self.layout.pairs,
+            self.name(),
+            i = at + 1
+        )
+    }
+
     /// Queries that return a row if the decided plan needs the old value of a converted column.
     pub fn conversion_checks(&self) -> Vec<(String, Refusal)> {
+        self.layout.converted.iter().map(|at| (self.needs_value(*at), self.converted(*at))).collect()
+    }
+
+    /// The same for the columns that may have been converted.
+    pub fn possible_conversion_checks(&self) -> Vec<(String, RowConflict)> {
         let check = |at: &usize| {
-            let sql = format!(
-                "SELECT 1 FROM {} c WHERE new_row IS NOT NULL AND old_row[{i}] IS DISTINCT FROM new_row[{i}]
-                 UNION ALL SELECT 1 FROM {} WHERE is_written AND tid IS NULL AND wanted[{i}] IS NOT NULL LIMIT 1",
-                self.layout.pairs,
-                self.name(),
-                i = at + 1
+            let message = format!(
+                "the column {} may have been converted by a later ALTER TABLE; only --on-conflict overwrite resolves \
+                 this, with the unconverted values",
+                self.layout.columns[*at].name
             );
-            (sql, self.converted(*at))
+            let table = self.table().name.clone();
+            (self.needs_value(*at), RowConflict { table, key: String::new(), message, can_override: true })
         };
-        self.layout.converted.iter().map(check).collect()
+        self.layout.possibly_converted.iter().map(check).collect()
     }
 
     /// The columns that were added after the undone transaction, each with the value that restored rows get. `None`
@@ -69,9 +84,6 @@ impl Plan<'_> {
         });
         let dropped = self.layout.dropped.iter();
         let dropped = dropped.map(|name| format!("{table}.{name} was dropped later, so it is not restored"));
-        let altered = self.layout.possibly_converted.iter().map(|name| {
-            format!("{table}.{name} was altered and rewritten later; repeat any conversion for the restored values")
-        });
-        added.chain(dropped).chain(altered).collect()
+        added.chain(dropped).collect()
     }
 }

@@ -162,6 +162,11 @@ impl<'a> Writer<'a> {
             let is_resolved = conflict.can_override && on_conflict == OnConflict::Overwrite;
             self.add_conflict(conflict, is_resolved);
         }
+        for (sql, conflict) in plan.possible_conversion_checks() {
+            if self.connection.has_row(&sql).await? {
+                self.add_conflict(conflict, on_conflict == OnConflict::Overwrite);
+            }
+        }
         self.report.already_equal_count += summary.equal_count;
         self.report.already_equal.extend(plan.equal_rows(&summary));
         self.report.warnings.extend(plan.migration_warnings(&summary));

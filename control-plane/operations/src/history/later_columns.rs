@@ -7,7 +7,7 @@ use ogel_api::storage::history::{CommittedTransaction, TableEvent, TransactionPa
 use ogel_ids::Lsn;
 use row_history::{
     catalog::Table,
-    conversions::{self, Conversions, Rewrite},
+    conversions::{self, Conversions, Rewrite, Rows},
     later_columns::{LaterValues, cleared},
     output::short_name,
 };
@@ -22,14 +22,16 @@ fn rewrites(transaction: &CommittedTransaction) -> bool {
     transaction.tables.iter().any(|table| table.event == Some(TableEvent::Rewritten))
 }
 
-/// Whether the rewrite can have changed the values of existing rows.
-async fn may_change_values(rewrite: &Rewrite<'_>, [before, after]: [&mut Session; 2]) -> Result<bool, Problem> {
-    if !rewrite.is_logged() {
-        return Ok(true);
+async fn rewritten_rows(rewrite: &Rewrite<'_>, [before, after]: [&mut Session; 2]) -> Result<Rows, Problem> {
+    if !rewrite.is_ambiguous() || !rewrite.is_logged() {
+        return Ok(Rows::Replaced);
     }
     let [old, new] = rewrite.any_xmin();
-    let Some(xmin) = after.connection.value(&new).await? else { return Ok(before.connection.has_row(&old).await?) };
-    Ok(!before.connection.has_row(&rewrite.had_xmin(xmin.parse().map_err(Problem::internal)?)).await?)
+    let Some(xmin) = after.connection.value(&new).await? else {
+        return Ok(if before.connection.has_row(&old).await? { Rows::Replaced } else { Rows::Absent });
+    };
+    let had_xmin = rewrite.had_xmin(xmin.parse().map_err(Problem::internal)?);
+    Ok(if before.connection.has_row(&had_xmin).await? { Rows::Kept } else { Rows::Replaced })
 }
 
 /// The transactions that altered a table, oldest first.
@@ -105,7 +107,7 @@ impl Request {
         alterations: &Alterations,
         output: &Output,
     ) -> Result<Conversions, Problem> {
-        let mut found = if alterations.is_incomplete { conversions::suspected(then, now) } else { Conversions::new() };
+        let mut found = if alterations.is_incomplete { conversions::suspected(then, now) } else { Conversions::default() };
         for transaction in alterations.transactions.iter().filter(|one| rewrites(one)) {
             let name = short_name(&now.name);
             output.progress(format!("checking how transaction {} rewrote {name}", transaction.xid)).await;
@@ -113,11 +115,8 @@ impl Request {
                 [transaction.before_lsn, transaction.lsn].map(|lsn| self.state(&self.branch, Some(lsn.to_string())));
             let (mut before, mut after) = try_join!(before, after)?;
             for rewrite in Rewrite::find([then, now], [&before.catalog, &after.catalog]) {
-                found.extend(rewrite.conversions([then, now]));
-                let (doubtful, sessions) = (rewrite.doubtful([then, now]), [&mut before.session, &mut after.session]);
-                if !doubtful.is_empty() && may_change_values(&rewrite, sessions).await? {
-                    found.extend(doubtful);
-                }
+                let rows = rewritten_rows(&rewrite, [&mut before.session, &mut after.session]).await?;
+                found.add(rewrite.conversions([then, now], rows));
             }
         }
         Ok(found)

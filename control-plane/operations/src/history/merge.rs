@@ -214,7 +214,7 @@ impl Request {
             schema: SchemaChange::default(),
             sequences: sequences::used(&old, new),
             later_values: LaterValues::new(),
-            conversions: Conversions::new(),
+            conversions: Conversions::default(),
             source_name,
             target_name,
         };

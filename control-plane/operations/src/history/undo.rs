@@ -123,11 +123,14 @@ impl Request {
                 continue;
             }
             let alterations = self.alterations(now, (since, None), output).await?;
+            let mut has_initial_values = false;
             if needs_values {
-                found.later_values.extend(self.later_values([then, now], &alterations).await?);
+                let values = self.later_values([then, now], &alterations).await?;
+                has_initial_values = values.values().any(|column| column.missing.is_some());
+                found.later_values.extend(values);
             }
-            if may_be_converted {
-                found.conversions.extend(self.conversions([then, now], &alterations, output).await?);
+            if may_be_converted || has_initial_values {
+                found.conversions.add(self.conversions([then, now], &alterations, output).await?);
             }
             if may_be_converted && alterations.is_incomplete {
                 found.warnings.push(format!(

@@ -207,7 +207,7 @@ async fn apply(
         schema: SchemaChange::default(),
         sequences,
         later_values: LaterValues::new(),
-        conversions: Conversions::new(),
+        conversions: Conversions::default(),
         source_name: "the source",
         target_name: "main",
     };

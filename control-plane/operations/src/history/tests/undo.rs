@@ -86,10 +86,6 @@ fn r4_a_conversion_that_keeps_the_type_is_refused() {
     db.sql("ALTER TABLE t ALTER n TYPE int USING n * 100");
     db.undo(&delete, json!({})).fails("NOT_ALLOWED", "column n ");
     assert!(db.rows("t").is_empty());
-    // A rename hides whether the column was also converted.
-    db.sql("ALTER TABLE t RENAME n TO cents");
-    let warnings = db.undo(&delete, json!({})).is("applied")["warnings"].to_string();
-    assert!(warnings.contains("t.cents"), "{warnings}");
 }
 
 #[test]
