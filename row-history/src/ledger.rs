@@ -42,6 +42,10 @@ pub struct Entry {
     /// For a merge, see [`MergeBases::root`]. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     root: Option<TimelineId>,
+    /// For a merge, the timelines from which the merged one descends through resets, newest first. Earlier releases
+    /// did not record them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ancestors: Vec<(TimelineId, Lsn)>,
     #[serde(flatten)]
     pub stamp: Stamp,
 }
@@ -49,6 +53,13 @@ pub struct Entry {
 impl Entry {
     fn key(&self) -> (&str, &str, Lsn, &str) {
         (&self.operation, &self.source, self.lsn, &self.relation)
+    }
+
+    /// For a merge, the last position of `history` that it included. A reset can have discarded the rest.
+    fn merged_until(&self, history: &Lineage) -> Option<Lsn> {
+        let end_of = |timeline: &str| history.iter().find(|(own, _)| own.to_string() == timeline).map(|(_, end)| *end);
+        let inherited = |(timeline, end): &(TimelineId, Lsn)| Some(end_of(&timeline.to_string())?.min(*end));
+        Some(end_of(&self.source).or_else(|| self.ancestors.iter().find_map(inherited))?.min(self.lsn))
     }
 }
 
@@ -181,13 +192,14 @@ impl Ledger {
         self.entries.iter().filter(concerns).cloned().collect()
     }
 
-    /// `relations` is `None` if the operation covers all tables.
-    pub fn record(&mut self, operation: Operation, relations: Option<&[String]>, stamp: &Stamp) {
+    /// `ancestors` are [`MergeBases::ancestors`]. `relations` is `None` if the operation covers all tables.
+    pub fn record(&mut self, operation: Operation, ancestors: &Lineage, relations: Option<&[String]>, stamp: &Stamp) {
         let (kind, source, lsn) = operation.key();
         let root = if let Operation::Merge { root, .. } = operation { Some(root) } else { None };
         for relation in relations.unwrap_or(&[String::new()]) {
             let (operation, source, relation) = (kind.to_owned(), source.clone(), relation.clone());
-            self.entries.push(Entry { operation, source, lsn, relation, root, stamp: stamp.clone() });
+            let (ancestors, stamp) = (ancestors.to_vec(), stamp.clone());
+            self.entries.push(Entry { operation, source, lsn, relation, root, ancestors, stamp });
         }
     }
 
@@ -260,6 +272,8 @@ pub type Lineage = [(TimelineId, Lsn)];
 pub struct MergeBases {
     /// The oldest timeline of the source that the target does not share. A reset to the source's own past keeps it.
     pub root: TimelineId,
+    /// The timelines from which the source's current one descends, down to `root`.
+    pub ancestors: Vec<(TimelineId, Lsn)>,
     pub default: Lsn,
     /// The tables that were merged separately after that, by their names at each position.
     pub tables: BTreeMap<Lsn, BTreeSet<String>>,
@@ -284,20 +298,19 @@ impl MergeBases {
             return Err(lost_base());
         }
         let own = &source[..index.max(1)];
-        let mut bases =
-            Self { root: own[own.len() - 1].0, default: source_end.min(target_end), tables: BTreeMap::new() };
+        let (root, ancestors) = (own[own.len() - 1].0, own[1..].to_vec());
+        let mut bases = Self { root, ancestors, default: source_end.min(target_end), tables: BTreeMap::new() };
         for entry in entries {
-            let piece = own.iter().find(|(timeline, _)| timeline.to_string() == entry.source);
-            if piece.is_none() && own.iter().all(|(timeline, _)| Some(*timeline) != entry.root) {
+            let Some(lsn) = entry.merged_until(own) else {
+                // An earlier release has merged a timeline that a reset has discarded since.
+                if own.iter().any(|(timeline, _)| Some(*timeline) == entry.root) {
+                    return Err(lost_base());
+                }
                 continue;
-            }
-            // The source was reset to a time before this merge.
-            if piece.is_none_or(|(_, end)| entry.lsn > *end) {
-                return Err(lost_base());
-            }
+            };
             match entry.relation.as_str() {
-                "" => bases.default = bases.default.max(entry.lsn),
-                table => bases.tables.entry(entry.lsn).or_default().extend([table.to_owned()]),
+                "" => bases.default = bases.default.max(lsn),
+                table => bases.tables.entry(lsn).or_default().extend([table.to_owned()]),
             }
         }
         let default = bases.default;
@@ -316,8 +329,8 @@ mod tests {
 
     fn merged(lsn: u64, relation: &str) -> Entry {
         let stamp = Stamp { xid: 1, applied_at: String::new(), applied_by: String::new() };
-        let (source, root) = (DEV.to_string(), Some(DEV));
-        Entry { operation: "merge".into(), source, lsn: Lsn(lsn), relation: relation.into(), root, stamp }
+        let (source, root, ancestors) = (DEV.to_string(), Some(DEV), Vec::new());
+        Entry { operation: "merge".into(), source, lsn: Lsn(lsn), relation: relation.into(), root, ancestors, stamp }
     }
 
     #[test]
@@ -325,17 +338,18 @@ mod tests {
         let (main, dev) = ([(MAIN, Lsn::MAX)], [(DEV, Lsn::MAX), (MAIN, Lsn(100))]);
         let entries = [merged(150, "a"), merged(200, ""), merged(300, "b")];
         let bases = MergeBases::find(&dev, &main, &entries).unwrap();
-        assert_eq!(
-            bases,
-            MergeBases { root: DEV, default: Lsn(200), tables: [(Lsn(300), ["b".to_owned()].into())].into() }
-        );
+        let merged_at = |lsn| BTreeMap::from([(Lsn(lsn), BTreeSet::from(["b".to_owned()]))]);
+        assert_eq!((bases.root, bases.default, bases.tables), (DEV, Lsn(200), merged_at(300)));
 
         let from_parent = [(RESET, Lsn::MAX), (MAIN, Lsn(400))];
         let bases = MergeBases::find(&from_parent, &main, &entries).unwrap();
-        assert_eq!(bases, MergeBases { root: RESET, default: Lsn(400), tables: BTreeMap::new() });
+        assert_eq!((bases.root, bases.default, bases.tables), (RESET, Lsn(400), BTreeMap::new()));
         let before_last_merge = [(RESET, Lsn::MAX), (DEV, Lsn(250)), (MAIN, Lsn(100))];
-        assert_eq!(MergeBases::find(&before_last_merge, &main, &entries), Err(lost_base()));
+        let bases = MergeBases::find(&before_last_merge, &main, &entries).unwrap();
+        assert_eq!((bases.default, bases.tables), (Lsn(200), merged_at(250)));
         let of_discarded_timeline = Entry { source: RESET.to_string(), ..merged(300, "") };
+        let with_ancestors = Entry { ancestors: bases.ancestors, ..of_discarded_timeline.clone() };
+        assert_eq!(MergeBases::find(&dev, &main, &[with_ancestors]).unwrap().default, Lsn(250));
         assert_eq!(MergeBases::find(&dev, &main, &[of_discarded_timeline]), Err(lost_base()));
         assert_eq!(MergeBases::find(&dev, &[(RESET, Lsn::MAX), (MAIN, Lsn(90))], &[]), Err(lost_base()));
     }

@@ -375,9 +375,14 @@ def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Con
         first = position(branch)
         branch.execute("INSERT INTO payments VALUES (2)")
         second = position(branch)
-    for target, status in (second, 0), (first, 1):
-        assert shop.run("branch", "reset", "rewound", "--to", target).returncode == 0
-        assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (status, [(1,), (2,)])
+    assert shop.run("branch", "reset", "rewound", "--to", second).returncode == 0
+    assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (0, [(1,), (2,)])
+    assert shop.run("branch", "reset", "rewound", "--to", first).returncode == 0
+    shop.sql("INSERT INTO payments VALUES (3)", branch="rewound")
+    assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (0, [(1,), (2,), (3,)])
+    branches = {one["name"]: one["id"] for one in shop.api.ask("GET", f"/projects/{shop.id}/branches")["branches"]}
+    schema = shop.api.ask("GET", f"/projects/{shop.id}/branches/{branches['main']}/schema?db_name={db.info.dbname}")
+    assert ("payments" in schema["sql"], "ogel_history" in schema["sql"]) == (True, False)
 
 
 def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:

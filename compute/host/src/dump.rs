@@ -4,6 +4,7 @@ use std::{process::Stdio, time::Duration};
 
 use anyhow::{Context, bail, ensure};
 use compute::postgres::SUPERVISOR;
+use ogel_api::storage::history::LEDGER_SCHEMA;
 use ogel_util::quote;
 use tokio::{
     io::{AsyncReadExt, copy, sink},
@@ -40,7 +41,7 @@ pub async fn schema(
     owner: &str,
 ) -> anyhow::Result<String> {
     let mut dump = pg_dump(installation, socket, database);
-    let dump = dump.args([RESTRICT_KEY, "--schema-only", "--role", owner]).output();
+    let dump = dump.args([RESTRICT_KEY, "--schema-only", "--exclude-schema", LEDGER_SCHEMA, "--role", owner]).output();
     let output = timeout(TIME_LIMIT, dump).await.context("pg_dump timed out")?.context("could not run pg_dump")?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());

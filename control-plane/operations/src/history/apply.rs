@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Instant};
 
 use control_plane_catalog::problem::Problem;
 use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, OnConflict, RowConflict};
+use ogel_ids::{Lsn, TimelineId};
 use ogel_pgwire::ServerMessage;
 use row_history::{
     PRINT_CHANGES,
@@ -51,6 +52,8 @@ pub struct Change<'a> {
     pub entries: Vec<Entry>,
     pub reversal: Reversal,
     pub merged_undos: Vec<Entry>,
+    /// The timelines from which a merged branch descends through resets.
+    pub ancestors: Vec<(TimelineId, Lsn)>,
     pub differences: Differences,
     pub schema: SchemaChange,
     /// The target's sequences are advanced to these values.
@@ -315,9 +318,9 @@ impl<'a> Writer<'a> {
         };
         self.enter("");
         self.connection.execute(&format!("{BEGIN} {}", locks::set_timeout(LOCK_TIMEOUT))).await?;
-        let Change { entries, reversal, merged_undos, .. } = self.change;
+        let Change { entries, reversal, merged_undos, ancestors, .. } = self.change;
         let relations = self.relations.as_deref();
-        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, relations };
+        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, ancestors, relations };
         ledger::record(self.connection, update).await?;
         self.check_objects().await?;
         if self.report.outcome == ApplyOutcome::Conflicts {

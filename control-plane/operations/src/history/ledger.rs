@@ -1,7 +1,7 @@
 //! Reads and writes the record of undos and merges.
 
 use control_plane_catalog::problem::Problem;
-use row_history::ledger::{self, Entry, Ledger, Operation, Reversal, Stamp, Storage};
+use row_history::ledger::{self, Entry, Ledger, Lineage, Operation, Reversal, Stamp, Storage};
 
 use super::connection::{Connection, Failure};
 
@@ -12,6 +12,7 @@ pub(super) struct Update<'a> {
     pub entries: &'a [Entry],
     pub reversal: &'a Reversal,
     pub merged_undos: &'a [Entry],
+    pub ancestors: &'a Lineage,
     /// `None` if the change covers all tables.
     pub relations: Option<&'a [String]>,
 }
@@ -35,7 +36,7 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Ledger, Failure>
 
 /// R13: the ledger must still have the entries from which the differences were derived.
 pub(super) async fn record(connection: &mut Connection, update: Update<'_>) -> Result<(), Failure> {
-    let Update { operation, entries, reversal, merged_undos, relations } = update;
+    let Update { operation, entries, reversal, merged_undos, ancestors, relations } = update;
     connection.execute(ledger::LOCK).await?;
     let (mut ledger, storage) = load(connection).await?;
     if ledger.of(operation) != entries {
@@ -44,7 +45,7 @@ pub(super) async fn record(connection: &mut Connection, update: Update<'_>) -> R
     }
     ledger.reverse(reversal)?;
     let stamp: Stamp = connection.json(ledger::STAMP).await?;
-    ledger.record(operation, relations, &stamp);
+    ledger.record(operation, ancestors, relations, &stamp);
     ledger.record_merged(merged_undos, &stamp);
     let json = serde_json::to_string(&ledger).map_err(Problem::internal)?;
     connection.execute(&storage.write(&json)?).await.map(drop)

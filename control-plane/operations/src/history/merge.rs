@@ -35,6 +35,7 @@ pub(super) struct Merge {
     parent: Branch,
     target: Target,
     operation: Operation,
+    ancestors: Vec<(TimelineId, Lsn)>,
     entries: Vec<Entry>,
     warnings: Vec<String>,
     /// No earlier merge has moved the base.
@@ -116,6 +117,11 @@ impl Request {
             let (old, mut oids) = match separate {
                 Some((merged_at, names)) => {
                     let old = own.insert(self.base(lsn.min(*merged_at)).await?);
+                    // After a reset to before that merge, a table can have had another name at this position.
+                    let is_missing = |name: &String| old.catalog.tables.iter().all(|table| table.name != *name);
+                    if *merged_at <= lsn && names.iter().any(is_missing) {
+                        return Err(Problem::rule(lost_base()));
+                    }
                     let oids: HashSet<u32> = merged_tables(names, &old.catalog, &tip.catalog).into_iter().collect();
                     (old, oids)
                 }
@@ -127,7 +133,8 @@ impl Request {
             let compare = Compare { old, new: &mut tip, purpose: Purpose::Merge, includes: &includes };
             self.compare(compare, &mut differences, output).await?;
         }
-        Ok(Merge { base, tip, differences, parent, target, operation, entries, warnings, is_first })
+        let ancestors = bases.ancestors;
+        Ok(Merge { base, tip, differences, parent, target, operation, ancestors, entries, warnings, is_first })
     }
 
     /// A column that the branch added is compared with its initial value, which a rewrite clears from the catalog. If
@@ -183,7 +190,7 @@ impl Request {
         }
         output.progress("starting temporary computes".to_owned()).await;
         let at = request.source_lsn.map(|lsn| lsn.to_string());
-        let Merge { mut base, mut tip, differences, parent, mut target, operation, entries, warnings, is_first } =
+        let Merge { mut base, mut tip, differences, parent, mut target, operation, ancestors, entries, warnings, is_first } =
             self.compare_for_merge(at, &request, &output).await?;
         if differences.large_objects_changed {
             return Err(large_objects());
@@ -208,6 +215,7 @@ impl Request {
         let change = Change {
             operation,
             merged_undos: merged_undos([&ledgers.0, &ledgers.1], &entries, &tables).map_err(Problem::rule)?,
+            ancestors,
             entries,
             reversal: Reversal::default(),
             differences,

@@ -197,6 +197,7 @@ impl Request {
             entries,
             reversal,
             merged_undos: Vec::new(),
+            ancestors: Vec::new(),
             differences,
             schema,
             sequences,

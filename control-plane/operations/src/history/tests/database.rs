@@ -203,6 +203,7 @@ async fn apply(
         entries: ledger::read(&mut target).await?.of(operation),
         reversal: Reversal::default(),
         merged_undos: Vec::new(),
+        ancestors: Vec::new(),
         differences,
         schema: SchemaChange::default(),
         sequences,
