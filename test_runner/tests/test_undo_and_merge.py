@@ -385,6 +385,29 @@ def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Con
     assert ("payments" in schema["sql"], "ogel_history" in schema["sql"]) == (True, False)
 
 
+def test_r13_an_id_that_a_restore_has_reused_is_refused(shop: Project) -> None:
+    with shop.branch("reused-id") as branch:
+        survivor = commit(branch, "CREATE TABLE notes AS SELECT 1 AS id")
+        start, (known_at,) = position(branch), row(branch, "SELECT to_json(clock_timestamp())")
+        discarded = [commit(branch, "DELETE FROM notes; INSERT INTO notes VALUES (1)") for _ in range(30)]
+    assert shop.run("branch", "reset", "reused-id", "--to", start).returncode == 0
+    with shop.connect("reused-id") as branch:
+        while (xid := commit(branch, "INSERT INTO notes VALUES (2)")) < discarded[0]:
+            pass
+        present = rows(branch, "notes")
+        assert xid in discarded
+        assert (run(shop, "undo", xid, "-b", "reused-id")[0], rows(branch, "notes")) == (1, present)
+        for request in {"known_at": known_at}, {"source_lsn": start}:
+            with pytest.raises(Failed, match="XID_REUSED"):
+                shop.undo(xid, "reused-id", dry_run=True, **request)
+        lsn = shop.ogel("history", "reused-id", "-n", "1")["transactions"][0]["lsn"]
+        status, report = run(shop, "undo", xid, "-b", "reused-id", "--lsn", lsn)
+        assert (status, rows(branch, "notes")) == (0, present[:-1])
+        shop.undo(report["xid"], "reused-id", known_at=report["applied_at"])
+        assert rows(branch, "notes") == present
+    assert shop.undo(survivor, "reused-id", known_at=known_at, dry_run=True)["outcome"] == "conflicts"
+
+
 def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
     db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, paid_until date, tags int[], state text);
         INSERT INTO wallet SELECT generate_series(1, 5), 100, '2026-01-01', '{}', 'new'""")

@@ -1,5 +1,6 @@
 //! Row history in the control plane's API (diff, undo and merge), and what hosts contribute to it.
 
+use jiff::Timestamp;
 use ogel_ids::Lsn;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -80,8 +81,12 @@ pub enum OnConflict {
 pub struct ApplyRequest {
     /// The transaction to undo. Required for an undo, and not allowed for a merge.
     pub xid: Option<u64>,
-    /// The `source_lsn` of a preview, so that only what was reviewed is applied.
+    /// The `source_lsn` of a preview, or the `lsn` of a listed transaction, so that only what was reviewed is applied.
     pub source_lsn: Option<Lsn>,
+    /// A time at which `xid` denoted the transaction to undo. The undo fails with `XID_REUSED` if a later restore may
+    /// have given that ID to another one. Without this and `source_lsn`, all restores of the last seven days count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known_at: Option<Timestamp>,
     /// Previews the result on a temporary copy of the target, and changes nothing.
     pub dry_run: bool,
     /// Defaults to `stop`.
@@ -217,6 +222,9 @@ pub struct ApplyReport {
     pub source_lsn: Lsn,
     /// ID of the transaction that applied the changes. Undoing it reverses them.
     pub xid: Option<u64>,
+    /// When that transaction was applied. Pass it as `known_at` to undo the transaction.
+    #[serde(default)]
+    pub applied_at: Option<Timestamp>,
     /// The rows that are written. Unresolved conflicts are not included.
     pub tables: Vec<TableChanges>,
     /// The number of conflicts, including those that `on_conflict` resolved.

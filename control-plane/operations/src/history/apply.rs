@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use control_plane_catalog::problem::Problem;
+use jiff::Timestamp;
 use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, OnConflict, RowConflict};
 use ogel_ids::{Lsn, TimelineId};
 use ogel_pgwire::ServerMessage;
@@ -409,6 +410,7 @@ impl<'a> Writer<'a> {
             self.connection.execute(RELOAD_CRON_JOBS).await?;
         }
         let xid = self.connection.json("SELECT pg_current_xact_id()").await?;
+        let applied_at = Some(Timestamp::now());
         if let Err(failure) = self.connection.execute("COMMIT").await {
             let cause = Problem::from(failure).message;
             return Err(Problem::not_now(format!(
@@ -416,7 +418,7 @@ impl<'a> Writer<'a> {
                  the changes are never applied twice"
             )));
         }
-        Ok(ApplyReport { outcome: ApplyOutcome::Applied, xid: Some(xid), ..self.report })
+        Ok(ApplyReport { outcome: ApplyOutcome::Applied, xid: Some(xid), applied_at, ..self.report })
     }
 }
 
@@ -429,6 +431,7 @@ impl Change<'_> {
             target: self.target_name.to_owned(),
             source_lsn: lsn,
             xid: None,
+            applied_at: None,
             tables: Vec::new(),
             conflict_count: 0,
             conflicts: Vec::new(),

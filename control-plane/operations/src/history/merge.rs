@@ -185,8 +185,8 @@ impl Request {
     }
 
     pub async fn merge(self, request: ApplyRequest, output: Output) -> Result<HistoryLine, Problem> {
-        if request.xid.is_some() {
-            return Err(Problem::bad_request("a merge takes no xid"));
+        if request.xid.is_some() || request.known_at.is_some() {
+            return Err(Problem::bad_request("a merge takes neither xid nor known_at"));
         }
         output.progress("starting temporary computes".to_owned()).await;
         let at = request.source_lsn.map(|lsn| lsn.to_string());

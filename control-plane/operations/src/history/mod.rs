@@ -8,12 +8,14 @@
 //! - `compare`: leaves the differences between two states on the second.
 //! - `apply`: writes them to the target in one transaction. `ledger`, `locks` and `restored` are parts of it.
 //! - `later_columns`: reads from the history what `ADD COLUMN` gave to existing rows.
+//! - `identity`: checks that a transaction ID still denotes the same transaction.
 //! - `diff`, `undo`, `merge`: the requests.
 
 mod apply;
 mod compare;
 mod connection;
 mod diff;
+mod identity;
 mod later_columns;
 mod ledger;
 mod locks;

@@ -129,10 +129,13 @@ impl Request {
         Ok(connection.insert(Box::new(Connection::open(client).await?)))
     }
 
-    pub(super) async fn transaction(&self, xid: u64) -> Result<CommittedTransaction, Problem> {
+    pub(super) async fn find_transaction(&self, branch: &Branch, xid: u64) -> Result<TransactionPage, Problem> {
         let request = TransactionsRequest { database: self.database.clone(), xid: Some(xid), ..Default::default() };
-        let mut page: TransactionPage =
-            self.parts.storage.scan((self.tenant, self.branch.timeline), "transactions", &request).await?;
+        self.parts.storage.scan((self.tenant, branch.timeline), "transactions", &request).await
+    }
+
+    pub(super) async fn transaction(&self, xid: u64) -> Result<CommittedTransaction, Problem> {
+        let mut page = self.find_transaction(&self.branch, xid).await?;
         let mut transaction = page.transactions.pop().ok_or_else(|| {
             Problem::rule(format!(
                 "transaction {xid} did not commit on {0} within its retained history; hint: `ogel history -b {0}` lists \

@@ -68,11 +68,7 @@ impl Request {
     async fn undoable(&self, request: &ApplyRequest) -> Result<CommittedTransaction, Problem> {
         let xid = request.xid.ok_or_else(|| Problem::bad_request("xid is required"))?;
         let transaction = self.transaction(xid).await?;
-        if request.source_lsn.is_some_and(|lsn| lsn != transaction.lsn) {
-            return Err(Problem::rule(format!(
-                "transaction {xid} is not the one that was previewed, because the branch was reset; hint: preview it again"
-            )));
-        }
+        self.check_identity(&transaction, request).await?;
         if transaction.changes_large_objects && self.tables.is_empty() {
             return Err(large_objects());
         }

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, HistoryLine, OnConflict, RowConflict};
+use ogel_ids::Lsn;
 use row_history::output::{printable, short_name, summary};
 use serde_json::json;
 
@@ -23,6 +24,9 @@ const CONFLICTS_STATUS: u8 = 3;
 pub struct UndoArgs {
     /// ID of the transaction, from `ogel history`
     xid: u64,
+    /// Position of its commit, from `ogel history --json`; required if a restore has reused the ID
+    #[arg(long, value_name = "LSN")]
+    lsn: Option<Lsn>,
     /// Branch [default: the project's default branch]
     #[arg(long, short, value_name = "BRANCH")]
     branch: Option<String>,
@@ -73,13 +77,13 @@ enum Action {
 pub async fn undo(layout: &Layout, args: &UndoArgs, json: bool) -> anyhow::Result<ExitCode> {
     let project = target::project(layout, args.named.project.as_deref()).await?;
     let branch = project.branch(args.branch.as_deref()).await?;
-    run(&project, (&branch, "undo"), Some(args.xid), &args.options, json).await
+    run(&project, (&branch, "undo"), (Some(args.xid), args.lsn), &args.options, json).await
 }
 
 pub async fn merge(layout: &Layout, named: &Named, args: &MergeArgs, json: bool) -> anyhow::Result<ExitCode> {
     let project = target::project(layout, named.project.as_deref()).await?;
     let branch = project.branch(Some(&args.name)).await?;
-    run(&project, (&branch, "merge"), None, &args.options, json).await
+    run(&project, (&branch, "merge"), (None, None), &args.options, json).await
 }
 
 /// Sends a password only if the control plane has not stored the role's.
@@ -109,7 +113,7 @@ async fn send(
 async fn run(
     project: &Project,
     route: (&str, &str),
-    xid: Option<u64>,
+    (xid, source_lsn): (Option<u64>, Option<Lsn>),
     options: &Options,
     json: bool,
 ) -> anyhow::Result<ExitCode> {
@@ -124,7 +128,7 @@ async fn run(
     };
     let (dry_run, scope) = (asks || options.dry_run, options.scope.request());
     let keep_columns = options.keep_columns.clone();
-    let mut request = ApplyRequest { xid, dry_run, on_conflict, keep_columns, scope, ..ApplyRequest::default() };
+    let mut request = ApplyRequest { xid, source_lsn, dry_run, on_conflict, keep_columns, scope, ..ApplyRequest::default() };
     let mut previewed = None;
     let report = loop {
         let changes_data = !request.dry_run;
