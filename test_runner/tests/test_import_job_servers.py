@@ -6,11 +6,12 @@ import json
 import secrets
 from collections.abc import Iterator
 from typing import Any
+from urllib.parse import quote
 
 import psycopg
 import pytest
 
-from harness.cluster import PG_MAJOR
+from harness.cluster import PG_MAJOR, wait_until
 from harness.import_job import DATABASE, Job, Progress, Server, drop_databases, named, outcome, running
 from harness.imports import ACCOUNT, PAY, Source, Writer, differences, sql
 
@@ -97,6 +98,21 @@ def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence
         move.complete()
     else:
         assert (outcome(progress), "public.account" in str(progress["mismatches"])) == ("incomplete", True), progress
+
+
+def test_the_target_does_not_store_the_password_of_the_source(move: Move) -> None:
+    password = r"pass:word\of the source"
+    move.sql(f"{ACCOUNT}; CREATE ROLE copier LOGIN SUPERUSER PASSWORD '{password}'")
+    try:
+        move.start(move.source.url(move.name, "copier", quote(password)))
+        move.sql(PAY)
+        wait_until(lambda: sql(move.target, "TABLE account") == [(1, 1)], "the change is replicated")
+        ((stored,),) = sql(move.server.conninfo(DATABASE), "SELECT subconninfo FROM pg_subscription")
+        assert move.cut_over()["state"] == "completed"
+        assert ("pass:word" in stored, list(move.server.data.glob("*.pgpass"))) == (False, [])
+    finally:
+        drop_databases(move.source)
+        move.source.sql("DROP ROLE copier", "postgres")
 
 
 def test_an_ordinary_role_closes_the_source_to_its_own_application(move: Move) -> None:

@@ -7,7 +7,8 @@
 //! - `preflight`: read-only checks.
 //! - `tables`, `copy`: the tables, and the parallel copy.
 //! - `publication`: all changes to the source, and their removal.
-//! - `subscription`, `postponed`: replication into the target, and the statements that must wait for its end.
+//! - `subscription`, `password_file`: replication into the target.
+//! - `postponed`: the statements that must wait for the end of replication.
 //! - `watch`: the WAL that the slot retains, and the lag.
 //! - `definitions`, `changes`, `legacy`: schemas, roles and privileges, and their changes on the source.
 //! - `cutover`, `fence`, `way_back`: the switch to the target.
@@ -21,6 +22,7 @@ mod cutover;
 mod definitions;
 mod fence;
 mod legacy;
+mod password_file;
 mod postponed;
 mod preflight;
 mod publication;
@@ -104,6 +106,9 @@ pub fn run(job: &Job, url: &str, report: &Report) -> anyhow::Result<ImportState>
         return Ok(ImportState::Checked);
     }
     report.change(|status| status.is_source_unchanged = false);
+    if state.replicates {
+        password_file::write(&source, &target)?;
+    }
     target.prepare()?;
     // The source sends amounts of money in the format of this locale, which every host has.
     target.supervisor().execute(format!("ALTER ROLE {} SET lc_monetary = 'C'", target.name))?;

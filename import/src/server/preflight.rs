@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail, ensure};
 
-use super::{source::Source, state::State, tables};
+use super::{password_file, source::Source, state::State, tables};
 use crate::{
     sql::{array, identifier, literal},
     target::{Target, importable_name},
@@ -84,6 +84,8 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     let obstacle = replication_obstacle(source, control)?;
     if let Some(obstacle) = &obstacle {
         report.note("changes cannot be replicated, so the cutover copies all data while writes are paused", obstacle);
+    } else {
+        password_file::check(source)?;
     }
     let work = if obstacle.is_some() { "pause" } else { "copy" };
     let minutes = size_mb.div_ceil(60 * TYPICAL_MB_PER_S).max(1);

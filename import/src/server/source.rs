@@ -101,21 +101,20 @@ impl<'a> Source<'a> {
         Ok(connection)
     }
 
-    /// A libpq connection string.
-    pub fn conninfo(&self, with_password: bool) -> String {
+    /// A libpq connection string, without the password.
+    pub fn conninfo(&self) -> String {
         let ssl = match self.url.ssl {
             SslMode::Disable => "disable",
             SslMode::Prefer => "prefer",
             SslMode::Require => "require",
             SslMode::VerifyFull => "verify-full sslrootcert=system",
         };
-        let SourceUrl { host, port, user, password, database, .. } = &self.url;
-        let [host, user, password, database] = [host, user, password, database].map(|text| quote::conninfo(text));
-        let password = if with_password { format!(" password={password}") } else { String::new() };
+        let SourceUrl { host, port, user, database, .. } = &self.url;
+        let [host, user, database] = [host, user, database].map(|text| quote::conninfo(text));
         format!(
             "host={host} hostaddr={} port={port} user={user} dbname={database} sslmode={ssl} sslcertmode=disable \
              require_auth=!none connect_timeout=20 keepalives_idle=20 keepalives_interval=5 \
-             options='-c statement_timeout=0 -c lc_monetary=C' application_name={}{password}",
+             options='-c statement_timeout=0 -c lc_monetary=C' application_name={}",
             self.address,
             object_name(self.job)
         )
@@ -131,7 +130,7 @@ impl<'a> Source<'a> {
         let directory = &self.job.target.as_ref().context("the job has no target")?.programs;
         let mut command = programs::command(&directory.join(program));
         command.env("PGPASSWORD", &self.url.password).args(["--no-password", "--encoding=UTF8", "--no-tablespaces"]);
-        command.arg(format!("--dbname={}", self.conninfo(false)));
+        command.arg(format!("--dbname={}", self.conninfo()));
         Ok(command)
     }
 

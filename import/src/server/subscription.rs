@@ -6,8 +6,9 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use ogel_util::quote;
 
-use super::{Migration, publication, watch};
+use super::{Migration, password_file, publication, watch};
 use crate::{
     sql::{array, literal},
     target::Target,
@@ -27,7 +28,7 @@ pub fn remove(target: &Target<'_>, database: &str) -> anyhow::Result<()> {
         supervisor.execute(format!("ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"))?;
         supervisor.execute(format!("DROP SUBSCRIPTION {name}"))?;
     }
-    Ok(())
+    password_file::remove(target)
 }
 
 impl Migration<'_> {
@@ -37,13 +38,16 @@ impl Migration<'_> {
         let subscription = format!("FROM pg_subscription WHERE subname = '{name}'");
         let mut supervisor = self.target.supervisor_in(database)?;
         if !supervisor.exists(&format!("SELECT {subscription}"))? {
-            // With `run_as_owner`, changes are applied as the import role, which bypasses row-level security.
+            let passfile = quote::conninfo(&password_file::server_path(self.target)?);
+            // With `run_as_owner`, changes are applied as the import role, which bypasses row-level security. Only a
+            // superuser may omit the password, or alter such a subscription. The source must still request it (H118).
             let sql = format!(
                 "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION {name} WITH (create_slot = false,
-                 copy_data = false, enabled = false, run_as_owner = true, streaming = off)",
-                literal(&self.source.conninfo(true))
+                 copy_data = false, enabled = false, run_as_owner = true, streaming = off, password_required = false);
+                 ALTER SUBSCRIPTION {name} OWNER TO {name}",
+                literal(&format!("{} passfile={passfile}", self.source.conninfo()))
             );
-            self.session()?.execute(sql).context("could not create the subscription")?;
+            supervisor.execute(sql).context("could not create the subscription")?;
         }
         let [pattern] = supervisor.row(&format!(
             r"SELECT format('pg\_%s\_sync\_%%\_%s', oid, (pg_control_system()).system_identifier) {subscription}"
