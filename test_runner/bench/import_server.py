@@ -115,6 +115,7 @@ def measure_build(programs: Path, source: Source, args: argparse.Namespace) -> M
     with running(programs) as cluster, Writer(app, lambda: update_each_table(args.size_mb)):
         measured = measure_import(cluster, source, args.jobs)
     source.sql("ALTER DATABASE shop RESET ALL; ALTER DATABASE shop CONNECTION LIMIT -1", "postgres")
+    source.allow_connections()
     print(f"ogel import of {programs}: {measured}", flush=True)
     return measured
 

@@ -44,6 +44,7 @@ def drop_databases(server: Stock) -> None:
     superuser = server.conninfo("postgres")
     subscriptions = "SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid"
     for database, name in sql(superuser, subscriptions):
+        sql(superuser, f"ALTER DATABASE {database} ALLOW_CONNECTIONS true")
         detach = f"ALTER SUBSCRIPTION {name} DISABLE; ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"
         sql(server.conninfo(database), f"SET transaction_read_only = off; {detach}; DROP SUBSCRIPTION {name}")
     for (database,) in sql(superuser, "SELECT quote_ident(datname) FROM pg_database WHERE oid >= 16384"):

@@ -73,6 +73,10 @@ class Source(Stock):
     def sql(self, query: str, database: str = "shop") -> list[tuple[Any, ...]]:
         return sql(self.conninfo(database), query)
 
+    def allow_connections(self, database: str = "shop") -> None:
+        """Lets superusers read a database that a cutover has closed."""
+        self.sql(f"ALTER DATABASE {database} ALLOW_CONNECTIONS true", "postgres")
+
     def seed(self) -> None:
         self.program("psql", "-X", "-v", "ON_ERROR_STOP=1", "-f", str(SEED), "--dbname", self.conninfo("postgres"))
 

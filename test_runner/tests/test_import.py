@@ -341,6 +341,7 @@ def test_a_source_without_replication_is_copied_at_the_cutover(ogel: Cluster, so
     sql(url, "INSERT INTO b VALUES (7)")
     result = run_import(ogel, "cutover", "-p", "offline", "--yes")[1]
     assert (result["progress"]["state"], result["progress"]["rows"]) == ("completed", 10001), result
+    source.allow_connections(database)
     assert differences(source.conninfo(database), result["connection_string"]) == []
 
 
@@ -548,6 +549,9 @@ def migrate_under_load(ogel: Cluster, api: Api, source: Source, victims: list[st
     status, result = run_import(ogel, "resume", "-p", name)
     assert (status, result["progress"]["state"], result["progress"]["mismatches"]) == (3, "completed", []), result
     workload.join(60)
+    with pytest.raises(psycopg.OperationalError):
+        source.sql("SELECT")
+    source.allow_connections()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         source.sql("INSERT INTO keyless VALUES (1)")
     url = result["connection_string"]

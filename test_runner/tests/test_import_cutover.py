@@ -65,6 +65,7 @@ class Move:
         """Cuts over, and compares the dumps of both sides."""
         status, result = self.cut_over(*options)
         assert (status, result["progress"]["state"]) == (0, "completed"), json.dumps(result["progress"])
+        self.source.allow_connections(self.name)
         assert differences(self.source.conninfo(self.name), self.target) == []
         return result
 

@@ -66,6 +66,7 @@ class Move:
         """Cuts over, and compares the dumps of both sides."""
         progress = self.cut_over()
         assert outcome(progress) == "completed", json.dumps(progress)
+        self.source.allow_connections(self.name)
         assert differences(self.source.conninfo(self.name), self.target) == []
 
     def refusal(self) -> str:
@@ -83,9 +84,21 @@ def move(source: Source, target: Server) -> Iterator[Move]:
     drop_databases(source)
 
 
-@pytest.mark.parametrize("persistence", ["", "UNLOGGED"])
-def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence: str) -> None:
-    move.sql(ACCOUNT.replace("TABLE", f"{persistence} TABLE"))
+def test_the_cutover_closes_the_source_to_superusers(move: Move) -> None:
+    move.sql(ACCOUNT)
+    move.start()
+    with Writer(move.source.url(move.name), lambda: PAY, is_read_write=True) as writer:
+        progress = move.cut_over()
+        assert (outcome(progress), progress["unverified"]) == ("completed", []), progress
+        writer.wait_for_failure()
+    (undo,) = [one for one in named(progress, "notes") if one.startswith("ALTER DATABASE")]
+    move.source.sql(undo, "postgres")
+    assert move.sql("TABLE account") == sql(move.target, "TABLE account")
+    move.sql(PAY)
+
+
+def test_a_superuser_that_writes_during_the_copy_prevents_success(move: Move) -> None:
+    move.sql(ACCOUNT.replace("TABLE", "UNLOGGED TABLE"))
     move.sql(f"GRANT ALL ON account TO app; ALTER DATABASE {move.name} CONNECTION LIMIT 7")
     move.start()
     with Writer(move.source.url(move.name), lambda: PAY, is_read_write=True):
@@ -97,7 +110,8 @@ def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence
         assert move.sql(f"SELECT setconfig FROM {settings}") == []
         move.complete()
     else:
-        assert (outcome(progress), "public.account" in str(progress["mismatches"])) == ("incomplete", True), progress
+        move.source.allow_connections(move.name)
+        assert (outcome(progress), move.sql("TABLE account")) == ("completed", sql(move.target, "TABLE account"))
 
 
 def test_the_target_does_not_store_the_password_of_the_source(move: Move) -> None:
@@ -127,6 +141,7 @@ def test_an_ordinary_role_closes_the_source_to_its_own_application(move: Move) -
             writer.wait_for_failure()
     finally:
         move.source.sql("ALTER ROLE manager NOREPLICATION", "postgres")
+    move.source.allow_connections(move.name)
     assert differences(move.source.conninfo(move.name), move.target) == []
     (undo,) = [one for one in named(progress, "notes") if one.startswith("ALTER DATABASE")]
     sql(move.source.url("postgres", "manager", "secret"), undo)
@@ -227,6 +242,9 @@ def test_a_second_import_does_not_copy_the_fence(move: Move) -> None:
     assert outcome(move.cut_over()) == "completed"
     sql(move.target, PAY)
     assert sql(move.target, "SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [(7,)]
+    with pytest.raises(psycopg.OperationalError):
+        move.sql("SELECT")
+    move.source.allow_connections(move.name)
     move.start()
     progress = move.job.run(goal="abort")
     assert outcome(progress) == "aborted", progress["error"]

@@ -105,6 +105,7 @@ def test_the_target_equals_the_source_or_the_cutover_refuses(
         if progress["state"] == "completed":
             for writer in writers:
                 writer.wait_for_failure()
+            source.allow_connections()
             target = result["connection_string"]
             assert differences(restored(source), target) == []
             assert (sql(target, ROLES), sql(target, DATABASE)) == (source.sql(ROLES), settings)

@@ -32,6 +32,8 @@ struct Transferred {
     /// The replicated tables whose checksums were equal.
     equal: BTreeSet<String>,
     paused_at: Instant,
+    /// The source is closed only after the switch, because a refusal could not undo that.
+    closes_late: bool,
     /// A session on the source, which may refuse new ones by now.
     from: Connection,
     to: Connection,
@@ -43,10 +45,22 @@ struct Fence {
     /// The statements that undo it.
     undo: String,
     can_refuse_connections: bool,
-    /// The limit waits until the import needs no new connection, because it would also apply to the import's role.
-    is_limit_postponed: bool,
+    /// The database is closed to superusers too. The subscription of a way back could then not connect.
+    closes: bool,
+    /// An earlier import has made the source read-only. Its fence is not this import's to undo.
+    is_inherited: bool,
+    /// What would also keep the import's role from connecting waits until the remaining data is copied.
+    needs_connections: bool,
+    is_superuser: bool,
     /// The superusers whose sessions were terminated.
     superusers: Vec<String>,
+}
+
+impl Fence {
+    /// Whether a client can have written to the source while the remaining data was copied.
+    fn is_exposed(&self) -> bool {
+        self.needs_connections && (self.can_refuse_connections && !self.is_superuser || !self.superusers.is_empty())
+    }
 }
 
 /// Lets the target take over, after the stage [`Stage::CutOver`] was saved.
@@ -107,7 +121,7 @@ pub fn complete_interrupted(target: &Target<'_>, state: Option<State>, url: &str
 
 impl Migration<'_> {
     pub(super) fn cut_over(&mut self) -> anyhow::Result<ImportState> {
-        let Transferred { tables, equal, paused_at, mut from, mut to } = match self.transfer_remainder() {
+        let Transferred { tables, equal, paused_at, closes_late, mut from, mut to } = match self.transfer_remainder() {
             Ok(transferred) => transferred,
             Err(error) => {
                 self.control = fence::connect(self.source)?;
@@ -121,6 +135,10 @@ impl Migration<'_> {
             }
         };
         self.save(Stage::CutOver)?;
+        if closes_late {
+            fence::close(self.source)?;
+            fence::terminate_sessions(self.source, &mut self.control)?;
+        }
         activate(self.target, &self.state)?;
         // Snapshots let the rows be compared after writes have resumed.
         for session in [&mut from, &mut to] {
@@ -196,22 +214,22 @@ impl Migration<'_> {
         let remaining: Vec<_> =
             tables.iter().filter(|table| !self.state.published.contains(&table.name)).cloned().collect();
         self.copy_remainder(&remaining, &mut session)?;
-        if let Some(fence) = fence.as_mut().filter(|fence| fence.is_limit_postponed) {
-            fence::refuse_connections(self.source, &mut self.control).context(advice)?;
-            fence.superusers.extend(fence::terminate_sessions(self.source, &mut self.control).context(advice)?);
+        if let Some(fence) = fence.as_mut().filter(|fence| fence.needs_connections) {
+            self.refuse_connections(fence, true).context(advice)?;
         }
         self.check_source()?;
         self.check_roles()?;
         let published = self.state.published.len();
         self.exclude_replaced_tables()?;
         ensure!(self.state.published.len() == published, "a table has just been rewritten; hint: repeat the cutover");
-        let is_exposed = fence.as_ref().is_some_and(|fence| fence.is_limit_postponed);
+        let is_exposed = fence.as_ref().is_some_and(Fence::is_exposed);
         self.check_quiet(&position, &remaining, is_exposed, &mut from, &mut to)?;
         if let Some(url) = &self.target.job.order.cutover.way_back {
             self.subscribe_source(url, &tables).context("could not set up the way back")?;
         }
+        let closes_late = fence.as_ref().is_some_and(|fence| fence.closes && fence.is_inherited);
         self.report_fence(fence);
-        Ok(Transferred { tables, equal, paused_at, from, to })
+        Ok(Transferred { tables, equal, paused_at, closes_late, from, to })
     }
 
     fn copy_remainder(&mut self, tables: &[Table], session: &mut Connection) -> anyhow::Result<()> {
@@ -265,25 +283,36 @@ impl Migration<'_> {
         let needs_connections = tables.iter().any(|table| !self.state.published.contains(&table.name))
             || !self.state.replicates
             || self.control.exists("SELECT FROM pg_largeobject_metadata")?;
-        let can_refuse_connections = fence::can_refuse_connections(self.source, &self.control);
-        let is_limit_postponed = can_refuse_connections && needs_connections && !fence::is_superuser(&self.control);
-        Ok(Some(Fence { can_refuse_connections, is_limit_postponed, ..Fence::default() }))
+        let (is_superuser, has_other) = (fence::is_superuser(&self.control), fence::has_other_database(self.source));
+        let (can_refuse_connections, closes) = (is_superuser || has_other, has_other && wanted.way_back.is_none());
+        Ok(Some(Fence { can_refuse_connections, closes, needs_connections, is_superuser, ..Fence::default() }))
     }
 
     fn stop_writes(&mut self, fence: &mut Fence) -> anyhow::Result<()> {
         fence.undo = fence::make_read_only(self.source, &mut self.control)?;
-        if fence.can_refuse_connections && !fence.is_limit_postponed {
+        fence.is_inherited = !fence::is_present(self.source, &mut self.control)?;
+        let is_final = !fence.needs_connections;
+        self.refuse_connections(fence, is_final)
+    }
+
+    /// `is_final`: the import needs no further connection to the source.
+    fn refuse_connections(&mut self, fence: &mut Fence, is_final: bool) -> anyhow::Result<()> {
+        if is_final && fence.closes && !fence.is_inherited {
+            fence::close(self.source)?;
+        } else if fence.can_refuse_connections && (is_final || fence.is_superuser) {
             fence::refuse_connections(self.source, &mut self.control)?;
         }
-        fence.superusers = fence::terminate_sessions(self.source, &mut self.control)?;
+        fence.superusers.extend(fence::terminate_sessions(self.source, &mut self.control)?);
         Ok(())
     }
 
     fn report_fence(&self, fence: Option<Fence>) {
-        let Some(Fence { undo, can_refuse_connections, superusers, .. }) = fence else { return };
+        let Some(Fence { undo, can_refuse_connections, closes, superusers, .. }) = fence else { return };
         self.report.note("the source is closed to writes; to reopen it, run this in another of its databases", &undo);
         let reason = "these clients can still write to the source if they request it, as Go's lib/pq does; stop them";
-        superusers.iter().for_each(|role| self.report.not_verified(reason, &format!("the superuser {role}")));
+        for role in superusers.iter().filter(|_| !closes) {
+            self.report.not_verified(reason, &format!("the superuser {role}"));
+        }
         if !can_refuse_connections {
             self.report.not_verified(reason, "all, because the import's role can connect to no other database");
         }

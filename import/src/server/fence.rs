@@ -1,8 +1,9 @@
 //! Keeps clients from writing to the source (H120).
 //!
 //! A client can override `default_transaction_read_only`, as Go's lib/pq does in every transaction, so the database
-//! also refuses new connections. Superusers bypass both. A setting of the import's role records the import's name and
-//! the original limit, so that an abort needs nothing but the source.
+//! also gets a connection limit of zero. Superusers bypass both, so it is then closed with `ALLOW_CONNECTIONS false`.
+//! A setting of the import's role records the import's name and the original limit, so that an abort needs nothing but
+//! the source.
 
 use std::{
     thread,
@@ -25,7 +26,8 @@ const RECORD: &str = "^application_name=(ogel_import_[0-9a-z]+): the connection 
 const THIS_DATABASE: &str = "(SELECT oid FROM pg_database WHERE datname = current_database())";
 const SETTINGS: &str = "pg_db_role_setting, unnest(setconfig) AS setting";
 const MAINTENANCE_DATABASES: [&str; 2] = ["postgres", "template1"];
-const TOO_MANY_CONNECTIONS: &str = "53300";
+/// The SQLSTATEs of the connection limit, and of `ALLOW_CONNECTIONS false`.
+const CLOSED: [&str; 2] = ["53300", "55000"];
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Record {
@@ -71,6 +73,10 @@ fn set_limit(source: &Source<'_>, limit: i32) -> String {
     format!("ALTER DATABASE {} CONNECTION LIMIT {limit}", identifier(&source.url.database))
 }
 
+fn set_access(source: &Source<'_>, limit: i32, allows_connections: bool) -> String {
+    format!("{} ALLOW_CONNECTIONS {allows_connections}", set_limit(source, limit))
+}
+
 fn is_read_only(control: &mut Connection) -> anyhow::Result<bool> {
     control.exists(&format!(
         "SELECT FROM {SETTINGS} WHERE setdatabase = {THIS_DATABASE} AND setrole = 0
@@ -86,21 +92,20 @@ fn connect_elsewhere(source: &Source<'_>) -> Option<Connection> {
 /// Connects to a source that this import may have closed to its own role.
 pub fn connect(source: &Source<'_>) -> anyhow::Result<Connection> {
     let error = match source.connect() {
-        Err(error) if wire::has_code(&error, &[TOO_MANY_CONNECTIONS]) => error,
+        Err(error) if wire::has_code(&error, &CLOSED) => error,
         connected => return connected,
     };
     let Some(mut other) = connect_elsewhere(source) else { return Err(error) };
     let (name, database) = (object_name(source.job), literal(&source.url.database));
-    if !other.exists(&format!("SELECT FROM pg_database WHERE datname = {database} AND datconnlimit = 0"))? {
-        return Err(error);
-    }
+    let query = format!("SELECT datallowconn FROM pg_database WHERE datname = {database} AND datconnlimit = 0");
+    let Some(allows_connections) = other.column(&query)?.pop() else { return Err(error) };
     if !records(&mut other, &database)?.iter().any(|record| record.import == name) {
-        let hint = set_limit(source, -1);
+        let hint = set_access(source, -1, true);
         return Err(error.context(format!("the source refuses connections; hint: run {hint} in another database")));
     }
-    other.execute(set_limit(source, -1))?;
+    other.execute(set_access(source, -1, true))?;
     let connected = source.connect();
-    other.execute(set_limit(source, 0))?;
+    other.execute(set_access(source, 0, allows_connections == "t"))?;
     let mut connected = connected?;
     // A client may have connected meanwhile. An abort must not depend on the right to terminate it.
     let _late_changes_are_reported = terminate_sessions(source, &mut connected);
@@ -131,7 +136,7 @@ pub fn make_read_only(source: &Source<'_>, control: &mut Connection) -> anyhow::
     Ok(format!(
         "{}; ALTER DATABASE {database} RESET default_transaction_read_only; ALTER ROLE {} IN DATABASE {database} \
          RESET application_name",
-        set_limit(source, limit),
+        set_access(source, limit, true),
         identifier(&role)
     ))
 }
@@ -140,9 +145,15 @@ pub fn is_superuser(control: &Connection) -> bool {
     control.parameter("is_superuser") == "on"
 }
 
-/// Whether the import's role could still undo [`refuse_connections`] after an interruption.
-pub fn can_refuse_connections(source: &Source<'_>, control: &Connection) -> bool {
-    is_superuser(control) || connect_elsewhere(source).is_some()
+/// Whether the import's role can [`close`] the database, and open it again after an interruption.
+pub fn has_other_database(source: &Source<'_>) -> bool {
+    connect_elsewhere(source).is_some()
+}
+
+/// Keeps every role from connecting, including the import's. PostgreSQL allows that only from another database.
+pub fn close(source: &Source<'_>) -> anyhow::Result<()> {
+    let mut other = connect_elsewhere(source).context("could not connect to another database of the source")?;
+    other.execute(set_access(source, 0, false)).map(drop)
 }
 
 /// Unless the import's role is a superuser, this also keeps `pg_dump` and [`Source::connect`] from connecting.
@@ -189,7 +200,7 @@ pub fn remove(source: &Source<'_>, control: &mut Connection) -> anyhow::Result<(
     let mut statements = Vec::new();
     match records.iter().find(|record| record.import == object_name(source.job)) {
         Some(Record { limit, role, .. }) => {
-            statements.extend((current_limit(control)? == 0).then(|| set_limit(source, *limit)));
+            statements.extend((current_limit(control)? == 0).then(|| set_access(source, *limit, true)));
             statements.push(format!("ALTER ROLE {role} IN DATABASE {database} RESET application_name"));
         }
         // Earlier releases made no record.

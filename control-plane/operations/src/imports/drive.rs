@@ -170,8 +170,8 @@ impl Imports {
         let remains = failure.map(|cause| {
             format!(
                 "could not clean up the source ({cause}); the replication slot and the publication ogel_import_{id} \
-                 may remain there, and after an interrupted cutover also the database's CONNECTION LIMIT 0 and \
-                 default_transaction_read_only"
+                 may remain there, and after an interrupted cutover also the database's CONNECTION LIMIT 0, \
+                 ALLOW_CONNECTIONS false and default_transaction_read_only"
             )
         });
         if let Some(remains) = remains.clone().filter(|_| !plan.is_forced) {
