@@ -16,7 +16,9 @@ use parking_lot::Mutex;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// These limits bound the size of the report, which the control plane stores.
 const MAX_REASONS: usize = 100;
-const MAX_OBJECTS: usize = 20;
+/// Each reason lists this many objects, even after its section has reached [`MAX_SECTION_BYTES`].
+const MIN_OBJECTS: usize = 20;
+const MAX_SECTION_BYTES: usize = 1 << 20;
 const MAX_TEXT_CHARS: usize = 1000;
 
 #[derive(Clone)]
@@ -103,7 +105,7 @@ impl Report {
 
     pub fn mismatch(&self, table: &str, difference: &str) {
         self.change(|JobStatus { progress, .. }| {
-            if progress.mismatches.len() < MAX_REASONS {
+            if progress.mismatches.iter().map(String::len).sum::<usize>() < MAX_SECTION_BYTES {
                 progress.mismatches.push(format!("{table}: {difference}"));
             }
         });
@@ -123,19 +125,20 @@ fn shorten(text: &str) -> String {
 
 fn add(findings: &mut Vec<ImportFinding>, reason: &str, object: &str) {
     let is_listed = |reason: &str| findings.iter().position(|finding| finding.reason == reason);
-    let (mut reason, object) = (shorten(reason), shorten(object));
+    let (mut reason, mut object) = (shorten(reason), shorten(object));
     if findings.len() >= MAX_REASONS && is_listed(&reason).is_none() {
-        reason = "other causes".into();
+        (object, reason) = (format!("{object}: {reason}"), "other causes".into());
     }
     let index = is_listed(&reason).unwrap_or(findings.len());
     if index == findings.len() {
         findings.push(ImportFinding { reason, count: 0, objects: Vec::new() });
     }
+    let is_full = findings.iter().flat_map(|one| &one.objects).map(String::len).sum::<usize>() >= MAX_SECTION_BYTES;
     let finding = &mut findings[index];
     // A resumed import finds the same objects again.
     if !finding.objects.contains(&object) {
         finding.count += 1;
-        if finding.objects.len() < MAX_OBJECTS {
+        if !is_full || finding.objects.len() < MIN_OBJECTS {
             finding.objects.push(object);
         }
     }

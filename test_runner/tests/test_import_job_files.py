@@ -178,6 +178,20 @@ def test_the_tables_of_a_missing_extension_are_left_out(importer: Importer) -> N
     assert all(name in left_out for name in ("2 rows of vault.secrets", "vault.shown", "secrets_id_seq"))
 
 
+def test_every_table_with_lost_rows_is_named(importer: Importer) -> None:
+    copies = [f"COPY vault.t{number} (id) FROM stdin;\n" + "1\n" * (number % 2) + "\\.\n" for number in range(60)]
+    lost = [one for one in named(importer.run(PROVIDER + "".join(copies)), "left_out") if "of vault.t" in one]
+    assert lost == [f"1 rows of vault.t{number}" for number in range(1, 60, 2)]
+
+
+def test_roles_that_are_used_but_not_defined_get_their_properties(importer: Importer) -> None:
+    url = importer.url("""ALTER ROLE anon SET statement_timeout TO '3s'; ALTER ROLE gate CONNECTION LIMIT 4;
+        GRANT staff TO gate; CREATE TABLE public.t ();""")
+    query = """SELECT rolname, rolconfig, rolconnlimit, pg_has_role(oid, 'staff', 'MEMBER') FROM pg_roles
+        WHERE rolname IN ('anon', 'gate') ORDER BY 1"""
+    assert sql(url, query) == [("anon", ["statement_timeout=3s"], -1, False), ("gate", None, 4, True)]
+
+
 def test_a_missing_extension_does_not_excuse_the_dump_s_own_tables(importer: Importer) -> None:
     assert sql(importer.url(f"BEGIN; {PROVIDER} COMMIT;", "incomplete"), "TABLE item") == [(1,)]
     assert sql(importer.url(PROVIDER, exclude_schemas=["vault"]), "TABLE item") == [(1,)]

@@ -5,7 +5,7 @@ use std::mem;
 use anyhow::{Context, ensure};
 use ogel_import_api::job::EXTENSION_GRANTS;
 
-use super::{Restore, execute::run_optional};
+use super::Restore;
 use crate::{
     locale::Locale,
     sql::{
@@ -20,6 +20,8 @@ use crate::{
 };
 
 const REPLACED: &str = "the project's owner replaces this superuser, and keeps its own password";
+/// Words that can stand where a statement has the name of a role.
+const ROLE_KEYWORDS: [&str; 6] = ["all", "current_role", "current_user", "group", "public", "session_user"];
 
 /// The database name in the arguments of `\connect`. A host or a user is never taken from them.
 pub fn connect_argument(arguments: &str) -> anyhow::Result<String> {
@@ -139,14 +141,17 @@ impl Restore<'_> {
                 target.report.note(REPLACED, &role.name);
                 return Ok(true);
             }
-            target.define_role(&role, statement.starts_with("CREATE"))
+            let is_new = statement.starts_with("CREATE");
+            self.create_used_roles((!is_new).then_some(&role.name)).and_then(|()| target.define_role(&role, is_new))
         } else if let Some(membership) = Membership::parse(statement) {
             // The owner is a member of every imported role anyway.
-            if self.is_superuser(&membership.member) { Ok(()) } else { target.grant_membership(&membership) }
+            if self.is_superuser(&membership.member) {
+                return Ok(true);
+            }
+            self.create_used_roles([&membership.role, &membership.member])
+                .and_then(|()| target.grant_membership(&membership))
         } else if self.session.is_none() && statement.database().is_none() && is_about_role(statement) {
-            // These statements need a session, but are no reason to create the current database.
-            let mut session = Self::connect(target, &target.job.order.default_database, &self.settings)?;
-            run_optional(target, &mut session, statement)
+            self.execute_outside_database(statement)
         } else {
             return Ok(false);
         };
@@ -273,9 +278,15 @@ impl Restore<'_> {
         Ok(())
     }
 
-    /// Returns false if the role exists.
+    /// Only a file can use roles that it does not define.
+    fn create_used_roles<'n>(&self, names: impl IntoIterator<Item = &'n String>) -> anyhow::Result<()> {
+        let mut names = names.into_iter().filter(|name| self.is_file() && !ROLE_KEYWORDS.contains(&name.as_str()));
+        names.try_for_each(|name| self.create_missing_role(name).map(drop))
+    }
+
+    /// Returns false if the role exists, or is one that an import does not create.
     pub(super) fn create_missing_role(&self, name: &str) -> anyhow::Result<bool> {
-        let is_new = self.target.create_role(name)?;
+        let is_new = !name.starts_with("pg_") && !self.is_superuser(name) && self.target.create_role(name)?;
         if is_new {
             self.target.report.note("the dump uses but does not define this role; it was created without login", name);
         }

@@ -119,17 +119,33 @@ impl Restore<'_> {
                 Err(error) => error,
                 done => return done,
             };
-            let message = wire::refusal(&error).map(|refusal| refusal.message.as_str()).unwrap_or_default();
-            let missing = message.strip_prefix("role \"").and_then(|rest| rest.strip_suffix("\" does not exist"));
-            if let Some(role) = missing.filter(|role| !role.starts_with("pg_"))
-                && self.create_missing_role(role)?
-            {
+            if self.create_role_for(&error)? {
                 continue;
             }
+            let message = wire::refusal(&error).map(|refusal| refusal.message.as_str()).unwrap_or_default();
             return match message.strip_prefix("permission denied for ") {
                 Some(container) => self.execute_with_create_privilege(statement, container).unwrap_or(Err(error)),
                 None => Err(error),
             };
+        }
+    }
+
+    /// Returns true if the error was that a role does not exist, and that role exists now.
+    fn create_role_for(&self, error: &anyhow::Error) -> anyhow::Result<bool> {
+        let message = wire::refusal(error).map(|refusal| refusal.message.as_str()).unwrap_or_default();
+        let missing = message.strip_prefix("role \"").and_then(|rest| rest.strip_suffix("\" does not exist"));
+        missing.map_or(Ok(false), |role| self.create_missing_role(role))
+    }
+
+    /// Runs an optional statement about roles. It needs a session, but is no reason to create the current database.
+    pub(super) fn execute_outside_database(&self, statement: &Statement) -> anyhow::Result<()> {
+        let mut session = Self::connect(self.target, &self.target.job.order.default_database, &self.settings)?;
+        loop {
+            match attempt(&mut session, &statement.text) {
+                Err(error) if self.create_role_for(&error)? => {}
+                Err(error) => return tolerate(self.target, statement, error),
+                Ok(_) => return Ok(()),
+            }
         }
     }
 

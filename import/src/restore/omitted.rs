@@ -28,9 +28,13 @@ const NEED_RELATION: [&str; 10] = [
     "CREATE TRIGGER",
 ];
 
+fn has_data(statement: &Statement) -> bool {
+    statement.starts_with("COPY") && statement.contains("FROM stdin")
+}
+
 /// Discards the data that follows a statement, and returns the number of rows.
 fn skip_data(statement: &Statement, script: &mut Splitter<impl BufRead>) -> anyhow::Result<u64> {
-    let (mut total, mut has_ended) = (0, !(statement.starts_with("COPY") && statement.contains("FROM stdin")));
+    let (mut total, mut has_ended) = (0, !has_data(statement));
     while !has_ended {
         let rows;
         (rows, has_ended) = script.copy_data(&mut Vec::new(), COPY_BYTES)?;
@@ -76,6 +80,7 @@ impl Restore<'_> {
         let rows = skip_data(statement, script)?;
         let object = match (statement.sequence(), statement.subject()) {
             (Some(name), _) => format!("the value of sequence {}", statement.value(name)),
+            (_, Some(_)) if has_data(statement) && rows == 0 => return Ok(true),
             (_, Some(name)) if statement.starts_with("COPY") => {
                 format!("{rows} rows of {}", statement.qualified_name(name))
             }

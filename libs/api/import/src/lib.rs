@@ -140,7 +140,7 @@ pub struct ImportFinding {
     pub reason: String,
     /// Number of affected objects.
     pub count: u64,
-    /// The first affected objects.
+    /// The affected objects. A list of findings omits some after it has reached 1 MB.
     pub objects: Vec<String>,
 }
 

@@ -4,6 +4,8 @@ use ogel_import_api::{Import, ImportFinding, ImportProgress, ImportState};
 
 use crate::commands::text::size;
 
+const MAX_SHOWN: usize = 20;
+
 pub fn target(import: &Import) -> String {
     match import.is_new_project {
         true => format!("the new project {}", import.project_name),
@@ -30,10 +32,11 @@ pub fn section(title: &str, findings: &[ImportFinding]) -> String {
     text
 }
 
+/// Everything that was left out is printed. Only `--json` has all objects of the other sections.
 pub fn findings(progress: &ImportProgress) -> String {
-    section("Notes", &progress.notes)
-        + &section("Left out", &progress.left_out)
-        + &section("Not verified", &progress.unverified)
+    let shorten = |one: &ImportFinding| ImportFinding { objects: one.objects.iter().take(MAX_SHOWN).cloned().collect(), ..one.clone() };
+    let [notes, unverified] = [&progress.notes, &progress.unverified].map(|all| Vec::from_iter(all.iter().map(shorten)));
+    section("Notes", &notes) + &section("Left out", &progress.left_out) + &section("Not verified", &unverified)
 }
 
 pub fn text(import: &Import) -> String {
