@@ -216,6 +216,14 @@ def test_postgresql_stores_the_time_that_an_offset_after_gmt_means(shop: Shop):
     assert times == [("08:00",), ("04:30",)]
 
 
+def test_a_spreadsheet_with_nanoseconds_and_empty_rows_keeps_its_days(shop: Shop):
+    content = "id,at\n1,2024-03-31T23:59:59.9999999\n,\n,\n"
+    refused = shop.run(content, "precise")
+    assert (refused.returncode, "at=timestamp" in refused.stderr, shop.has_table("precise")) == (1, True, False)
+    shop.load(content, "precise", "--type", "at=timestamp")
+    assert shop.sql("SELECT at::text FROM precise") == [("2024-03-31 23:59:59.999999",)]
+
+
 def test_a_column_with_combining_marks_can_be_selected_by_its_name(shop: Shop):
     shop.load("ชื่อ,संख्या\nx,7\n", "marks", "--header", "1")
     assert shop.sql("SELECT ชื่อ, संख्या FROM marks") == [("x", 7)]

@@ -64,6 +64,7 @@ impl Column {
             Kind::Integer | Kind::Fraction => decimal = decider.decimal(examined, delimiter),
             Kind::Date => {
                 decider.check_dates(examined);
+                decider.precision(examined);
                 orders = evidence.orders.each_ref().map(|orders| decider.order(orders));
                 first_year = decider.first_year(&orders);
             }
@@ -217,6 +218,20 @@ impl Decider<'_> {
         };
         let note = example.map(|example| format!("column \"{}\" {effect} for values such as {example}", self.name));
         self.report.notes.extend(note);
+    }
+
+    /// An inferred type must not shorten a time unless the user agrees.
+    fn precision(&mut self, r#type: &str) {
+        let Some(example) = self.evidence.too_precise.as_ref().filter(|_| r#type != "date") else { return };
+        if self.is_new {
+            let choice = self.choice(CsvOption::Type, r#type, "Truncate to microseconds");
+            let reason = format!("{example} has more than the six decimals that a timestamp stores");
+            self.ask("Precision", reason, vec![choice], self.chosen);
+        }
+        if !self.is_new || self.chosen == Some(r#type) {
+            let note = format!("column \"{}\" truncates values such as {example} to microseconds", self.name);
+            self.report.notes.push(note);
+        }
     }
 
     /// Decides the order of the dates in one notation.

@@ -16,6 +16,8 @@ const MONTHS: [&str; 12] = [
     "november",
     "december",
 ];
+/// PostgreSQL stores microseconds.
+const FRACTION_DIGITS: usize = 6;
 const SEPARATORS: [char; 3] = ['/', '.', '-'];
 /// One notation with a fixed order, and each separator with four-digit and two-digit years.
 pub(crate) const NOTATIONS: usize = 1 + 2 * SEPARATORS.len();
@@ -234,14 +236,32 @@ pub(crate) fn full_year(short_year: u16, first_year: u16) -> u16 {
 }
 
 impl Date<'_> {
-    /// The date in ISO notation, unless it is invalid in this order, or its century is unknown.
+    /// The position in `time_text` of the decimals that a timestamp cannot store.
+    fn surplus_digits(&self) -> Range<usize> {
+        let clock = self.time_text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == ':');
+        let Some(fraction) = clock.strip_prefix(['.', ',']) else { return 0..0 };
+        let (start, digits) = (self.time_text.len() - fraction.len(), fraction.bytes().take_while(u8::is_ascii_digit).count());
+        start + digits.min(FRACTION_DIGITS)..start + digits
+    }
+
+    pub fn exceeds_microseconds(&self) -> bool {
+        self.time_text[self.surplus_digits()].bytes().any(|digit| digit != b'0')
+    }
+
+    /// The date in ISO notation, unless it is invalid in this order, or its century is unknown. The time is truncated
+    /// to microseconds, because PostgreSQL would round 23:59:59.9999999 to the next day.
     pub fn plain(&self, order: Order, first_year: Option<u16>) -> Option<String> {
         let Day { year, month, day } = self.readings[order as usize]?;
         let year = if self.has_short_year { full_year(year, first_year?) } else { year };
         let mut text = format!("{year:04}-{month:02}-{day:02}");
         if self.time != Time::None {
             text.push(' ');
-            text.push_str(&with_iso_offset(self.time_text).replace(',', ".").replace(char::is_whitespace, " "));
+            let Range { start, end } = self.surplus_digits();
+            let time = match start == end {
+                true => with_iso_offset(self.time_text),
+                false => with_iso_offset(&[&self.time_text[..start], &self.time_text[end..]].concat()),
+            };
+            text.push_str(&time.replace(',', ".").replace(char::is_whitespace, " "));
         }
         Some(text)
     }

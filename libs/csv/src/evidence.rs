@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::{
     date::{self, Date, NOTATIONS, Order, Time},
+    json,
     number::{self, Decimal, Form},
     report::abbreviated,
 };
@@ -81,6 +82,8 @@ pub(crate) struct Evidence {
     pub short_year: Option<Example>,
     /// A date with each kind of [`Time`].
     pub times: [Option<Example>; 4],
+    /// A time with more decimals than a timestamp stores.
+    pub too_precise: Option<Example>,
 
     boolean_words: u64,
     /// The counts of `t` and of `f`.
@@ -117,13 +120,7 @@ impl Evidence {
             "f" => self.boolean_letters[1] += 1,
             _ if value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false") => self.boolean_words += 1,
             _ if is_uuid(value) => self.uuids += 1,
-            // jsonb cannot store the NUL character.
-            _ if self.json_documents + 1 == self.values
-                && value.starts_with(['{', '['])
-                && !value.contains("\\u0000") =>
-            {
-                self.json_documents += u64::from(serde_json::from_str::<serde::de::IgnoredAny>(value).is_ok());
-            }
+            _ if self.json_documents + 1 == self.values && json::fits_jsonb(value) => self.json_documents += 1,
             _ => {}
         }
     }
@@ -160,6 +157,9 @@ impl Evidence {
     fn add_date(&mut self, line: u64, value: &str, date: &Date<'_>) {
         self.dates += 1;
         remember(&mut self.times[date.time as usize], line, value);
+        if date.exceeds_microseconds() {
+            remember(&mut self.too_precise, line, value);
+        }
         if date.has_short_year {
             remember(&mut self.short_year, line, value);
         }
@@ -178,7 +178,8 @@ impl Evidence {
         self.times[time as usize].as_ref()
     }
 
-    /// The type that preserves every value. `decimal` is the column's decimal separator, if that is known.
+    /// The type that preserves every value, apart from `too_precise`. `decimal` is the column's decimal separator, if
+    /// that is known.
     pub fn inferred_type(&self, decimal: Option<Decimal>) -> &'static str {
         let is_all = |count: u64| count > 0 && count == self.values;
         let [trues, falses] = self.boolean_letters;

@@ -15,6 +15,7 @@ mod encoding;
 mod error;
 mod evidence;
 mod header;
+mod json;
 mod load;
 mod names;
 mod number;

@@ -74,6 +74,12 @@ impl Contents {
         Ok(Load { layout: self.layout.clone(), columns })
     }
 
+    /// Whether one of several columns has a value in every row. Spreadsheets pad such a table with empty rows, whereas
+    /// an empty line in a file with one column is usually a NULL.
+    fn has_required_column(&self) -> bool {
+        self.columns.len() > 1 && self.rows > 0 && self.columns.iter().any(|column| column.filled == self.rows)
+    }
+
     fn ask_about_rows(&self, settings: &Settings, report: &mut CsvReport) {
         for (kind, found) in Irregular::ALL.into_iter().zip(self.irregular) {
             let Some((count, line)) = found else { continue };
@@ -92,7 +98,9 @@ impl Contents {
                 CsvChoice::new(kind.option().set("keep"), keep),
                 CsvChoice::new(kind.option().set("skip"), format!("Skip {rows}")),
             ];
+            let is_padding = kind == Irregular::Empty && self.has_required_column();
             let answer = settings.of_file(kind.option()).map(|value| usize::from(value == "skip"));
+            let answer = answer.or(is_padding.then_some(1));
             let others = if count > 1 { format!(" ({rows} in all)") } else { String::new() };
             let reason = format!("line {line} {finding}{others}");
             if answer == Some(1) {

@@ -41,8 +41,10 @@ pub(crate) struct FileColumn {
     pub name: String,
     pub target: Option<TableColumn>,
     pub evidence: Evidence,
-    /// The header names the column, or a row has a value in it. A trailing delimiter creates an unused column.
-    is_used: bool,
+    /// The header or the table names the column. A trailing delimiter creates one without a name and without values.
+    is_named: bool,
+    /// The number of imported rows in which it is not empty.
+    pub filled: u64,
 }
 
 impl Scan {
@@ -119,7 +121,8 @@ impl Scan {
             name: target.map_or(name, |target| target.name.clone()),
             target: target.cloned(),
             evidence: Evidence::default(),
-            is_used: !names[position].is_empty() || target.is_some(),
+            filled: 0,
+            is_named: !names[position].is_empty() || target.is_some(),
         };
         Ok(names::for_new_table(&names).into_iter().zip(targets).enumerate().map(column).collect())
     }
@@ -144,13 +147,13 @@ impl Contents {
                 self.sample.push(record.truncated());
             }
             for ((column, nulls), value) in self.columns.iter_mut().zip(&nulls).zip(record.values()) {
-                column.is_used |= !value.is_empty();
+                column.filled += u64::from(!value.is_empty());
                 if !value.is_empty() && !nulls.iter().any(|null| null == value) {
                     column.evidence.add(record.line, value);
                 }
             }
         }
-        self.columns.retain(|column| column.is_used);
+        self.columns.retain(|column| column.is_named || column.filled > 0);
         Ok(())
     }
 }

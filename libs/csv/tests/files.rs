@@ -187,12 +187,35 @@ fn backslashes_are_escapes_only_with_evidence() {
 
 #[test]
 fn no_irregular_row_is_kept_or_dropped_silently() {
-    asks("a,b\n1,2\n,\n\n", "empty-rows:keep", "empty-rows:keep", &["1|2", "~|~"]);
+    asks("a,b\n1,\n,2\n,\n\n", "empty-rows:keep", "empty-rows:keep", &["1|~", "~|2", "~|~"]);
+    asks("a\n1\n\n2\n", "empty-rows:keep", "empty-rows:keep", &["1", "~", "2"]);
     asks("a,b\n1,2\n3", "short-rows:keep", "short-rows:keep", &["1|2", "3|~"]);
     asks("a,b\n1,2\nTotal:,2\n", "total-rows:keep", "total-rows:skip", &["1|2"]);
     asks("a,b\n1,2\na,b\n3,4\n", "repeated-headers:keep", "repeated-headers:skip", &["1|2", "3|4"]);
     imports(format!("a,b,\n{}", "1,2,\n"), &["1|2"]);
     assert_eq!(read(format!("a,b,\n{}1,2,3\n", "1,2,\n".repeat(60)), "", None).rows[60], "1|2|3");
+}
+
+#[test]
+fn empty_rows_are_skipped_if_a_column_is_otherwise_complete() {
+    let file = "a;b\r\n1;\r\n;\r\n2;x\r\n;\r\n;\r\n";
+    let outcome = read(file, "", None);
+    outcome.assert_rows(&["1|~", "2|x"]);
+    assert!(outcome.report.notes[0].contains("3 rows"), "{:?}", outcome.report.notes);
+    assert_eq!(read(file, "empty-rows:keep", None).rows.len(), 5);
+}
+
+#[test]
+fn a_time_is_shortened_only_with_consent_and_keeps_its_day() {
+    let file = "id,at\n1,9999-12-31T23:59:59.9999999\n";
+    asks(file, "type:at=timestamp", "type:at=timestamp", &["1|9999-12-31 23:59:59.999999"]);
+    read(file, "type:at=text", None).assert_rows(&["1|9999-12-31T23:59:59.9999999"]);
+    let zoned = "id;at\n1;2024-03-31 23:59:59,999999901+02\n";
+    asks(zoned, "type:at=timestamptz", "type:at=timestamptz", &["1|2024-03-31 23:59:59.999999+02"]);
+    imports("id,at\n1,2024-03-31 10:00:00.1234560\n", &["1|2024-03-31 10:00:00.123456"]);
+    let existing = read(file, "", Some(&["id integer", "at timestamp without time zone"]));
+    existing.assert_rows(&["1|9999-12-31 23:59:59.999999"]);
+    assert_eq!(existing.report.notes.len(), 1);
 }
 
 #[test]
@@ -208,7 +231,8 @@ fn null_markers_are_questions_in_typed_columns_only() {
 
 #[test]
 fn an_inferred_type_loses_nothing() {
-    let cases: [(&str, &[&str]); 9] = [
+    let cases: [(&str, &[&str]); 10] = [
+        ("text", &[r#"[{"a":1,"\u0061":2}]"#]),
         ("text", &["+491701234567", "0170", "192.168.178.100", "12e5", "555 123 456", "2001-02-29", "f", "{a}"]),
         ("text", &["2024-01-15 10:23:45 CET", "2024-01-15 10:00+02\n2024-01-15 10:00"]),
         ("bigint", &["+5\n-3", "9223372036854775807", "1.234.567", "1’234"]),
@@ -217,7 +241,7 @@ fn an_inferred_type_loses_nothing() {
         ("timestamp", &["2024-01-15 10:23\n2024-01-16", "1/15/2024 10:23:45 PM"]),
         ("date", &["2024/1/15", "5.5.2026", "Jan 5, 2026", "5 September 2026"]),
         ("boolean", &["t\nf", "TRUE"]),
-        ("jsonb", &["[1]\n{}"]),
+        ("jsonb", &["[1]\n{}", r#"{"a":{"a":[-1,1.5,null,true,"x"]}}"#]),
     ];
     for (r#type, columns) in cases {
         for values in columns {
