@@ -128,7 +128,7 @@ class Feed(BaseHTTPRequestHandler):
 class Miniflux:
     """The source is one migration before the program."""
 
-    decisions: ClassVar[Decisions] = {}
+    decisions: ClassVar[Decisions] = {"public.feeds": 'mask.disabled = "keep"'}
 
     def __init__(self, directory: Path) -> None:
         self.program = unpack_debian_13(directory, "miniflux") / "usr/bin/miniflux"

@@ -340,18 +340,19 @@ APPLICATION = """
     INSERT INTO stays SELECT id % 5 + 1, id, id + 5000, email, joined + id, joined + id + 2 FROM users"""
 
 
-def test_the_proposal_works_unedited(masking: Masking) -> None:
+def test_the_proposal_needs_a_decision_only_for_a_sensitive_column(masking: Masking) -> None:
     masking.change(APPLICATION)
-    masking.copy(rules := masking.propose())
+    assert masking.check(rules := masking.propose()) == {"public.users.is_pregnant"}
+    masking.copy(rules := rules.replace("# mask.is_pregnant = ?", 'mask.is_pregnant = "null"'))
     tables = tomllib.loads(rules)["tables"]
     assert tables["public.stays"]["references"] == {
         "author_id": "public.users.id",
         "companyId": "public.Company.id",
         "email": "public.users.email",
     }
-    assert tables["public.users"]["keep"] == ["id", "is_pregnant", "plan"]
+    assert tables["public.users"]["keep"] == ["id", "plan"]
     reviewed = "\n".join(line for line in rules.splitlines() if "# Review" in line)
-    assert all(name in reviewed for name in ("is_pregnant", "tax_id", "user_id", "phone")) and "markerx9" not in rules
+    assert all(name in reviewed for name in ("tax_id", "user_id", "phone")) and "markerx9" not in rules
     assert masking.sql("TABLE schema_migrations") == [("20250101000000",)]
     stays = "SELECT count(*), bool_and(ends = starts + 2), bool_or(starts = '2020-01-01'::date + id) FROM stays"
     assert masking.sql(f"{stays} JOIN users USING (email)") == [(100, True, False)]
@@ -361,6 +362,22 @@ def test_the_proposal_works_unedited(masking: Masking) -> None:
     assert masking.sql(f"SELECT password = crypt('{password}', password) FROM users WHERE id = 1") == [(True,)]
     _, iterations, salt, key = masking.sql("SELECT password FROM users WHERE id = 2")[0][0].split("$")
     assert base64.b64decode(key) == hashlib.pbkdf2_hmac("sha256", password.encode(), salt.encode(), int(iterations))
+
+
+def test_m12_a_creation_time_does_not_reveal_the_other_dates(masking: Masking) -> None:
+    masking.change("""CREATE TABLE visits (id serial PRIMARY KEY, created timestamp, starts date, ends date,
+            CHECK (starts < ends));
+        INSERT INTO visits SELECT n, at, at::date - ago, at::date - ago + 2
+        FROM generate_series(1, 500) n, LATERAL (
+            SELECT timestamp '2025-01-01' + n * interval '10 min', abs(hashint4(n)) % 900 + 5) s (at, ago)""")
+    masking.copy(masking.propose())
+    offset = "(created::date - (timestamp '2025-01-01' + id * interval '10 min')::date)"
+    guessed = masking.sql(f"SELECT id, starts - {offset} FROM visits WHERE ends = starts + 2")
+    originals = sql(masking.source.url(), "SELECT id, starts FROM visits")
+    # Chance alone gives about eight.
+    assert (len(guessed), len(set(guessed) & set(originals)) < 30) == (500, True)
+    masking.change("ALTER TABLE visits ADD CHECK (ends < created)")
+    assert masking.check(masking.propose()) == {"public.visits.starts", "public.visits.ends"}
 
 
 def test_the_proposal_masks_the_number_of_an_identity_document(masking: Masking) -> None:

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Choice, Proposal, Sample};
 use crate::{
-    rules::Rule,
+    rules::{DEFAULT_SHIFT_DAYS, Rule},
     schema::{Database, Table},
 };
 
@@ -31,6 +31,7 @@ fn rule_text(rule: &Rule) -> String {
             format!("{{ constant = {} }}", value.as_str().map_or_else(|| value.to_string(), quoted))
         }
         Rule::Sql(text) | Rule::Password(text) => format!("{{ {} = {} }}", rule.label(), quoted(text)),
+        Rule::Shift(days) if *days != DEFAULT_SHIFT_DAYS => format!("{{ shift = {days} }}"),
         _ => quoted(rule.label()),
     }
 }

@@ -1,8 +1,10 @@
 //! Proposes rules from the names, types and constraints of the columns, and from questions about a sample of the rows.
 //!
 //! - `names`: what names suggest.
+//! - `dates`: which dates may share an offset.
 //! - `file`: the text of the proposal.
 
+mod dates;
 mod file;
 mod names;
 
@@ -32,7 +34,7 @@ const IS_FREE_TEXT: &str =
     r#"count(DISTINCT v) > 100 OR bool_or(length(v) > 64 OR v::text COLLATE "C" ~ '@|\d{5}| .* ')"#;
 /// Values such as `unread` or `timeline.days`.
 const IS_IDENTIFIER: &str = r#"count(DISTINCT v) <= 100 AND bool_and(v COLLATE "C" ~ '^([a-z_.-]\d?\d?)*$')"#;
-const SENSITIVE: &str = "its name suggests sensitive data, so consider \"null\" or a constant";
+const SENSITIVE: &str = "its name suggests sensitive data, so use \"null\" or a constant, unless it may be kept";
 const NO_RULE: &str = "no built-in rule fits its type and constraints; use a constant or an expression";
 
 /// Answers questions about the source with yes or no, so that no value can reach the proposal.
@@ -105,6 +107,7 @@ impl<'a> Proposal<'a> {
                 }
             }
             proposal.satisfy_constraints(table, sample);
+            proposal.separate_dates(table, sample);
         }
         proposal
     }
@@ -162,14 +165,20 @@ impl<'a> Proposal<'a> {
         }
     }
 
-    /// If the proposed rules violate a constraint, masks one column after the other with the first rule that passes.
-    fn satisfy_constraints(&mut self, table: &'a Table, sample: &mut dyn Sample) {
+    /// The table itself, or the partition on which its rules are tried.
+    fn largest_leaf(&self, table: &Table) -> Option<&'a Table> {
         let database = self.database;
         let leaves = database
             .tables
             .iter()
             .filter(|one| one.kind == 'r' && database.lineage(one).iter().any(|top| top.oid == table.oid));
-        let Some(leaf) = leaves.max_by_key(|one| one.size_bytes) else { return };
+        leaves.max_by_key(|one| one.size_bytes)
+    }
+
+    /// If the proposed rules violate a constraint, masks one column after the other with the first rule that passes.
+    fn satisfy_constraints(&mut self, table: &'a Table, sample: &mut dyn Sample) {
+        let database = self.database;
+        let Some(leaf) = self.largest_leaf(table) else { return };
         let masked = self.own_columns(table).into_iter().filter_map(|column| {
             let rule = self.choices.get(&(table.oid, column.number))?.rule.clone()?;
             (rule != Rule::Keep).then_some((column, rule))
@@ -330,7 +339,7 @@ impl Facts<'_> {
     fn choose(&self, sample: &mut dyn Sample) -> Choice {
         let (table, column) = (self.table, self.column);
         if let Some(reason) = self.keeps(sample) {
-            return Choice::of(Rule::Keep, reason);
+            return Choice { rule: (reason != Some(SENSITIVE)).then_some(Rule::Keep), reason };
         }
         if table.partition_key.contains(&column.number) {
             return Choice {
@@ -398,7 +407,7 @@ impl Facts<'_> {
         is_code.then(|| Rule::Constant(text.into()))
     }
 
-    /// Returns none if the column is masked, and otherwise the reason for a review, if any.
+    /// Returns none if the column is masked, and otherwise the reason for a review or a decision, if any.
     fn keeps(&self, sample: &mut dyn Sample) -> Option<Option<&'static str>> {
         let (table, column) = (self.table, self.column);
         if names::framework_table(table).is_some() && !["author", "installed_by"].contains(&column.name.as_str()) {
