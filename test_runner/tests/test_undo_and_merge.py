@@ -260,12 +260,17 @@ DOUBTFUL_CONVERSIONS = {
     "added_before": (WITH_DEFAULT, [TO_CENTS]),
     "added_after": ("SELECT", [WITH_DEFAULT, TO_CENTS]),
     "empty": (f"{WITH_DEFAULT}; DELETE FROM {{}} WHERE id = 2", [TO_CENTS]),
-    "renamed": ("ALTER TABLE {} ADD price int; UPDATE {} SET price = 5", [f"{TO_CENTS}; ALTER TABLE {{}} RENAME price TO c"]),
+    "renamed": (
+        "ALTER TABLE {} ADD price int; UPDATE {} SET price = 5",
+        [f"{TO_CENTS}; ALTER TABLE {{}} RENAME price TO c"],
+    ),
 }
 
 
 @pytest.mark.parametrize("case", first_in_ci(*DOUBTFUL_CONVERSIONS))
-def test_r4_a_value_that_may_have_been_converted_is_a_conflict(shop: Project, db: psycopg.Connection, case: str) -> None:
+def test_r4_a_value_that_may_have_been_converted_is_a_conflict(
+    shop: Project, db: psycopg.Connection, case: str
+) -> None:
     table, (before, after) = f"doubtful_{case}", DOUBTFUL_CONVERSIONS[case]
     db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1), (2)")
     db.execute(before.replace("{}", table))
@@ -411,7 +416,13 @@ def test_r13_an_id_that_a_restore_has_reused_is_refused(shop: Project) -> None:
 def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
     db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, paid_until date, tags int[], state text);
         INSERT INTO wallet SELECT generate_series(1, 5), 100, '2026-01-01', '{}', 'new'""")
-    changes = ["balance = balance + 10", "paid_until = paid_until + 30", "tags = tags || 1", "state = 'ok'", "tags = NULL"]
+    changes = [
+        "balance = balance + 10",
+        "paid_until = paid_until + 30",
+        "tags = tags || 1",
+        "state = 'ok'",
+        "tags = NULL",
+    ]
     with shop.branch("increments") as branch:
         for connection in db, branch:
             for number, change in enumerate(changes, 1):

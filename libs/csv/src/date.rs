@@ -240,7 +240,8 @@ impl Date<'_> {
     fn surplus_digits(&self) -> Range<usize> {
         let clock = self.time_text.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == ':');
         let Some(fraction) = clock.strip_prefix(['.', ',']) else { return 0..0 };
-        let (start, digits) = (self.time_text.len() - fraction.len(), fraction.bytes().take_while(u8::is_ascii_digit).count());
+        let (start, digits) =
+            (self.time_text.len() - fraction.len(), fraction.bytes().take_while(u8::is_ascii_digit).count());
         start + digits.min(FRACTION_DIGITS)..start + digits
     }
 

@@ -49,7 +49,8 @@ impl<'a> Proposal<'a> {
         let ids = ids.iter().take(MAX_CANDIDATES).map(|one| identifier(&one.name));
         let keys = Vec::from_iter(ids.chain(["(tableoid, ctid)".to_owned()]));
         let mut level_of = |date: &Column| {
-            let mut is_within = |days: &&u16| keys.iter().any(|key| sample.exists(database, &follows(table, date, key, **days)));
+            let mut is_within =
+                |days: &&u16| keys.iter().any(|key| sample.exists(database, &follows(table, date, key, **days)));
             DEVIATIONS.iter().rev().take_while(&mut is_within).map(|_| 1).sum::<u16>()
         };
         let levels = Vec::from_iter(dates.iter().map(|date| level_of(date)));

@@ -107,7 +107,8 @@ impl Request {
         alterations: &Alterations,
         output: &Output,
     ) -> Result<Conversions, Problem> {
-        let mut found = if alterations.is_incomplete { conversions::suspected(then, now) } else { Conversions::default() };
+        let mut found =
+            if alterations.is_incomplete { conversions::suspected(then, now) } else { Conversions::default() };
         for transaction in alterations.transactions.iter().filter(|one| rewrites(one)) {
             let name = short_name(&now.name);
             output.progress(format!("checking how transaction {} rewrote {name}", transaction.xid)).await;

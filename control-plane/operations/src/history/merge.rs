@@ -190,8 +190,18 @@ impl Request {
         }
         output.progress("starting temporary computes".to_owned()).await;
         let at = request.source_lsn.map(|lsn| lsn.to_string());
-        let Merge { mut base, mut tip, differences, parent, mut target, operation, ancestors, entries, warnings, is_first } =
-            self.compare_for_merge(at, &request, &output).await?;
+        let Merge {
+            mut base,
+            mut tip,
+            differences,
+            parent,
+            mut target,
+            operation,
+            ancestors,
+            entries,
+            warnings,
+            is_first,
+        } = self.compare_for_merge(at, &request, &output).await?;
         if differences.large_objects_changed {
             return Err(large_objects());
         }

@@ -128,7 +128,8 @@ async fn run(
     };
     let (dry_run, scope) = (asks || options.dry_run, options.scope.request());
     let keep_columns = options.keep_columns.clone();
-    let mut request = ApplyRequest { xid, source_lsn, dry_run, on_conflict, keep_columns, scope, ..ApplyRequest::default() };
+    let mut request =
+        ApplyRequest { xid, source_lsn, dry_run, on_conflict, keep_columns, scope, ..ApplyRequest::default() };
     let mut previewed = None;
     let report = loop {
         let changes_data = !request.dry_run;

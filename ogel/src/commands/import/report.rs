@@ -34,8 +34,12 @@ pub fn section(title: &str, findings: &[ImportFinding]) -> String {
 
 /// Everything that was left out is printed. Only `--json` has all objects of the other sections.
 pub fn findings(progress: &ImportProgress) -> String {
-    let shorten = |one: &ImportFinding| ImportFinding { objects: one.objects.iter().take(MAX_SHOWN).cloned().collect(), ..one.clone() };
-    let [notes, unverified] = [&progress.notes, &progress.unverified].map(|all| Vec::from_iter(all.iter().map(shorten)));
+    let shorten = |one: &ImportFinding| ImportFinding {
+        objects: one.objects.iter().take(MAX_SHOWN).cloned().collect(),
+        ..one.clone()
+    };
+    let [notes, unverified] =
+        [&progress.notes, &progress.unverified].map(|all| Vec::from_iter(all.iter().map(shorten)));
     section("Notes", &notes) + &section("Left out", &progress.left_out) + &section("Not verified", &unverified)
 }
 
