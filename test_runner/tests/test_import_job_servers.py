@@ -6,11 +6,12 @@ import json
 import secrets
 from collections.abc import Iterator
 from typing import Any
+from urllib.parse import quote
 
 import psycopg
 import pytest
 
-from harness.cluster import PG_MAJOR
+from harness.cluster import PG_MAJOR, wait_until
 from harness.import_job import DATABASE, Job, Progress, Server, drop_databases, named, outcome, running
 from harness.imports import ACCOUNT, PAY, Source, Writer, differences, sql
 
@@ -65,6 +66,7 @@ class Move:
         """Cuts over, and compares the dumps of both sides."""
         progress = self.cut_over()
         assert outcome(progress) == "completed", json.dumps(progress)
+        self.source.allow_connections(self.name)
         assert differences(self.source.conninfo(self.name), self.target) == []
 
     def refusal(self) -> str:
@@ -82,9 +84,21 @@ def move(source: Source, target: Server) -> Iterator[Move]:
     drop_databases(source)
 
 
-@pytest.mark.parametrize("persistence", ["", "UNLOGGED"])
-def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence: str) -> None:
-    move.sql(ACCOUNT.replace("TABLE", f"{persistence} TABLE"))
+def test_the_cutover_closes_the_source_to_superusers(move: Move) -> None:
+    move.sql(ACCOUNT)
+    move.start()
+    with Writer(move.source.url(move.name), lambda: PAY, is_read_write=True) as writer:
+        progress = move.cut_over()
+        assert (outcome(progress), progress["unverified"]) == ("completed", []), progress
+        writer.wait_for_failure()
+    (undo,) = [one for one in named(progress, "notes") if one.startswith("ALTER DATABASE")]
+    move.source.sql(undo, "postgres")
+    assert move.sql("TABLE account") == sql(move.target, "TABLE account")
+    move.sql(PAY)
+
+
+def test_a_superuser_that_writes_during_the_copy_prevents_success(move: Move) -> None:
+    move.sql(ACCOUNT.replace("TABLE", "UNLOGGED TABLE"))
     move.sql(f"GRANT ALL ON account TO app; ALTER DATABASE {move.name} CONNECTION LIMIT 7")
     move.start()
     with Writer(move.source.url(move.name), lambda: PAY, is_read_write=True):
@@ -96,7 +110,23 @@ def test_a_superuser_that_keeps_writing_prevents_success(move: Move, persistence
         assert move.sql(f"SELECT setconfig FROM {settings}") == []
         move.complete()
     else:
-        assert (outcome(progress), "public.account" in str(progress["mismatches"])) == ("incomplete", True), progress
+        move.source.allow_connections(move.name)
+        assert (outcome(progress), move.sql("TABLE account")) == ("completed", sql(move.target, "TABLE account"))
+
+
+def test_the_target_does_not_store_the_password_of_the_source(move: Move) -> None:
+    password = r"pass:word\of the source"
+    move.sql(f"{ACCOUNT}; CREATE ROLE copier LOGIN SUPERUSER PASSWORD '{password}'")
+    try:
+        move.start(move.source.url(move.name, "copier", quote(password)))
+        move.sql(PAY)
+        wait_until(lambda: sql(move.target, "TABLE account") == [(1, 1)], "the change is replicated")
+        ((stored,),) = sql(move.server.conninfo(DATABASE), "SELECT subconninfo FROM pg_subscription")
+        assert move.cut_over()["state"] == "completed"
+        assert ("pass:word" in stored, list(move.server.data.glob("*.pgpass"))) == (False, [])
+    finally:
+        drop_databases(move.source)
+        move.source.sql("DROP ROLE copier", "postgres")
 
 
 def test_an_ordinary_role_closes_the_source_to_its_own_application(move: Move) -> None:
@@ -111,6 +141,7 @@ def test_an_ordinary_role_closes_the_source_to_its_own_application(move: Move) -
             writer.wait_for_failure()
     finally:
         move.source.sql("ALTER ROLE manager NOREPLICATION", "postgres")
+    move.source.allow_connections(move.name)
     assert differences(move.source.conninfo(move.name), move.target) == []
     (undo,) = [one for one in named(progress, "notes") if one.startswith("ALTER DATABASE")]
     sql(move.source.url("postgres", "manager", "secret"), undo)
@@ -211,6 +242,9 @@ def test_a_second_import_does_not_copy_the_fence(move: Move) -> None:
     assert outcome(move.cut_over()) == "completed"
     sql(move.target, PAY)
     assert sql(move.target, "SELECT datconnlimit FROM pg_database WHERE datname = current_database()") == [(7,)]
+    with pytest.raises(psycopg.OperationalError):
+        move.sql("SELECT")
+    move.source.allow_connections(move.name)
     move.start()
     progress = move.job.run(goal="abort")
     assert outcome(progress) == "aborted", progress["error"]

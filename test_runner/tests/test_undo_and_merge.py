@@ -250,7 +250,36 @@ def test_r4_the_history_shows_a_hidden_conversion(
     else:
         warnings = shop.undo(xid)["warnings"]
         assert rows(db, table) == [(1,)]
-        assert any(table in warning for warning in warnings)
+        assert any("created again" in warning for warning in warnings) == any("DROP TABLE" in step for step in steps)
+
+
+WITH_DEFAULT = "ALTER TABLE {} ADD price int DEFAULT 5"
+TO_CENTS = "ALTER TABLE {} ALTER price TYPE int USING price * 100"
+# The statements before the undone DELETE of row 1, and the transactions after it.
+DOUBTFUL_CONVERSIONS = {
+    "added_before": (WITH_DEFAULT, [TO_CENTS]),
+    "added_after": ("SELECT", [WITH_DEFAULT, TO_CENTS]),
+    "empty": (f"{WITH_DEFAULT}; DELETE FROM {{}} WHERE id = 2", [TO_CENTS]),
+    "renamed": (
+        "ALTER TABLE {} ADD price int; UPDATE {} SET price = 5",
+        [f"{TO_CENTS}; ALTER TABLE {{}} RENAME price TO c"],
+    ),
+}
+
+
+@pytest.mark.parametrize("case", first_in_ci(*DOUBTFUL_CONVERSIONS))
+def test_r4_a_value_that_may_have_been_converted_is_a_conflict(
+    shop: Project, db: psycopg.Connection, case: str
+) -> None:
+    table, (before, after) = f"doubtful_{case}", DOUBTFUL_CONVERSIONS[case]
+    db.execute(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1), (2)")
+    db.execute(before.replace("{}", table))
+    xid = commit(db, f"DELETE FROM {table} WHERE id = 1")
+    for transaction in after:
+        db.execute(transaction.replace("{}", table))
+    converted = rows(db, table)
+    assert (run(shop, "undo", xid, "--on-conflict", "keep")[0], rows(db, table)) == (3, converted)
+    assert (run(shop, "undo", xid, "--on-conflict", "overwrite")[0], rows(db, table)) == (0, [(1, 5), *converted])
 
 
 @pytest.mark.slow
@@ -351,9 +380,60 @@ def test_a_merge_is_not_repeated_after_two_resets(shop: Project, db: psycopg.Con
         first = position(branch)
         branch.execute("INSERT INTO payments VALUES (2)")
         second = position(branch)
-    for target, status in (second, 0), (first, 1):
-        assert shop.run("branch", "reset", "rewound", "--to", target).returncode == 0
-        assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (status, [(1,), (2,)])
+    assert shop.run("branch", "reset", "rewound", "--to", second).returncode == 0
+    assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (0, [(1,), (2,)])
+    assert shop.run("branch", "reset", "rewound", "--to", first).returncode == 0
+    shop.sql("INSERT INTO payments VALUES (3)", branch="rewound")
+    assert (run(shop, "branch", "merge", "rewound")[0], rows(db, "payments")) == (0, [(1,), (2,), (3,)])
+    branches = {one["name"]: one["id"] for one in shop.api.ask("GET", f"/projects/{shop.id}/branches")["branches"]}
+    schema = shop.api.ask("GET", f"/projects/{shop.id}/branches/{branches['main']}/schema?db_name={db.info.dbname}")
+    assert ("payments" in schema["sql"], "ogel_history" in schema["sql"]) == (True, False)
+
+
+def test_r13_an_id_that_a_restore_has_reused_is_refused(shop: Project) -> None:
+    with shop.branch("reused-id") as branch:
+        survivor = commit(branch, "CREATE TABLE notes AS SELECT 1 AS id")
+        start, (known_at,) = position(branch), row(branch, "SELECT to_json(clock_timestamp())")
+        discarded = [commit(branch, "DELETE FROM notes; INSERT INTO notes VALUES (1)") for _ in range(30)]
+    assert shop.run("branch", "reset", "reused-id", "--to", start).returncode == 0
+    with shop.connect("reused-id") as branch:
+        while (xid := commit(branch, "INSERT INTO notes VALUES (2)")) < discarded[0]:
+            pass
+        present = rows(branch, "notes")
+        assert xid in discarded
+        assert (run(shop, "undo", xid, "-b", "reused-id")[0], rows(branch, "notes")) == (1, present)
+        for request in {"known_at": known_at}, {"source_lsn": start}:
+            with pytest.raises(Failed, match="XID_REUSED"):
+                shop.undo(xid, "reused-id", dry_run=True, **request)
+        lsn = shop.ogel("history", "reused-id", "-n", "1")["transactions"][0]["lsn"]
+        status, report = run(shop, "undo", xid, "-b", "reused-id", "--lsn", lsn)
+        assert (status, rows(branch, "notes")) == (0, present[:-1])
+        shop.undo(report["xid"], "reused-id", known_at=report["applied_at"])
+        assert rows(branch, "notes") == present
+    assert shop.undo(survivor, "reused-id", known_at=known_at, dry_run=True)["outcome"] == "conflicts"
+
+
+def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, paid_until date, tags int[], state text);
+        INSERT INTO wallet SELECT generate_series(1, 5), 100, '2026-01-01', '{}', 'new'""")
+    changes = [
+        "balance = balance + 10",
+        "paid_until = paid_until + 30",
+        "tags = tags || 1",
+        "state = 'ok'",
+        "tags = NULL",
+    ]
+    with shop.branch("increments") as branch:
+        for connection in db, branch:
+            for number, change in enumerate(changes, 1):
+                connection.execute(f"UPDATE wallet SET {change} WHERE id = {number}")
+            connection.execute("INSERT INTO wallet (id, balance) VALUES (6, 10), (7, NULL)")
+    status, report = run(shop, "branch", "merge", "increments")
+    assert (status, sorted(one["key"] for one in report["conflicts"])) == (3, ["id=1", "id=2", "id=3", "id=6"])
+    assert report["already_equal_count"] == 3 and all(one["can_override"] for one in report["conflicts"])
+    debit = commit(db, "UPDATE wallet SET balance = balance - 30 WHERE id = 2")
+    db.execute("UPDATE wallet SET balance = balance + 30 WHERE id = 2")
+    assert [run(shop, "undo", debit, *option)[0] for option in ([], ["--on-conflict", "keep"])] == [3, 0]
 
 
 def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.Connection) -> None:

@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use control_plane_catalog::problem::Problem;
+use jiff::Timestamp;
 use ogel_api::history::{ApplyOutcome, ApplyReport, ApplyRequest, OnConflict, RowConflict};
+use ogel_ids::{Lsn, TimelineId};
 use ogel_pgwire::ServerMessage;
 use row_history::{
     PRINT_CHANGES,
@@ -51,6 +53,8 @@ pub struct Change<'a> {
     pub entries: Vec<Entry>,
     pub reversal: Reversal,
     pub merged_undos: Vec<Entry>,
+    /// The timelines from which a merged branch descends through resets.
+    pub ancestors: Vec<(TimelineId, Lsn)>,
     pub differences: Differences,
     pub schema: SchemaChange,
     /// The target's sequences are advanced to these values.
@@ -161,6 +165,11 @@ impl<'a> Writer<'a> {
         if let Some(conflict) = plan.unknown_value(&summary) {
             let is_resolved = conflict.can_override && on_conflict == OnConflict::Overwrite;
             self.add_conflict(conflict, is_resolved);
+        }
+        for (sql, conflict) in plan.possible_conversion_checks() {
+            if self.connection.has_row(&sql).await? {
+                self.add_conflict(conflict, on_conflict == OnConflict::Overwrite);
+            }
         }
         self.report.already_equal_count += summary.equal_count;
         self.report.already_equal.extend(plan.equal_rows(&summary));
@@ -310,9 +319,9 @@ impl<'a> Writer<'a> {
         };
         self.enter("");
         self.connection.execute(&format!("{BEGIN} {}", locks::set_timeout(LOCK_TIMEOUT))).await?;
-        let Change { entries, reversal, merged_undos, .. } = self.change;
+        let Change { entries, reversal, merged_undos, ancestors, .. } = self.change;
         let relations = self.relations.as_deref();
-        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, relations };
+        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, ancestors, relations };
         ledger::record(self.connection, update).await?;
         self.check_objects().await?;
         if self.report.outcome == ApplyOutcome::Conflicts {
@@ -401,6 +410,7 @@ impl<'a> Writer<'a> {
             self.connection.execute(RELOAD_CRON_JOBS).await?;
         }
         let xid = self.connection.json("SELECT pg_current_xact_id()").await?;
+        let applied_at = Some(Timestamp::now());
         if let Err(failure) = self.connection.execute("COMMIT").await {
             let cause = Problem::from(failure).message;
             return Err(Problem::not_now(format!(
@@ -408,7 +418,7 @@ impl<'a> Writer<'a> {
                  the changes are never applied twice"
             )));
         }
-        Ok(ApplyReport { outcome: ApplyOutcome::Applied, xid: Some(xid), ..self.report })
+        Ok(ApplyReport { outcome: ApplyOutcome::Applied, xid: Some(xid), applied_at, ..self.report })
     }
 }
 
@@ -421,6 +431,7 @@ impl Change<'_> {
             target: self.target_name.to_owned(),
             source_lsn: lsn,
             xid: None,
+            applied_at: None,
             tables: Vec::new(),
             conflict_count: 0,
             conflicts: Vec::new(),

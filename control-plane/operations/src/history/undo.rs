@@ -68,11 +68,7 @@ impl Request {
     async fn undoable(&self, request: &ApplyRequest) -> Result<CommittedTransaction, Problem> {
         let xid = request.xid.ok_or_else(|| Problem::bad_request("xid is required"))?;
         let transaction = self.transaction(xid).await?;
-        if request.source_lsn.is_some_and(|lsn| lsn != transaction.lsn) {
-            return Err(Problem::rule(format!(
-                "transaction {xid} is not the one that was previewed, because the branch was reset; hint: preview it again"
-            )));
-        }
+        self.check_identity(&transaction, request).await?;
         if transaction.changes_large_objects && self.tables.is_empty() {
             return Err(large_objects());
         }
@@ -123,11 +119,14 @@ impl Request {
                 continue;
             }
             let alterations = self.alterations(now, (since, None), output).await?;
+            let mut has_initial_values = false;
             if needs_values {
-                found.later_values.extend(self.later_values([then, now], &alterations).await?);
+                let values = self.later_values([then, now], &alterations).await?;
+                has_initial_values = values.values().any(|column| column.missing.is_some());
+                found.later_values.extend(values);
             }
-            if may_be_converted {
-                found.conversions.extend(self.conversions([then, now], &alterations, output).await?);
+            if may_be_converted || has_initial_values {
+                found.conversions.add(self.conversions([then, now], &alterations, output).await?);
             }
             if may_be_converted && alterations.is_incomplete {
                 found.warnings.push(format!(
@@ -194,6 +193,7 @@ impl Request {
             entries,
             reversal,
             merged_undos: Vec::new(),
+            ancestors: Vec::new(),
             differences,
             schema,
             sequences,

@@ -203,11 +203,12 @@ async fn apply(
         entries: ledger::read(&mut target).await?.of(operation),
         reversal: Reversal::default(),
         merged_undos: Vec::new(),
+        ancestors: Vec::new(),
         differences,
         schema: SchemaChange::default(),
         sequences,
         later_values: LaterValues::new(),
-        conversions: Conversions::new(),
+        conversions: Conversions::default(),
         source_name: "the source",
         target_name: "main",
     };
