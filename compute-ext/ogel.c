@@ -71,6 +71,7 @@
 #include "smgr_select.h"
 #include "spill_files.h"
 #include "state_keeper.h"
+#include "statement_texts.h"
 #include "storage/ipc.h"
 #include "storage/lwlock.h"
 #include "storage/shmem.h"
@@ -297,6 +298,7 @@ _PG_init(void)
 	base_backup_install();
 	disposable_install();
 	explain_install();
+	statement_texts_install();
 	fork_install();
 	host_limits_install();
 	spill_files_install();
