@@ -34,7 +34,8 @@ class History:
 
 
 def findings(report: Any) -> dict[str, Any]:
-    return {finding["cause"]: finding for finding in report["findings"]}
+    """The largest finding of each cause."""
+    return {finding["cause"]: finding for finding in reversed(report["findings"])}
 
 
 def is_found(report: Any, cause: str, statement: str) -> bool:

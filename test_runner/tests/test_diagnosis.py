@@ -148,6 +148,33 @@ def test_g1_g2_g3_g5_an_incident_is_sampled_without_sql_and_read_after_a_suspens
     wait_until(lambda: stored_rows(shop.cluster) == 0, "the purged project's history is deleted")
 
 
+def test_calls_include_a_first_run_and_survive_texts_in_other_encodings(project: Project) -> None:
+    history = History(project)
+
+    def wait_for_call(text: str) -> None:
+        history.wait_until(lambda report: text in {one["statement"]["text"] for one in report["calls"]}, text)
+
+    # Windows-1252 has no character 0x81.
+    for encoding, byte in {"sql_ascii": b"\xf6", "win1252": b"\x81"}.items():
+        project.sql(
+            f"CREATE DATABASE {encoding} TEMPLATE template0 ENCODING {encoding} LOCALE_PROVIDER libc LOCALE 'C'"
+        )
+        with project.connect(dbname=encoding, client_encoding=encoding) as legacy:
+            legacy.execute(b"SELECT /* %b */ 1 FROM pg_am" % byte)
+            if encoding == "win1252":
+                legacy.execute(b'SELECT 1 AS "gr\xf6\xdfe" FROM pg_cast LIMIT 1')
+    project.sql("CREATE EXTENSION pg_stat_statements")
+    assert project.sql("SELECT calls FROM pg_stat_statements WHERE query ~ 'größe'") == [(1,)]
+
+    with project.connect() as holder, project.connect() as waiter:
+        holder.execute("BEGIN; SELECT pg_advisory_xact_lock(1, 1) AS held FROM pg_am LIMIT 1")
+        with running(waiter, "SELECT pg_advisory_xact_lock(1, 1)"), holder:
+            wait_until(lambda: project.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), "the statement waits")
+            project.sql("SELECT pg_sleep(0.1)")
+            wait_for_call("SELECT pg_sleep($1)")
+    wait_for_call("SELECT pg_advisory_xact_lock($1, $2)")
+
+
 @pytest.mark.slow
 def test_g1_logins_that_wait_for_a_locked_catalog_are_sampled(project: Project):
     history, url = History(project), project.url()

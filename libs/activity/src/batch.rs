@@ -55,6 +55,8 @@ pub struct Conditions {
     pub connection_limit: u32,
     /// The number of consecutive samples that have failed while PostgreSQL was running.
     pub failed_samples: u32,
+    /// The number of consecutive readings of `pg_stat_statements` that have failed.
+    pub failed_readings: u32,
 }
 
 /// A duration, and the process that is responsible for it.

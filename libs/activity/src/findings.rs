@@ -2,7 +2,7 @@
 //!
 //! Each minute is judged by itself, so a short incident is found in a long range, and a light load never adds up.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,7 @@ const BUSY_MS: u64 = 30_000;
 const SCAN_PAGES_PER_CALL: u64 = 500;
 const SCAN_PAGES_PER_ROW: u64 = 100;
 const SCAN_MS: f64 = 2000.0;
+const MAX_FINDINGS_PER_CAUSE: usize = 10;
 
 /// Why sessions were slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -82,6 +83,24 @@ pub struct Finding {
     pub remedy: String,
 }
 
+/// What a finding's summary blames. Each culprit has its own findings, so that none is blamed for another's time.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Culprit {
+    Unknown,
+    Session { pid: Option<i32>, role: String, application: String },
+    Scan(Statement),
+}
+
+impl Culprit {
+    fn of(blocker: Option<&Blocker>) -> Self {
+        blocker.map_or(Self::Unknown, |Blocker { pid, session, .. }| Self::Session {
+            pid: *pid,
+            role: session.role.clone(),
+            application: session.application.clone(),
+        })
+    }
+}
+
 #[derive(Default)]
 struct Evidence {
     minutes: Option<(i64, i64)>,
@@ -89,12 +108,20 @@ struct Evidence {
     classes: Tally<WaitClass>,
     statements: Tally<Statement>,
     blockers: Tally<Blocker>,
+    /// The longest one.
+    exhaustion: Option<Exhaustion>,
 }
 
 impl Evidence {
     fn add(&mut self, minute: i64, ms: u64) {
         self.minutes = Some((self.minutes.map_or(minute, |(first, _)| first), minute));
         self.ms = self.ms.saturating_add(ms);
+    }
+
+    /// A process serves many clients in turn, so after a pause it is the same blocker only with the same statement.
+    fn continues_with(&self, minute: i64, blocker: &Blocker) -> bool {
+        self.minutes.is_some_and(|(_, last)| last >= minute - 1)
+            || self.blockers.0.keys().any(|known| known.session == blocker.session)
     }
 
     fn add_load(&mut self, minute: i64, Load { group, .. }: &Load, ms: u64) {
@@ -109,15 +136,13 @@ impl Evidence {
 /// Collects the evidence for each cause.
 #[derive(Default)]
 pub(crate) struct Findings {
-    evidence: BTreeMap<Cause, Evidence>,
+    evidence: BTreeMap<(Cause, Culprit), Vec<Evidence>>,
     /// The parts of the newest minute: one from the proxies, and one from each run of the compute.
     parts: Vec<Minute>,
     /// The last minute in which each cause had sustained time, and that time.
     recent: BTreeMap<Cause, (i64, u64)>,
     /// The last one, and its minute.
     recent_exhaustion: Option<(i64, Exhaustion)>,
-    /// The longest one that counted for a finding.
-    exhaustion: Option<Exhaustion>,
     scans: BTreeMap<Statement, Calls>,
 }
 
@@ -177,32 +202,42 @@ impl Findings {
             total.add(Time { sustained_ms: exhausted_ms, ..Time::default() });
         }
         for (cause, (total, loads)) in by_cause {
-            if self.is_sustained(cause, number, total.sustained_ms) || total.ms >= BUSY_MS {
-                let evidence = self.evidence.entry(cause).or_default();
-                loads.into_iter().for_each(|(load, ms)| evidence.add_load(number, load, ms));
-                if cause == Cause::Connections {
-                    // The clients' waits cover the same seconds.
-                    self.add_exhaustion(number, exhausted_ms.saturating_sub(total.ms));
+            if !self.is_sustained(cause, number, total.sustained_ms) && total.ms < BUSY_MS {
+                continue;
+            }
+            // The waits that an exhaustion causes can be reported in the next minute.
+            let recent = self.recent_exhaustion.as_ref().filter(|(last, _)| *last >= number - 1);
+            let exhaustion = recent.filter(|_| cause == Cause::Connections).map(|(_, one)| one.clone());
+            let holder = exhaustion.as_ref().map(|one| &one.holder);
+            for (load, ms) in loads {
+                let blocker = load.group.blocker.as_ref().filter(|_| cause == Cause::LockQueue);
+                self.evidence_of(cause, Culprit::of(blocker.or(holder)), number, blocker).add_load(number, load, ms);
+            }
+            if let Some(new) = exhaustion {
+                let evidence = self.evidence_of(cause, Culprit::of(Some(&new.holder)), number, None);
+                // The clients' waits cover the same seconds.
+                evidence.add(number, exhausted_ms.saturating_sub(total.ms));
+                evidence.classes.add(&WaitClass::Pool, 1);
+                if evidence.exhaustion.as_ref().is_none_or(|old| old.seconds <= new.seconds) {
+                    evidence.exhaustion = Some(new);
                 }
             }
         }
         for calls in parts.iter().flat_map(|part| &part.calls).filter(|calls| is_scan(calls)) {
-            let evidence = self.evidence.entry(Cause::MissingIndex).or_default();
+            let evidence = self.evidence_of(Cause::MissingIndex, Culprit::Scan(calls.statement.clone()), number, None);
             evidence.add(number, calls.total_ms as u64);
             evidence.statements.add(&calls.statement, calls.total_ms as u64);
             self.scans.entry(calls.statement.clone()).or_default().add(calls);
         }
     }
 
-    /// The waits that an exhaustion causes can be reported in the next minute.
-    fn add_exhaustion(&mut self, minute: i64, ms: u64) {
-        let Some((_, new)) = self.recent_exhaustion.take().filter(|(last, _)| *last >= minute - 1) else { return };
-        let evidence = self.evidence.entry(Cause::Connections).or_default();
-        evidence.add(minute, ms);
-        evidence.classes.add(&WaitClass::Pool, 1);
-        if self.exhaustion.as_ref().is_none_or(|old| old.seconds <= new.seconds) {
-            self.exhaustion = Some(new);
+    fn evidence_of(&mut self, cause: Cause, culprit: Culprit, minute: i64, blocker: Option<&Blocker>) -> &mut Evidence {
+        let all = self.evidence.entry((cause, culprit)).or_default();
+        if !all.last().is_some_and(|last| blocker.is_none_or(|blocker| last.continues_with(minute, blocker))) {
+            all.push(Evidence::default());
         }
+        let last = all.len() - 1;
+        &mut all[last]
     }
 
     fn is_sustained(&mut self, cause: Cause, minute: i64, ms: u64) -> bool {
@@ -215,26 +250,34 @@ impl Findings {
 
     /// The CPU time of a scan is explained by the missing index.
     fn remove_scans_from_cpu(&mut self) {
-        let Some(cpu) = self.evidence.get_mut(&Cause::Cpu) else { return };
+        let key = (Cause::Cpu, Culprit::Unknown);
+        let Some(cpu) = self.evidence.get_mut(&key).and_then(|all| all.first_mut()) else { return };
         let explained: u64 = self.scans.keys().filter_map(|scan| cpu.statements.0.remove(scan)).sum();
         cpu.ms = cpu.ms.saturating_sub(explained);
         if explained > 0 && cpu.ms < SUSTAINED_MS {
-            self.evidence.remove(&Cause::Cpu);
+            self.evidence.remove(&key);
         }
     }
 
     pub fn finish(mut self) -> Vec<Finding> {
         self.close_minute();
         self.remove_scans_from_cpu();
-        let mut all: Vec<_> =
-            self.evidence.iter().filter_map(|(cause, evidence)| self.finding(*cause, evidence)).collect();
-        all.sort_by(|left, right| right.seconds.total_cmp(&left.seconds));
-        all
+        let by_cause = self.evidence.iter().flat_map(|((cause, _), all)| all.iter().map(|one| (*cause, one)));
+        let (mut all, mut counts) = (Vec::from_iter(by_cause), BTreeMap::<Cause, usize>::new());
+        all.sort_by_key(|(_, evidence)| Reverse(evidence.ms));
+        // A lock passes through several sessions while a queue drains. Those are not incidents of their own.
+        all.retain(|(cause, evidence)| {
+            let count = counts.entry(*cause).or_default();
+            *count += 1;
+            let is_notable = *cause == Cause::MissingIndex || evidence.ms >= SUSTAINED_MS;
+            *count == 1 || *count <= MAX_FINDINGS_PER_CAUSE && is_notable
+        });
+        all.into_iter().filter_map(|(cause, evidence)| self.finding(cause, evidence)).collect()
     }
 
     fn finding(&self, cause: Cause, evidence: &Evidence) -> Option<Finding> {
         let ((first, last), statement) = (evidence.minutes?, evidence.statements.first());
-        let exhaustion = self.exhaustion.as_ref().filter(|_| cause == Cause::Connections);
+        let exhaustion = evidence.exhaustion.as_ref();
         let blocker = exhaustion.map(|one| &one.holder).or(evidence.blockers.first());
         let summary = match (cause, blocker, exhaustion, statement.and_then(|one| self.scans.get(one))) {
             (Cause::LockQueue, Some(blocker), ..) => {

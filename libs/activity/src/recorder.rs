@@ -38,6 +38,7 @@ pub struct Recorder {
     storage: StorageCounters,
     conditions: Conditions,
     calls_at_ms: i64,
+    failed_readings: u32,
 }
 
 impl Recorder {
@@ -51,6 +52,7 @@ impl Recorder {
             storage: StorageCounters::default(),
             conditions: Conditions::default(),
             calls_at_ms: now_ms,
+            failed_readings: 0,
         }
     }
 
@@ -88,8 +90,15 @@ impl Recorder {
         self.seen.clear();
     }
 
+    /// Records that the executions could not be read. Returns the number of consecutive failures.
+    pub fn skip_calls(&mut self) -> u32 {
+        self.failed_readings += 1;
+        self.failed_readings
+    }
+
     /// Adds the executions since the previous call, to the minute that has most of the last 60 seconds of that time.
     pub fn add_calls(&mut self, calls: Vec<Calls>, now_ms: i64) {
+        self.failed_readings = 0;
         let elapsed_ms = (now_ms - std::mem::replace(&mut self.calls_at_ms, now_ms)).clamp(0, MINUTE_MS);
         let wanted = (now_ms - elapsed_ms / 2).div_euclid(MINUTE_MS);
         // A minute that was stored and dropped must not begin again: it would replace the stored one.
@@ -113,7 +122,8 @@ impl Recorder {
         let changed = self.minutes.values().filter(|(revision, _)| *revision > after);
         let mut minutes: Vec<Minute> = changed.map(|(_, minute)| minute.clone()).collect();
         minutes.iter_mut().for_each(Minute::trim);
-        Batch { timeline: self.timeline, cursor: self.cursor, minutes, conditions: self.conditions.clone() }
+        let conditions = Conditions { failed_readings: self.failed_readings, ..self.conditions.clone() };
+        Batch { timeline: self.timeline, cursor: self.cursor, minutes, conditions }
     }
 
     fn change(&mut self, minute: i64) -> &mut Minute {

@@ -43,7 +43,7 @@ pub struct Report {
     pub sampled_s: Vec<u32>,
     /// The load of each wait class that occurred.
     pub load: Vec<ClassLoad>,
-    /// The likely causes of the load, largest first. Empty for a quiet period.
+    /// The likely causes of the load, largest first. Empty for a quiet period. A cause can occur several times.
     pub findings: Vec<Finding>,
     /// Sampled time by wait event, largest first, as in all following lists.
     pub waits: Vec<WaitShare>,

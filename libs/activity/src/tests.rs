@@ -4,7 +4,7 @@ use ogel_ids::TimelineId;
 
 use crate::{
     batch::{Cursor, ProcessAge},
-    differences::{Differences, Totals},
+    differences::{Differences, MAX_ENTRIES, Totals},
     findings::Cause,
     minute::{Blocker, Calls, Exhaustion, Group, Load, MAX_GROUPS, Minute, Session, Statement, Time, WaitClass},
     recorder::Recorder,
@@ -80,6 +80,22 @@ fn a_lock_queue_is_attributed_to_its_head() {
 }
 
 #[test]
+fn each_lock_queue_is_blamed_on_its_own_blocker() {
+    let mut recorder = recorder();
+    let queues = [(0, 1, "TABLE a", 9), (25, 7, "TABLE a", 8), (30, 1, "TABLE b", 7), (31, 8, "TABLE a", 1)];
+    for (minute, pid, text, seconds) in queues {
+        let head = Process { state: "idle in transaction", transaction_ms: 5000, ..active(pid, CPU, text) };
+        let waiter = Process { blocker: pid, ..active(2, ("Lock", "relation"), "TABLE t") };
+        (0..seconds).for_each(|second| sample(&mut recorder, minute * 60 + second, vec![head.clone(), waiter.clone()]));
+    }
+    let found = report(&recorder, 40).findings.into_iter().map(|one| {
+        let Blocker { pid, session, .. } = one.blocker.unwrap();
+        format!("{}: {} {}, {} s", one.from.as_second() / 60, pid.unwrap(), session.statement.text, one.seconds)
+    });
+    assert_eq!(Vec::from_iter(found), ["0: 1 TABLE a, 9 s", "25: 7 TABLE a, 8 s", "30: 1 TABLE b, 7 s"]);
+}
+
+#[test]
 fn a_scan_is_a_missing_index_and_not_also_a_cpu_problem() {
     let (mut recorder, text) = (recorder(), "SELECT * FROM t WHERE a = $1");
     (0..9).for_each(|second| sample(&mut recorder, second, vec![Process { query_id: 7, ..active(1, CPU, text) }]));
@@ -138,6 +154,20 @@ fn inherited_totals_are_not_counted_and_reset_ones_are() {
     assert_eq!(read([(50, 1002), (250, 5)], 400), []);
 }
 
+#[test]
+fn a_first_execution_counts_although_its_entry_is_older_than_the_previous_reading() {
+    let entry = |id, total_ms| ((1, 1, id), Totals { since_us: 150, calls: 1, total_ms, ..Totals::default() });
+    let counted = |known: usize| {
+        let mut differences = Differences::default();
+        differences.remember((10..).take(known).map(|id| entry(id, 5.0)).collect(), 200);
+        let changed = differences.changes(&[entry(1, 75_000.0), entry(2, 5.0)].into(), 100);
+        Vec::from_iter(changed.into_iter().map(|(key, _)| key.2))
+    };
+    assert_eq!(counted(3), [1, 2]);
+    // The cheap entry may only have been omitted.
+    assert_eq!(counted(MAX_ENTRIES), [1]);
+}
+
 /// The proxies' waits and the compute's samples are separate parts of a minute.
 #[test]
 fn the_parts_of_a_minute_are_judged_together() {
@@ -167,6 +197,9 @@ fn the_parts_of_a_minute_are_judged_together() {
     assert_eq!(found(vec![exhausted(0, 2), waited(2, 5000, 3000)]), without_holder);
     assert_eq!(found(vec![waited(0, 15_000, 0), waited(0, 15_000, 0)]), without_holder);
     assert_eq!(found(vec![exhausted(0, 2), exhausted(2, 2)]), []);
+    let mut by_another = exhausted(2, 5);
+    by_another.exhaustion.as_mut().unwrap().holder.session.application = "other".into();
+    assert_eq!(found(vec![exhausted(0, 5), by_another]), [(Cause::Connections, true); 2]);
     let seconds = |wait_ms| findings(vec![exhausted(0, 10), waited(0, wait_ms, 0)])[0].seconds.to_string();
     assert_eq!([0, 4000, 12_000].map(seconds), ["10", "10", "12"]);
 }

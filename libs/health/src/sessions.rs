@@ -8,6 +8,7 @@ const IDLE_TRANSACTION_S: u64 = 5 * 60;
 const LONG_TRANSACTION_S: u64 = 60 * 60;
 const EXHAUSTED_S: u32 = 5;
 const FAILED_SAMPLES: u32 = 60;
+const FAILED_READINGS: u32 = 3;
 
 /// Whether [`warnings`] returns any.
 pub fn has_warning(conditions: &Conditions) -> bool {
@@ -58,6 +59,9 @@ pub fn warnings(branch: &str, conditions: &Conditions) -> Vec<DiagnosticCheck> {
     if conditions.failed_samples >= FAILED_SAMPLES {
         let detail = "its sessions cannot be sampled, so the activity history has a gap".into();
         warn("activity", detail, "see the compute's log, and restart the compute", "limits");
+    } else if conditions.failed_readings >= FAILED_READINGS {
+        let detail = "pg_stat_statements cannot be read, so the activity history counts no calls".into();
+        warn("activity", detail, "see the compute's log, and call pg_stat_statements_reset()", "limits");
     }
     all
 }
@@ -77,11 +81,12 @@ mod tests {
                 Conditions { oldest_transaction: age(LONG_TRANSACTION_S), ..none() },
                 Conditions { exhausted_s: EXHAUSTED_S - margin, ..none() },
                 Conditions { failed_samples: FAILED_SAMPLES - margin, ..none() },
+                Conditions { failed_readings: FAILED_READINGS - margin, ..none() },
             ];
             let found = all.iter().flat_map(|conditions| warnings("shop/main", conditions));
             Vec::from_iter(found.filter(|one| one.status == DiagnosticStatus::Warning).map(|one| one.check))
         };
-        assert_eq!(checks(0), ["lock", "transaction", "transaction", "connections", "activity"]);
+        assert_eq!(checks(0), ["lock", "transaction", "transaction", "connections", "activity", "activity"]);
         assert_eq!(checks(1), [""; 0]);
     }
 }

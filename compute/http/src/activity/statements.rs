@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use ogel_activity::{
-    differences::{Differences, Key, Totals},
+    differences::{Differences, Key, MAX_ENTRIES, Totals},
     minute::{Calls, Statement},
     redact,
 };
@@ -11,8 +11,6 @@ use ogel_pgwire::{Client, WireError};
 
 use super::Recording;
 
-/// Bounds the memory for the previous totals. An entry with less total time than all of these is not counted.
-const MAX_ENTRIES: usize = 2000;
 const TIMES: &str = "SELECT (extract(epoch FROM now()) * 1e6)::int8 AS now,
     (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::int8 AS started";
 
@@ -28,8 +26,20 @@ impl StatementReader {
         Self { recording, differences: Differences::default(), described: HashMap::new() }
     }
 
-    /// `function` is the qualified name of `pg_stat_statements`.
+    /// `function` is the qualified name of `pg_stat_statements`. Repeated failures become a warning of the branch.
     pub async fn read(&mut self, client: &mut Client, function: &str) -> Result<(), WireError> {
+        let read = self.add_changes(client, function).await;
+        if let Err(error) = &read
+            && self.recording.recorder.lock().skip_calls() == 1
+        {
+            // The message can contain bytes of a statement (G3).
+            let sqlstate = if let WireError::Server(said) = error { said.sqlstate.as_str() } else { "none" };
+            tracing::warn!(sqlstate, "could not read pg_stat_statements for the activity history");
+        }
+        read
+    }
+
+    async fn add_changes(&mut self, client: &mut Client, function: &str) -> Result<(), WireError> {
         let times = client.simple_query(TIMES).await?;
         let time = |name| times.value(0, name).and_then(|text| text.parse().ok());
         let (now_us, started_us) = time("now").zip(time("started")).ok_or(WireError::Malformed("invalid time"))?;
