@@ -8,6 +8,10 @@
  * servers refer to real systems: DROP SUBSCRIPTION would drop the slot that the
  * branch uses.  Foreign tables can still be read.
  *
+ * A session with ogel.replay runs recorded statements, with their triggers, that
+ * no user has asked to run again.  It may only run code that is known to stay
+ * within the server.  That excludes all foreign data wrappers.
+ *
  * An isolated compute fills a masked project.  It may define foreign servers,
  * but must not read them: a materialized view could fetch the source's rows.
  *
@@ -17,21 +21,37 @@
  */
 #include "postgres.h"
 
+#include <ctype.h>
+
 #include "access/transam.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "disposable.h"
 #include "executor/executor.h"
+#include "fmgr.h"
 #include "tcop/utility.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 static bool is_disposable = false;
 static bool is_isolated = false;
+static bool is_replay = false;
+
+/* The libraries whose functions open no connections, and write no files of their own */
+static const char *const self_contained_libraries[] = {
+	"_int", "amcheck", "autoinc", "bloom", "btree_gin", "btree_gist", "citext", "cube", "dict_int", "dict_xsyn",
+	"earthdistance", "fuzzystrmatch", "hstore", "hypopg", "insert_username", "isn", "lo", "ltree", "moddatetime",
+	"ogel", "pg_buffercache", "pg_cron", "pg_freespacemap", "pg_prewarm", "pg_stat_statements", "pg_trgm",
+	"pg_visibility", "pgaudit", "pgcrypto", "pgrowlocks", "pgstattuple", "plpgsql", "postgis", "postgis_sfcgal",
+	"postgis_topology", "seg", "sslinfo", "tablefunc", "tcn", "tsm_system_rows", "tsm_system_time", "unaccent",
+	"uuid-ossp", "vector",
+};
 
 /* Only the supervisor acts on this setting. */
 static bool redact_credentials = false;
@@ -39,6 +59,8 @@ static bool redact_credentials = false;
 static ProcessUtility_hook_type next_utility_hook = NULL;
 static ExecutorCheckPerms_hook_type next_permissions_hook = NULL;
 static object_access_hook_type next_access_hook = NULL;
+static needs_fmgr_hook_type next_needs_hook = NULL;
+static fmgr_hook_type next_fmgr_hook = NULL;
 
 static void
 refuse(const char *operation)
@@ -70,6 +92,10 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 		case T_CreateUserMappingStmt:
 		case T_AlterUserMappingStmt:
 			refuse(CreateCommandName(pstmt->utilityStmt));
+			break;
+		case T_CopyStmt:
+			if (is_replay && ((CopyStmt *) pstmt->utilityStmt)->filename != NULL)
+				refuse("COPY with a file or a program");
 			break;
 		default:
 			break;
@@ -117,21 +143,88 @@ check_permissions(List *range_table, List *permissions, bool report)
 	return next_permissions_hook == NULL || next_permissions_hook(range_table, permissions, report);
 }
 
+/* The name of a C function's library, without directory, version and suffix.  NULL for other functions. */
+static char *
+library_of(Oid function)
+{
+	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Datum		path;
+	bool		is_null;
+	char	   *name;
+
+	if (!HeapTupleIsValid(tuple))
+		return NULL;
+	path = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_probin, &is_null);
+	name = is_null ? NULL : TextDatumGetCString(path);
+	ReleaseSysCache(tuple);
+	if (name == NULL)
+		return NULL;
+	if (last_dir_separator(name) != NULL)
+		name = last_dir_separator(name) + 1;
+	for (char *end = name; *end != '\0'; end++)
+	{
+		if (*end == '.' || (*end == '-' && isdigit((unsigned char) end[1])))
+			return pnstrdup(name, end - name);
+	}
+	return name;
+}
+
 /* dblink sends arbitrary statements, so reads cannot be told from writes. */
 static bool
 is_dblink_function(Oid function)
 {
-	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	Datum		library;
-	bool		is_null;
-	bool		result;
+	char	   *library = library_of(function);
+
+	return library != NULL && strstr(library, "dblink") != NULL;
+}
+
+static bool
+has_trusted_language(Oid function)
+{
+	Oid			language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
+	HeapTuple	tuple = SearchSysCache1(LANGOID, ObjectIdGetDatum(language));
+	bool		is_trusted;
 
 	if (!HeapTupleIsValid(tuple))
 		return false;
-	library = SysCacheGetAttr(PROCOID, tuple, Anum_pg_proc_probin, &is_null);
-	result = !is_null && strstr(TextDatumGetCString(library), "dblink") != NULL;
+	is_trusted = language == INTERNALlanguageId || ((Form_pg_language) GETSTRUCT(tuple))->lanpltrusted;
 	ReleaseSysCache(tuple);
-	return result;
+	return is_trusted;
+}
+
+/* The handlers of foreign data wrappers and of DO blocks are C functions too. */
+static bool
+is_refused_in_replay(Oid function)
+{
+	char	   *library;
+
+	if (!is_replay || function < FirstNormalObjectId)
+		return false;
+	library = library_of(function);
+	if (library == NULL)
+		return !has_trusted_language(function);
+	for (int i = 0; i < lengthof(self_contained_libraries); i++)
+	{
+		if (strcmp(library, self_contained_libraries[i]) == 0)
+			return false;
+	}
+	return true;
+}
+
+static bool
+needs_hook(Oid function)
+{
+	return is_refused_in_replay(function) || (next_needs_hook != NULL && next_needs_hook(function));
+}
+
+/* Unlike the object access hook, this one also sees triggers and handlers. */
+static void
+function_called(FmgrHookEventType event, FmgrInfo *function, Datum *arg)
+{
+	if (event == FHET_START && is_refused_in_replay(function->fn_oid))
+		refuse(psprintf("the function %s()", get_func_name(function->fn_oid)));
+	if (next_fmgr_hook)
+		next_fmgr_hook(event, function, arg);
 }
 
 static void
@@ -143,6 +236,8 @@ object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, voi
 		check_access(objectId);
 	if (access == OAT_FUNCTION_EXECUTE && objectId >= FirstNormalObjectId && is_dblink_function(objectId))
 		refuse("a dblink function");
+	if (access == OAT_FUNCTION_EXECUTE && is_replay && objectId == F_LO_EXPORT)
+		refuse("the function lo_export()");
 }
 
 void
@@ -156,6 +251,10 @@ disposable_define(void)
 							 "Refuses dblink and foreign tables while a masked project is filled.",
 							 NULL,
 							 &is_isolated, false, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("ogel.replay",
+							 "Refuses code that could reach other systems, in a session of a disposable compute.",
+							 NULL,
+							 &is_replay, false, PGC_BACKEND, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("ogel.redact_credentials",
 							 "Removes credentials for other systems when a disposable compute starts.",
 							 NULL,
@@ -171,6 +270,10 @@ disposable_install(void)
 	{
 		next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 		ProcessUtility_hook = process_utility;
+		next_needs_hook = needs_fmgr_hook;
+		needs_fmgr_hook = needs_hook;
+		next_fmgr_hook = fmgr_hook;
+		fmgr_hook = function_called;
 	}
 	next_permissions_hook = ExecutorCheckPerms_hook;
 	ExecutorCheckPerms_hook = check_permissions;

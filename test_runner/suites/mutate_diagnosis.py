@@ -105,7 +105,7 @@ MUTATIONS = [
         "1_usize",
         "g6_a_restored",
     ),
-    Mutation("G8", "foreign tables work", f"{HOST}/advice/measure/copy.rs", "query([[ISOLATE]])", '"SELECT"', COPY),
+    Mutation("G8", "foreign tables work", ROLE_SESSION, '(REPLAY, [["on"]])', '"off"', COPY),
     Mutation("G8", "statements commit", ROLE_SESSION, '[["ROLLBACK"]]).await.map(', '"COMMIT"', COPY),
     Mutation(
         "G8",

@@ -89,6 +89,16 @@ pub async fn connect_to(socket: &Path, database: &str) -> Result<Option<Client>,
 /// A session with this role's rights and settings and no others. Unlike `SET ROLE`, nothing in it can get back a
 /// superuser's. It fires no event trigger of an owner.
 pub async fn connect_as(socket: &Path, database: &str, role: &str) -> Result<Client, WireError> {
+    connect_with(socket, database, role, &[]).await
+}
+
+/// Like [`connect_as`], with settings that can only be given at the start of a session.
+pub async fn connect_with(
+    socket: &Path,
+    database: &str,
+    role: &str,
+    settings: &[(&str, &str)],
+) -> Result<Client, WireError> {
     // Users can give a role the name by which the extension knows the supervisor.
     if role == SUPERVISOR || role.contains('\0') || database.contains('\0') {
         let refusal = format!("cannot open a session as {role:?} in {database:?}: invalid name");
@@ -100,6 +110,7 @@ pub async fn connect_as(socket: &Path, database: &str, role: &str) -> Result<Cli
         .parameter("application_name", "ogel-upgrade")
         .setting("client_encoding", "SQL_ASCII");
     options.timeout = TIME_LIMIT;
+    options = settings.iter().fold(options, |options, (name, value)| options.setting(name, value));
     let mut client = Client::connect(&options).await?;
     client.simple_query(SKIP_EVENT_TRIGGERS).await.map(|_| client)
 }

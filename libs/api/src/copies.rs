@@ -8,6 +8,8 @@ use utoipa::ToSchema;
 pub const NO_WORKERS: [(&str, &str); 2] = [("max_logical_replication_workers", "0"), ("ogel.rehearsal", "on")];
 /// The setting that marks a [`Disposable`] compute. `compute-ext/branching/disposable.c` enforces it.
 pub const DISPOSABLE: &str = "ogel.disposable";
+/// The setting that marks a session which replays recorded statements on a disposable compute.
+pub const REPLAY: &str = "ogel.replay";
 /// The setting with which a disposable compute removes stored credentials for other systems before it accepts clients.
 /// Any other compute only discards the statements that `pg_stat_statements` has saved.
 pub const REDACT_CREDENTIALS: &str = "ogel.redact_credentials";

@@ -3,13 +3,15 @@
 //! - [`findings`], with `indexes` and `lagging_slots`: before it, what refuses it and what will need care.
 //! - [`aftercare`]: after it, that care.
 //! - [`statements`] and [`trial`]: in a rehearsal, the slowest statements on both versions.
-//! - [`role_session`], with `samples`, [`conditions`] and [`tokens`]: runs a statement on a copy, also for the advice.
+//! - [`role_session`], with `parameters`, `samples`, [`conditions`] and [`tokens`]: runs a statement on a copy, also
+//!   for the advice.
 
 pub mod aftercare;
 pub mod conditions;
 pub mod findings;
 mod indexes;
 mod lagging_slots;
+mod parameters;
 pub mod role_session;
 mod samples;
 pub mod statements;

@@ -13,12 +13,13 @@ use compute_http::{
     authority::IS_PRIVILEGED,
     sql::{connect, literal, refused},
 };
+use ogel_api::copies::REPLAY;
 use ogel_pgwire::{Client, ServerMessage, WireError};
 use ogel_service::http::ApiError;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use super::{message, samples};
+use super::{message, parameters, samples};
 use crate::upgrade::server::rows;
 
 const PREPARED: &str = "ogel_trial";
@@ -70,7 +71,8 @@ impl RoleSession {
                  statement manually on the copy"
             )));
         }
-        let mut client = session::connect_as(socket, database, role).await.map_err(|error| match error {
+        let connected = session::connect_with(socket, database, role, &[(REPLAY, "on")]).await;
+        let mut client = connected.map_err(|error| match error {
             WireError::Server(said) => Failure::Statement(said),
             lost => Failure::Compute(refused(lost)),
         })?;
@@ -116,13 +118,10 @@ impl RoleSession {
     /// Prepares a statement of `pg_stat_statements`. Returns the text that PostgreSQL has accepted, and the types of
     /// the parameters.
     pub async fn prepare(&mut self, query: &str) -> Result<(String, Vec<String>), Failure> {
-        let (mut query, mut first_error) = (samples::with_casts(query), None);
+        let mut query = parameters::restored(query);
         while let Err(failure) = self.lines(&format!("PREPARE {PREPARED} AS {query}")).await {
-            let Failure::Statement(error) = failure else { return Err(failure) };
-            match samples::with_guessed_types(&query, &error.sqlstate, &error.message) {
-                Some(typed) => (query, first_error) = (typed, first_error.or(Some(error))),
-                None => return Err(Failure::Statement(first_error.unwrap_or(error))),
-            }
+            let Failure::Statement(error) = &failure else { return Err(failure) };
+            query = parameters::repaired(&query, &error.sqlstate, &error.message).ok_or(failure)?;
         }
         let types = format!(
             "SELECT pg_catalog.unnest(parameter_types) FROM pg_catalog.pg_prepared_statements WHERE name = '{PREPARED}'"
@@ -144,7 +143,7 @@ impl RoleSession {
                 Some(column) => self.typical_value(column).await?,
                 None => None,
             };
-            values.push(value.or_else(|| samples::for_type(type_name).map(str::to_owned)));
+            values.push(value.or_else(|| samples::for_type(type_name)));
         }
         Ok(values)
     }
