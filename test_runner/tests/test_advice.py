@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import os
+import secrets
 import signal
 import socket
 import subprocess
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -102,6 +104,143 @@ def test_each_finding_has_the_sql_that_removes_it(project: Project) -> None:
     assert findings(project) == {}
 
 
+def follow(project: Project, advised: Iterable[dict[str, Any]]) -> None:
+    run(project, *(sql for one in advised for sql in one["sql"]))
+
+
+def test_g9_an_index_that_queries_need_is_not_dropped(project: Project) -> None:
+    run(
+        project,
+        """CREATE TABLE t AS SELECT i % 5 AS kind, md5(i::text) AS token, i AS n FROM generate_series(1, 5000) i;
+           CREATE INDEX narrow ON t (kind); CREATE INDEX wide ON t (kind, token);
+           CREATE INDEX informs_planner ON t ((n % 2)); CREATE TABLE log ()""",
+        "VACUUM ANALYZE t",
+        """DO $$ BEGIN FOR i IN 1..1000 LOOP BEGIN INSERT INTO log SELECT; EXCEPTION WHEN others THEN NULL; END;
+           END LOOP; END $$""",
+        "BEGIN; SET LOCAL enable_seqscan = off; SELECT count(*) FROM t WHERE kind = 1; COMMIT",
+    )
+    assert set(findings(project, "--unused-days", "0")) == {("unused_index", "public.wide")}
+    project.ogel("replica", "create", "--static")
+    assert findings(project, "--unused-days", "0") == {}
+
+
+def test_lost_counters_neither_create_nor_hide_findings(project: Project) -> None:
+    rows = "SELECT 1, repeat('x', 1500) FROM generate_series(1, 5500)"
+    run(
+        project,
+        f"""CREATE TABLE shops (id int PRIMARY KEY); INSERT INTO shops VALUES (1);
+            CREATE TABLE compact (shop int REFERENCES shops, note text); INSERT INTO compact {rows};
+            CREATE TABLE emptied (shop, note) AS {rows}; DELETE FROM emptied WHERE ctid < '(1090,0)';
+            CREATE TABLE widened AS SELECT 1 AS shop, 'x' AS note""",
+        "VACUUM ANALYZE compact, emptied, widened",
+        "SELECT pg_stat_force_next_flush()",
+        "SELECT pg_stat_reset()",
+        f"INSERT INTO compact VALUES (1, 'one more'); INSERT INTO widened {rows}; CREATE INDEX ON widened (shop)",
+    )
+    assert set(findings(project)) == {("unindexed_foreign_key", "public.compact"), ("bloat", "public.emptied")}
+
+
+def test_every_column_that_a_sequence_fills_is_widened(project: Project) -> None:
+    run(
+        project,
+        """CREATE SEQUENCE by_domain; CREATE SEQUENCE owned; CREATE DOMAIN positive AS int NOT NULL CHECK (VALUE > 0);
+           CREATE DOMAIN key AS positive DEFAULT nextval('by_domain') CHECK (VALUE <> 13);
+           CREATE TABLE parent (id key PRIMARY KEY); CREATE TABLE child (id positive PRIMARY KEY REFERENCES parent);
+           CREATE TABLE grandchild (id int REFERENCES child);
+           CREATE TABLE filled (id int); ALTER SEQUENCE owned OWNED BY filled.id;
+           SELECT setval('by_domain', 2147483647), setval('owned', 2147483647)""",
+    )
+    found = findings(project)
+    assert set(found) == {("sequence_exhaustion", "public.by_domain"), ("sequence_exhaustion", "public.owned")}
+    follow(project, found.values())
+    run(
+        project,
+        "INSERT INTO parent DEFAULT VALUES; INSERT INTO child TABLE parent; INSERT INTO grandchild TABLE child",
+        "INSERT INTO filled SELECT nextval('owned')",
+    )
+    assert project.sql("TABLE grandchild UNION ALL TABLE filled") == [(2**31,)] * 2
+    for value in ["0", "13"]:
+        with pytest.raises(psycopg.errors.CheckViolation):
+            project.sql(f"INSERT INTO parent VALUES ({value})")
+
+
+def test_a_measured_index_neither_outweighs_nor_refuses_writes(project: Project) -> None:
+    """Each table has one search, which an index would help."""
+    tables = ["renewed", "touched", "hidden", "appended", "unrelated", "covered", "keyed", "sorted"]
+    rows = "SELECT i AS id, i AS due, 0 AS seen, '' AS note, md5(i::text) AS token FROM generate_series(1, 9000) i"
+    run(
+        project,
+        *(
+            f"CREATE TABLE {name} WITH (fillfactor = 70) AS {rows}; ALTER TABLE {name} ADD UNIQUE (id)"
+            for name in tables
+        ),
+        """CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN new.due = old.due + 1; RETURN new; END';
+           CREATE TRIGGER touch BEFORE UPDATE ON touched FOR EACH ROW EXECUTE FUNCTION touch();
+           CREATE PROCEDURE renew(int) LANGUAGE sql AS 'UPDATE hidden SET due = due + 1 WHERE id = $1'""",
+        "VACUUM ANALYZE",
+        *(
+            f"""UPDATE renewed SET due = -{i} WHERE id = {i}; UPDATE touched SET seen = 1 WHERE id = {i};
+                CALL renew({i}); INSERT INTO appended VALUES (-{i}); UPDATE unrelated SET seen = 1 WHERE id = {i}"""
+            for i in range(100, 9000, 100)
+        ),
+        *(f"SELECT * FROM {name} WHERE due = 7" for name in tables[:5]),
+        "SELECT note FROM covered WHERE due > 8000",
+        "SELECT * FROM keyed WHERE token = 'a'",
+        "SELECT * FROM sorted ORDER BY token LIMIT 3",
+    )
+    measurement = measure(project)
+    outcomes = [statement(measurement, f"FROM {name} ")["outcome"] for name in tables]
+    expected = [
+        "not_improved",
+        "not_improved",
+        "unproven",
+        "not_improved",
+        "improved",
+        "improved",
+        "improved",
+        "unproven",
+    ]
+    assert outcomes == expected, measurement
+    follow(project, measurement["indexes"])
+    long = secrets.token_hex(4000)
+    run(project, *(f"INSERT INTO {name} VALUES (0, 0, 0, '{long}', '{long}')" for name in tables))
+
+
+def test_statements_with_constants_in_any_place_are_measured(project: Project) -> None:
+    conditions = {
+        "listed": "customer = ANY (ARRAY[7, 8])",
+        "coded": "code = uuid 'c4ca4238-a0b9-2382-0dcc-509a6f75849b'",
+        "dated": "customer = 7 AND made > timestamp(0) with time zone '2020-01-01' - interval '1' day",
+        "grouped": "customer = 7 GROUP BY date_trunc('day', made) ORDER BY date_trunc('day', made)",
+    }
+    rows = "SELECT i AS customer, md5(i::text)::uuid AS code, now() AS made FROM generate_series(1, 9000) i"
+    run(
+        project,
+        f"CREATE TABLE orders AS {rows}; ANALYZE orders",
+        *(f"SELECT date_trunc('day', made) FROM orders {name} WHERE {rest}" for name, rest in conditions.items()),
+    )
+    measurement = measure(project)
+    outcomes = {name: statement(measurement, f" {name} ")["outcome"] for name in conditions}
+    assert outcomes == dict.fromkeys(conditions, "improved"), measurement
+
+
+@pytest.mark.slow
+def test_no_index_is_recommended_that_spoils_the_plan_of_a_cheap_statement(project: Project) -> None:
+    """With an index on `made`, the planner expects to find an account's first event at once."""
+    run(
+        project,
+        """CREATE TABLE events AS SELECT i / 2000 AS account, i AS made, repeat('x', 50)
+           FROM generate_series(0, 19999) i; CREATE INDEX ON events (account); ANALYZE events""",
+        *(f"SELECT pg_sleep(0.05){', 1' * count}" for count in range(49)),
+        "CREATE FUNCTION pause() RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(0.1)'",
+        "SELECT *, pause() FROM events WHERE made = 7",
+        "SELECT * FROM events WHERE account = 9 ORDER BY made LIMIT 1",
+    )
+    measurement = measure(project)
+    assert statement(measurement, "WHERE made =")["outcome"] == "not_improved", measurement
+    assert measurement["indexes"] == []
+
+
 @pytest.mark.slow
 def test_g9_an_index_is_unused_only_with_evidence(project: Project) -> None:
     run(
@@ -131,6 +270,14 @@ def test_g8_indexes_are_measured_on_a_copy_that_reaches_nothing(project: Project
     with socket.create_server(("127.0.0.1", 0)) as outside:
         outside.setblocking(False)
         port = outside.getsockname()[1]
+        program = f"bash -c ''echo >/dev/tcp/127.0.0.1/{port}''"
+        project.superuser_sql(
+            f"""CREATE EXTENSION file_fdw; CREATE SERVER files FOREIGN DATA WRAPPER file_fdw; CREATE EXTENSION xml2;
+            CREATE FOREIGN TABLE public.output (a text) SERVER files OPTIONS (program '{program}');
+            GRANT SELECT ON public.output TO PUBLIC;
+            CREATE FUNCTION public.send() RETURNS void SECURITY DEFINER LANGUAGE plpgsql AS $$ BEGIN
+                COPY (SELECT) TO PROGRAM '{program}'; END $$"""
+        )
         run(
             project,
             ORDERS,
@@ -144,6 +291,11 @@ def test_g8_indexes_are_measured_on_a_copy_that_reaches_nothing(project: Project
                 IF {ON_COPY} THEN
                     BEGIN PERFORM dblink_exec('s', 'SELECT'); EXCEPTION WHEN others THEN NULL; END;
                     BEGIN PERFORM FROM remote; EXCEPTION WHEN others THEN NULL; END;
+                    BEGIN PERFORM set_config('ogel.replay', 'off', true); EXCEPTION WHEN others THEN NULL; END;
+                    BEGIN PERFORM FROM output; EXCEPTION WHEN others THEN NULL; END;
+                    BEGIN PERFORM send(); EXCEPTION WHEN others THEN NULL; END;
+                    BEGIN PERFORM xml_encode_special_chars('a'); RAISE 'an unreviewed C function ran';
+                        EXCEPTION WHEN read_only_sql_transaction THEN NULL; END;
                 END IF;
                 RETURN NULL; END $$;
             CREATE TRIGGER t AFTER DELETE ON orders EXECUTE FUNCTION reach_out();
@@ -354,9 +506,15 @@ def test_the_indexes_of_real_applications_are_found_again(make_project: MakeProj
                 connection.execute(sql)
         connection.execute("VACUUM")
         advised = [cost(case) for case in CASES]
-        for case, *counts in zip(CASES, original, dropped, advised, strict=True):
+        # The applications index unbounded text, which the advice only lists.
+        listed = {sql for one in measurement["statements"] for sql in one["unproven_sql"]}
+        with connection.transaction(force_rollback=True):
+            for sql in sorted(listed, reverse=True):
+                connection.execute(sql.replace(" CONCURRENTLY", ""))
+            with_listed = [cost(case) for case in CASES]
+        for case, *counts in zip(CASES, original, dropped, advised, with_listed, strict=True):
             print(case.index, *counts)
-        assert sum(after <= 2 * before for before, after in zip(original, advised, strict=True)) >= 16
+        assert sum(after <= 2 * before for before, after in zip(original, with_listed, strict=True)) >= 16
 
         created = """SELECT indexrelid::regclass::text AS name FROM pg_index
                      WHERE indexrelid >= 16384 AND NOT indisunique ORDER BY indexrelid"""

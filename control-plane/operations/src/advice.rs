@@ -15,19 +15,15 @@ use control_plane_catalog::{
 use control_plane_core::{branches::point_in_time::PointInTime, computes::temporary::TemporaryCompute, hosts::Hosts};
 use futures::future::join_all;
 use jiff::Timestamp;
-use ogel_api::{
-    advice::{
-        Advice, AdviceQuery, AdviceSpec, DEFAULT_DISK_LIMIT_MB, DEFAULT_TIME_LIMIT_S, DEFAULT_UNUSED_DAYS,
-        MAX_TIME_LIMIT_S, MeasureLine, MeasureRequest, MeasureSpec,
-    },
-    upgrade::{Statement, Statements},
+use ogel_api::advice::{
+    Advice, AdviceQuery, AdviceSpec, DEFAULT_DISK_LIMIT_MB, DEFAULT_TIME_LIMIT_S, DEFAULT_UNUSED_DAYS,
+    MAX_TIME_LIMIT_S, MeasureLine, MeasureRequest, MeasureSpec, Workload,
 };
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::history::Output;
 
-const MAX_STATEMENTS: u32 = 50;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Advisor {
@@ -38,7 +34,7 @@ pub struct Advisor {
     measuring: Mutex<HashSet<String>>,
 }
 
-/// A branch with its running primary and all replicas that follow it.
+/// A branch with its running primary and all its replicas.
 struct Target {
     branch: Branch,
     primary: Option<String>,
@@ -70,7 +66,7 @@ impl Advisor {
             let branch = find::meant(tx, &project, &branch)?;
             let primary = find::writer_of(tx, &branch.id)?.filter(|one| one.is_awake).map(|one| one.id);
             let mut replicas = Endpoint::all(tx, "SELECT * FROM endpoint WHERE branch = ?", [&branch.id])?;
-            replicas.retain(|endpoint| endpoint.follows);
+            replicas.retain(|endpoint| endpoint.is_read_only);
             Ok(Target { branch, primary, replicas })
         });
         found.await
@@ -85,8 +81,9 @@ impl Advisor {
 
     pub async fn advise(&self, project: &str, branch: &str, query: AdviceQuery) -> Result<Advice, Problem> {
         let Target { branch, primary, replicas } = self.target(project, branch).await?;
+        // A static replica has the indexes of its last start, so its scans do not show which ones it will need (G9).
         let replicas = replicas.iter().map(|replica| async move {
-            if replica.is_awake { self.hosts.index_use(&replica.id).await.ok() } else { None }
+            if replica.is_awake && replica.follows { self.hosts.index_use(&replica.id).await.ok() } else { None }
         });
         let spec = AdviceSpec {
             unused_days: query.unused_days.unwrap_or(DEFAULT_UNUSED_DAYS),
@@ -134,8 +131,8 @@ impl Admitted {
         let hosts = &self.advisor.hosts;
         output.progress("creating a temporary copy of the branch".into()).await;
         let copy = self.advisor.copy(&self.target.branch).await?;
-        let statements = self.expensive_statements(&copy).await?;
-        let spec = MeasureSpec { statements, time_limit_s: self.time_limit_s, disk_limit_mb: self.disk_limit_mb };
+        let workload = self.workload(&copy).await?;
+        let spec = MeasureSpec { workload, time_limit_s: self.time_limit_s, disk_limit_mb: self.disk_limit_mb };
         let report_steps = async {
             let mut reported = None;
             loop {
@@ -152,15 +149,13 @@ impl Admitted {
         }
     }
 
-    /// The branch's statements with the highest total time.
-    async fn expensive_statements(&self, copy: &TemporaryCompute) -> Result<Vec<Statement>, Problem> {
+    /// The copy has the statistics of a suspended primary.
+    async fn workload(&self, copy: &TemporaryCompute) -> Result<Workload, Problem> {
         let hosts = &self.advisor.hosts;
-        let mut listed = hosts.statements(self.target.primary.as_ref().unwrap_or(&copy.compute), MAX_STATEMENTS).await;
-        if listed.as_ref().is_err_and(is_gone) {
-            listed = hosts.statements(&copy.compute, MAX_STATEMENTS).await;
+        match hosts.workload(self.target.primary.as_ref().unwrap_or(&copy.compute)).await {
+            Err(problem) if is_gone(&problem) => hosts.workload(&copy.compute).await,
+            workload => workload,
         }
-        let Statements { statements, unavailable } = listed?;
-        unavailable.map_or(Ok(statements), |reason| Err(Problem::rule(reason)))
     }
 }
 

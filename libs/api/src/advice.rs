@@ -78,7 +78,7 @@ pub struct AdviceSpec {
     pub unused_days: u32,
     /// Seconds since the branch was created or reset. Older statistics are those of another branch.
     pub branch_age_s: f64,
-    /// One entry for each replica, which is null if its statistics could not be read.
+    /// One entry for each replica, which is null if the replica is static or its statistics could not be read.
     pub replicas: Vec<Option<IndexUse>>,
 }
 
@@ -101,11 +101,31 @@ pub struct MeasureRequest {
     pub disk_limit_mb: Option<u32>,
 }
 
+/// What a compute has executed: the response to a host's `GET /v1/computes/ID/advice/workload`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct Workload {
+    /// The statements that read or write tables, the most expensive first.
+    pub statements: Vec<Statement>,
+    /// By database and OID: the tables that were written in the period of the statements.
+    pub writes: BTreeMap<String, BTreeMap<String, TableWrites>>,
+}
+
+/// The rows that were written to a table, also by functions and triggers.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
+pub struct TableWrites {
+    /// The inserted rows.
+    pub inserted: f64,
+    /// The updated rows.
+    pub updated: f64,
+    /// The updated rows that needed no new index entries.
+    pub hot_updated: f64,
+}
+
 /// The request for a host's `POST /v1/computes/ID/advice/measure`.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct MeasureSpec {
-    /// The most expensive statement first.
-    pub statements: Vec<Statement>,
+    /// That of the branch's primary.
+    pub workload: Workload,
     /// See [`MeasureRequest::time_limit_s`].
     pub time_limit_s: u32,
     /// See [`MeasureRequest::disk_limit_mb`].

@@ -51,7 +51,10 @@ pub struct Table {
     pub pages: f64,
     pub rows: f64,
     pub dead_rows: f64,
-    /// Unknown until all columns have been analyzed.
+    pub inserted_rows: f64,
+    pub updated_rows: f64,
+    pub hot_updated_rows: f64,
+    /// Unknown until all columns have been analyzed, and if most rows were written after that.
     pub row_bytes: Option<f64>,
     pub fillfactor: f64,
     pub autovacuum: bool,
@@ -117,4 +120,14 @@ pub struct NarrowColumn {
     pub table: String,
     pub name: String,
     pub bits: i32,
+    /// Set if its type is a domain with constraints or a default, which the column must keep.
+    pub domain: Option<Domain>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub struct Domain {
+    /// The domain, and then the domains on which it is based.
+    pub names: Vec<String>,
+    /// The name for its counterpart over `bigint`.
+    pub wide_name: String,
 }

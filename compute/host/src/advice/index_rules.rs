@@ -11,6 +11,8 @@ use super::facts::{Database, Facts, ForeignKey, Index, PAGE_BYTES, Table};
 pub const MIN_ROWS: f64 = 1000.0;
 /// PostgreSQL does not record when an index was created, so its age is counted in transactions.
 const MIN_UNUSED_AGE: f64 = 1000.0;
+/// An index replaces another only if it is at most this much larger, because its scans read more pages.
+const MAX_GROWTH: f64 = 1.5;
 const DAY_S: f64 = 86_400.0;
 
 /// The words of a finding.
@@ -63,13 +65,15 @@ pub fn findings(database: &Database, spec: &AdviceSpec, notes: &mut Vec<String>)
         for index in indexes {
             // The other index must stay, so it is not reported as a duplicate or as unused itself.
             let replacement = indexes.iter().find(|other| replaces(other, index) && !is_redundant(other));
+            // The planner uses the statistics of an expression without a scan, and they are dropped with the index.
             let is_needed = index.is_unique
+                || index.expressions.is_some()
                 || index.is_required
                 || keys.iter().any(|key| supports(index, key))
                 || indexes.iter().any(|other| replaces(index, other));
             found.extend(match (replacement, &evidence) {
                 _ if !index.is_valid => (!index.is_building).then(|| invalid(index)),
-                (Some(other), _) => Some(duplicate(index, other)),
+                (Some(other), _) => Some(duplicate(table, index, other)),
                 (None, Ok(evidence)) if !is_needed => evidence.unused(table, index, indexes),
                 (None, _) => None,
             });
@@ -87,11 +91,15 @@ fn supports(index: &Index, key: &ForeignKey) -> bool {
     index.is_valid && ["btree", "hash"].contains(&index.method.as_str()) && is_complete && is_selective
 }
 
-/// Whether `other` does all that `index` does. Of two equal indexes, the older one stays.
+/// Whether `other` does all that `index` does. Of two equal indexes of similar size, the older one stays.
 fn replaces(other: &Index, index: &Index) -> bool {
     let covers = |wide: &Index, narrow: &Index| {
         let has_keys = wide.keys == narrow.keys || wide.method == "btree" && wide.keys.starts_with(&narrow.keys);
+        // An index that was empty when it was last counted does not show what further columns cost.
+        let is_comparable = narrow.pages > 1.0 || wide.columns == narrow.columns;
         has_keys
+            && is_comparable
+            && wide.pages <= MAX_GROWTH * narrow.pages
             && (&wide.method, &wide.expressions, &wide.predicate)
                 == (&narrow.method, &narrow.expressions, &narrow.predicate)
             && narrow.columns.iter().all(|column| wide.columns.contains(column))
@@ -144,14 +152,21 @@ fn invalid(index: &Index) -> AdviceFinding {
     )
 }
 
-fn duplicate(index: &Index, other: &Index) -> AdviceFinding {
+fn duplicate(table: &Table, index: &Index, other: &Index) -> AdviceFinding {
     let relation = if other.keys == index.keys { "has the same keys" } else { "begins with the same keys" };
     let text = Text {
         title: format!("the index {} is redundant", index.name),
-        evidence: format!("{} {relation}. The index occupies {}, and slows down writes.", other.name, bytes(index)),
+        evidence: format!(
+            "{} {relation}, and occupies {}. The index occupies {}, and slows down writes.",
+            other.name,
+            bytes(other),
+            bytes(index)
+        ),
         remedy: "Drop the index.",
     };
-    text.finding(AdviceRule::DuplicateIndex, Some(&index.name), drop_index(index))
+    // The other index may have no statistics for its expressions yet.
+    let analyze = index.expressions.as_ref().map(|_| format!("ANALYZE {}", table.name));
+    text.finding(AdviceRule::DuplicateIndex, Some(&index.name), analyze.into_iter().chain(drop_index(index)).collect())
 }
 
 /// The statistics of one database on the primary and on all replicas (G9).
@@ -169,7 +184,8 @@ impl<'a> Evidence<'a> {
             let known = replica
                 .as_ref()
                 .and_then(|one| one.covered_s.get(&database.name).zip(one.scanned_ago_s.get(&database.name)));
-            let (replica_s, scans) = known.ok_or("a replica is not running, or its statistics could not be read")?;
+            let (replica_s, scans) =
+                known.ok_or("a replica is static or not running, or its statistics could not be read")?;
             covered_s = covered_s.min(*replica_s);
             replicas.push(scans);
         }
@@ -211,7 +227,7 @@ mod tests {
 
     fn index(id: u32, columns: &[i32]) -> Index {
         let (name, keys) = (id.to_string(), columns.iter().map(i32::to_string).collect());
-        let valid = Index { is_valid: true, age: 1e6, method: "btree".into(), ..Index::default() };
+        let valid = Index { is_valid: true, age: 1e6, pages: 100.0, method: "btree".into(), ..Index::default() };
         Index { id, name, keys, columns: columns.into(), ..valid }
     }
 
@@ -251,6 +267,7 @@ mod tests {
             ("foreign key", Database { foreign_keys: vec![key], ..plain() }),
             ("unique", changed(|index| index.is_unique = true)),
             ("constraint", changed(|index| index.is_required = true)),
+            ("expression", changed(|index| index.expressions = Some("digest".into()))),
             ("new index", changed(|index| index.age = 5.0)),
         ] {
             assert_eq!(dropped(&database, &spec(Vec::new())), [""; 0], "{reason}");
@@ -269,5 +286,14 @@ mod tests {
     fn one_of_several_redundant_indexes_always_stays() {
         let indexes = vec![index(1, &[1]), index(2, &[1, 2]), index(3, &[1, 2]), index(4, &[1])];
         assert_eq!(dropped(&database(indexes), &spec(Vec::new())), ["1", "3", "4"]);
+    }
+
+    #[test]
+    fn a_much_larger_index_replaces_none_and_can_be_unused() {
+        let used = Index { scanned_ago_s: Some(1.0), ..index(2, &[1]) };
+        for columns in [&[1][..], &[1, 2]] {
+            let indexes = vec![Index { pages: 1000.0, ..index(1, columns) }, used.clone()];
+            assert_eq!(dropped(&database(indexes), &spec(Vec::new())), ["1"]);
+        }
     }
 }

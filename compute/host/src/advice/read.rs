@@ -43,13 +43,17 @@ const DATABASE: &str = "
     FROM pg_database AS db WHERE datname = current_database()";
 
 /// With the supervisor's search path, `regclass` prints qualified names.
+///
+/// A crash, a new branch or a reset sets the counters back, but not `relpages` and `reltuples`. The counter of live
+/// rows therefore only counts if it is higher.
 const TABLES: &str = "
-    SELECT oid::int8 AS id, oid::regclass::text AS name, relpages AS pages,
-        coalesce(nullif(pg_stat_get_live_tuples(oid), 0), greatest(reltuples, 0)) AS rows,
-        pg_stat_get_dead_tuples(oid) AS dead_rows,
-        (SELECT sum(stawidth * (1 - stanullfrac)) FROM pg_attribute
+    SELECT oid::int8 AS id, oid::regclass::text AS name, relpages AS pages, rows,
+        pg_stat_get_dead_tuples(oid) AS dead_rows, pg_stat_get_tuples_inserted(oid) AS inserted_rows,
+        pg_stat_get_tuples_updated(oid) AS updated_rows, pg_stat_get_tuples_hot_updated(oid) AS hot_updated_rows,
+        (SELECT sum(stawidth * (1 - stanullfrac)) + relnatts / 8 FROM pg_attribute
          LEFT JOIN pg_statistic ON starelid = attrelid AND staattnum = attnum AND NOT stainherit
-         WHERE attrelid = class.oid AND attnum > 0 AND NOT attisdropped HAVING count(stawidth) = count(*)) AS row_bytes,
+         WHERE attrelid = class.oid AND attnum > 0 AND NOT attisdropped HAVING count(stawidth) = count(*)
+            AND pg_stat_get_mod_since_analyze(oid) - pg_stat_get_tuples_deleted(oid) <= rows / 2) AS row_bytes,
         coalesce(options ->> 'fillfactor', '100')::float8 AS fillfactor,
         coalesce(options ->> 'autovacuum_enabled', 'on')::bool AS autovacuum,
         coalesce(options ->> 'autovacuum_vacuum_threshold', current_setting('autovacuum_vacuum_threshold'))::float8
@@ -60,7 +64,9 @@ const TABLES: &str = "
         pg_stat_get_numscans(oid) AS sequential_scans, pg_stat_get_tuples_returned(oid) AS sequential_rows,
         extract(epoch FROM now() - pg_stat_get_lastscan(oid)) AS sequential_scan_ago_s
     FROM pg_class AS class,
-        LATERAL (SELECT json_object_agg(option_name, option_value) FROM pg_options_to_table(reloptions)) AS _ (options)
+        LATERAL (SELECT json_object_agg(option_name, option_value) FROM pg_options_to_table(reloptions)) AS _ (options),
+        LATERAL (SELECT greatest(pg_stat_get_live_tuples(oid),
+            reltuples - least(pg_stat_get_dead_tuples(oid), pg_stat_get_tuples_deleted(oid)))::float8) AS live (rows)
     WHERE oid >= 16384 AND relkind IN ('r', 'm') AND relpersistence <> 't' ORDER BY oid";
 
 const INDEXES: &str = r"
@@ -90,21 +96,34 @@ const FOREIGN_KEYS: &str = "
         confrelid::regclass::text AS referenced
     FROM pg_constraint WHERE contype = 'f' ORDER BY conrelid, conkey, oid";
 
-/// A column receives the values of a sequence as an identity column or through its default.
+/// A column receives the values of a sequence that it owns, or that its default or that of its domain uses. So do the
+/// columns that reference it, also indirectly.
 const SEQUENCES: &str = "
-    WITH filled (sequence, relation, number) AS (
-        SELECT objid, refobjid, refobjsubid::int2 FROM pg_depend
-        WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype = 'i' AND refobjsubid > 0
+    WITH RECURSIVE filled (sequence, relation, number) AS (
+        SELECT objid, refobjid, refobjsubid::int2 FROM pg_depend JOIN pg_sequence ON seqrelid = objid
+        WHERE classid = 'pg_class'::regclass AND refclassid = classid AND deptype IN ('a', 'i') AND refobjsubid > 0
         UNION SELECT refobjid, adrelid, adnum FROM pg_depend JOIN pg_attrdef ON pg_attrdef.oid = objid
-        WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass AND deptype = 'n'),
+        WHERE classid = 'pg_attrdef'::regclass AND refclassid = 'pg_class'::regclass AND deptype = 'n'
+        UNION SELECT refobjid, attrelid, attnum FROM pg_depend JOIN pg_attribute ON atttypid = objid
+        WHERE classid = 'pg_type'::regclass AND refclassid = 'pg_class'::regclass AND deptype = 'n' AND NOT atthasdef),
+    receivers (sequence, relation, number) AS (
+        SELECT * FROM filled UNION SELECT sequence, conrelid, conkey[array_position(confkey, number)]
+        FROM receivers JOIN pg_constraint ON contype = 'f' AND confrelid = relation AND number = ANY (confkey)),
+    types (type, domains, has_rules) AS (
+        SELECT oid, '{}'::text[], false FROM pg_type WHERE oid IN ('int2'::regtype, 'int4'::regtype)
+        UNION ALL SELECT oid, oid::regtype::text || domains,
+            has_rules OR typdefaultbin IS NOT NULL OR oid IN (SELECT contypid FROM pg_constraint)
+        FROM types JOIN pg_type ON typbasetype = type),
     narrow AS (
         SELECT sequence, json_agg(json_build_object(
-            'table', attrelid::regclass::text, 'name', quote_ident(attname), 'bits', attlen * 8)
+            'table', attrelid::regclass::text, 'name', quote_ident(attname), 'bits', attlen * 8,
+            'domain', CASE WHEN has_rules THEN json_build_object('names', domains,
+                'wide_name', format('%s.%I', typnamespace::regnamespace, left(typname, 50) || '_bigint')) END)
             ORDER BY attrelid, attnum) AS columns
-        FROM (SELECT * FROM filled UNION SELECT sequence, conrelid, conkey[array_position(confkey, number)]
-              FROM filled JOIN pg_constraint ON contype = 'f' AND confrelid = relation) AS receivers
-        JOIN pg_attribute ON attrelid = relation AND attnum = number
-        WHERE atttypid IN ('int2'::regtype, 'int4'::regtype) AND attinhcount = 0 GROUP BY sequence)
+        FROM receivers JOIN pg_attribute ON attrelid = relation AND attnum = number
+        JOIN types ON type = atttypid JOIN pg_type ON pg_type.oid = type
+        JOIN pg_class ON pg_class.oid = attrelid AND relkind IN ('r', 'p')
+        WHERE attinhcount = 0 GROUP BY sequence)
     SELECT seqrelid::regclass::text AS name, coalesce(pg_sequence_last_value(seqrelid), seqstart) AS last,
         seqstart AS start, CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END AS end, typlen * 8 AS bits,
         coalesce(columns, '[]') AS columns

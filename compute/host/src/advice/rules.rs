@@ -1,10 +1,10 @@
 //! The rules of the advice, except those for indexes. Pure. `docs/advice.md` lists their thresholds.
 
 use ogel_api::advice::{Advice, AdviceFinding, AdviceRule, AdviceSpec};
-use ogel_util::size;
+use ogel_util::{quote::literal, size};
 
 use super::{
-    facts::{Database, Facts, PAGE_BYTES, Sequence, Server, Table},
+    facts::{Database, Domain, Facts, NarrowColumn, PAGE_BYTES, Sequence, Server, Table},
     index_rules::{self, MIN_ROWS, Text, period},
 };
 
@@ -112,6 +112,25 @@ fn vacuum(server: &Server, table: &Table) -> Option<AdviceFinding> {
     })
 }
 
+/// A domain cannot change its base type, so the column gets a new one. The statement copies the constraints and the
+/// default itself, because a finding must not contain them (G3).
+fn widen(NarrowColumn { table, name, domain, .. }: &NarrowColumn) -> Vec<String> {
+    let alter = |wide: &str| format!("ALTER TABLE {table} ALTER {name} TYPE {wide}");
+    let Some(Domain { names, wide_name }) = domain else { return vec![alter("bigint")] };
+    let (all, wide) = (Vec::from_iter(names.iter().map(|one| literal(one))).join(", "), literal(wide_name));
+    let body = format!(
+        "DECLARE old regtype[] := ARRAY[{all}]; part text; BEGIN IF to_regtype({wide}) IS NULL THEN \
+         CREATE DOMAIN {wide_name} AS bigint; FOR part IN \
+         SELECT 'ADD ' || regexp_replace(pg_get_constraintdef(oid), '[(]VALUE[)]::(integer|smallint)', 'VALUE', 'g') \
+         FROM pg_constraint WHERE contypid = ANY (old) \
+         UNION ALL SELECT 'SET DEFAULT ' || pg_get_expr(typdefaultbin, 0) \
+         FROM pg_type WHERE oid = old[1] AND typdefaultbin IS NOT NULL \
+         LOOP EXECUTE 'ALTER DOMAIN ' || {wide} || ' ' || part; END LOOP; END IF; END"
+    );
+    let body = if body.contains('$') { literal(&body) } else { format!("$$ {body} $$") };
+    vec![format!("DO {body}"), alter(wide_name)]
+}
+
 fn exhaustion(sequence: &Sequence) -> Option<AdviceFinding> {
     let Sequence { name, last, start, end, .. } = sequence;
     let direction = if end < start { -1.0 } else { 1.0 };
@@ -120,8 +139,7 @@ fn exhaustion(sequence: &Sequence) -> Option<AdviceFinding> {
     let origin = if start * direction > 0.0 && end * direction > 0.0 { 0.0 } else { *start };
     let used = |end: f64| (last - origin) / (end - origin);
     let narrow: Vec<_> = sequence.columns.iter().filter(|column| used(type_end(column.bits)) >= EXHAUSTED).collect();
-    let mut sql: Vec<String> =
-        narrow.iter().map(|column| format!("ALTER TABLE {} ALTER {} TYPE bigint", column.table, column.name)).collect();
+    let mut sql: Vec<String> = narrow.iter().flat_map(|column| widen(column)).collect();
     let mut limits: Vec<(f64, String)> = narrow
         .iter()
         .map(|column| (used(type_end(column.bits)), format!("the column {}.{}", column.table, column.name)))

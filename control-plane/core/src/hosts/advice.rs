@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use control_plane_catalog::problem::Problem;
-use ogel_api::advice::{Advice, AdviceSpec, IndexUse, MeasureSpec, Measurement};
+use ogel_api::advice::{Advice, AdviceSpec, IndexUse, MeasureSpec, Measurement, Workload};
 
 use super::{ANSWER_TIMEOUT, Hosts};
 
@@ -18,6 +18,11 @@ impl Hosts {
 
     pub async fn index_use(&self, id: &str) -> Result<IndexUse, Problem> {
         let (host, path) = self.place(id, "/advice/index_use")?;
+        self.answer(&host, self.http.get(&host, &path)).await
+    }
+
+    pub async fn workload(&self, id: &str) -> Result<Workload, Problem> {
+        let (host, path) = self.place(id, "/advice/workload")?;
         self.answer(&host, self.http.get(&host, &path)).await
     }
 

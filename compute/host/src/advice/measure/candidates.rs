@@ -7,26 +7,40 @@ use compute_migrate::upgrade::care::{
     tokens::{self, Kind, Token},
 };
 
-use super::tables::Table;
+use super::tables::{Column, Table};
 
 const MAX_KEYS: usize = 4;
 const MAX_INCLUDED: usize = 3;
-const MAX_PER_SCAN: usize = 10;
+const MAX_PER_SCAN: usize = 12;
+/// The size that the values in a B-tree's row may have together, each with its header and padding.
+const MAX_ROW_BYTES: usize = 2690;
+const VALUE_OVERHEAD_BYTES: usize = 8;
 const PATTERN_OPS: &str = " text_pattern_ops";
 const GIN_OPERATORS: [&str; 3] = ["@>", "&&", "@@"];
 pub const LOWER_BOUNDS: [&str; 4] = [">", ">=", "~>~", "~>=~"];
 pub const UPPER_BOUNDS: [&str; 4] = ["<", "<=", "~<~", "~<=~"];
 pub const LIKE: &str = "~~";
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Method {
+    #[default]
+    Btree,
+    Gin,
+    /// It finds equal strings like a B-tree, but accepts values of any length.
+    SpGist,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Candidate {
     pub table: String,
-    pub is_gin: bool,
+    pub method: Method,
     pub keys: Vec<String>,
     pub included: Vec<String>,
     pub predicate: Option<String>,
     /// It serves `LIKE` only if the pattern has a fixed prefix, which a statement without its values does not show.
     pub needs_prefix: bool,
+    /// It would make some valid writes fail, so it is never recommended.
+    pub is_restrictive: bool,
 }
 
 impl Candidate {
@@ -42,11 +56,36 @@ impl Candidate {
 
     /// What follows the table's name in `CREATE INDEX`.
     pub fn definition(&self) -> String {
-        let mut text = format!("{}({})", if self.is_gin { "USING gin " } else { "" }, self.keys.join(", "));
+        let method = match self.method {
+            Method::Btree => "",
+            Method::Gin => "USING gin ",
+            Method::SpGist => "USING spgist ",
+        };
+        let mut text = format!("{method}({})", self.keys.join(", "));
         if !self.included.is_empty() {
             text += &format!(" INCLUDE ({})", self.included.join(", "));
         }
         self.predicate.iter().fold(text, |text, predicate| format!("{text} WHERE {predicate}"))
+    }
+
+    /// The columns whose change needs a new entry.
+    pub fn columns<'a>(&self, table: &'a Table) -> Vec<&'a Column> {
+        self.keys.iter().chain(&self.included).chain(&self.predicate).flat_map(|sql| table.columns_in(sql)).collect()
+    }
+
+    /// Whether it accepts all rows that the table accepts.
+    fn accepts_all_rows(&self, table: &Table) -> bool {
+        let values = self.keys.iter().chain(&self.included);
+        let mut columns = values.flat_map(|sql| table.columns_in(sql));
+        let fits = match self.method {
+            Method::Btree => {
+                let bytes = columns.map(|column| Some(column.max_bytes? + VALUE_OVERHEAD_BYTES));
+                bytes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= MAX_ROW_BYTES)
+            }
+            Method::Gin => columns.all(|column| column.has_short_elements),
+            Method::SpGist => true,
+        };
+        fits && !self.keys.iter().any(|key| can_fail(key, table))
     }
 
     /// The planner has statistics for an expression only after `ANALYZE`.
@@ -71,12 +110,43 @@ impl Candidate {
 
     /// False if an index of the table already does the same.
     pub fn is_new(&self, table: &Table) -> bool {
-        let is_plain = !self.is_gin && self.included.is_empty();
+        let is_plain = self.method != Method::Gin && self.included.is_empty();
         let exists = table.indexes.iter().any(|index| {
             is_plain && index.keys.starts_with(&self.keys) || index.is_unique && self.keys.starts_with(&index.keys)
         });
         !self.keys.is_empty() && (self.predicate.is_some() || !exists)
     }
+}
+
+/// Whether an expression calculates, or parses a string.
+fn can_fail(key: &str, table: &Table) -> bool {
+    let words = tokens::scan(key);
+    let is_cast = words.windows(2).any(|pair| pair[0].is("::") && !pair[1].is("text"));
+    words.iter().any(|word| word.is_any(&["+", "-", "*", "/", "%"]))
+        || is_cast && table.columns_in(key).iter().any(|column| column.is_text)
+}
+
+/// The candidate, preceded by substitutes if it is restrictive. `searched` are the keys that are compared for equality.
+fn with_substitutes(candidate: Candidate, searched: &[String], table: &Table) -> Vec<Candidate> {
+    if candidate.accepts_all_rows(table) {
+        return vec![candidate];
+    }
+    let mut all = Vec::new();
+    if !candidate.included.is_empty() {
+        return all;
+    }
+    let mut shortened = Candidate { keys: Vec::new(), ..candidate.clone() };
+    for key in &candidate.keys {
+        shortened.keys.push(key.clone());
+        if !shortened.accepts_all_rows(table) {
+            shortened.keys.pop();
+            let is_text = searched.contains(key) && table.columns_in(key).iter().all(|column| column.is_text);
+            let tree = Candidate { method: Method::SpGist, keys: vec![key.clone()], ..candidate.clone() };
+            all.extend((is_text && tree.accepts_all_rows(table)).then_some(tree));
+        }
+    }
+    all.extend([shortened, Candidate { is_restrictive: true, ..candidate }]);
+    all
 }
 
 /// The keys of a scan's comparisons, by their use in a B-tree. Within a group, the most selective key comes first.
@@ -196,7 +266,7 @@ pub fn for_scan(scan: &Scan, table: &Table, statement: &[Token]) -> Vec<Candidat
 
     let mut all = main.clone();
     all.extend(alternatives.iter().take(3).map(|key| on(&[std::slice::from_ref(key), &prefix])));
-    all.extend(gin.iter().map(|key| Candidate { is_gin: true, ..on(&[std::slice::from_ref(key)]) }));
+    all.extend(gin.iter().map(|key| Candidate { method: Method::Gin, ..on(&[std::slice::from_ref(key)]) }));
     if let Some(predicate) = predicate(scan, table) {
         let first_column = tokens::scan(&predicate).iter().find_map(|token| table.column(&token.name()?));
         main.retain(|one| !one.keys.is_empty());
@@ -214,8 +284,9 @@ pub fn for_scan(scan: &Scan, table: &Table, statement: &[Token]) -> Vec<Candidat
     if equal.is_empty() && lists.is_empty() && ranges.is_empty() {
         all.extend(patterns.first().map(|key| Candidate { needs_prefix: true, ..on(&[std::slice::from_ref(key)]) }));
     }
-    let mut distinct = Vec::new();
-    for candidate in all {
+    let (searched, mut distinct) = ([selective, joins, alternatives].concat(), Vec::new());
+    all.retain(|candidate| candidate.is_new(table));
+    for candidate in all.into_iter().flat_map(|candidate| with_substitutes(candidate, &searched, table)) {
         if distinct.len() < MAX_PER_SCAN && candidate.is_new(table) && !distinct.contains(&candidate) {
             distinct.push(candidate);
         }

@@ -1,4 +1,4 @@
-//! One database of the temporary compute: its isolation, and the candidates that were built in it.
+//! One database of the temporary compute: its sessions, and the candidates that were built in it.
 //!
 //! The supervisor's session reads and changes only catalogs. A candidate is built in a session of its table's owner,
 //! because its expressions can run a tenant's code (G8).
@@ -22,8 +22,6 @@ use crate::{
     comparison::prepare_database,
 };
 
-/// A temporary compute refuses dblink and writes to foreign tables. Without a handler, it cannot read or plan them.
-const ISOLATE: &str = "UPDATE pg_foreign_data_wrapper SET fdwhandler = 0";
 const ROLE_SETTINGS: &str = "SET default_transaction_read_only = off; SET synchronous_commit = off;
     SET transaction_timeout = 0; SET plan_cache_mode = force_custom_plan";
 /// A generous size for the entry of a B-tree, and its WAL.
@@ -63,7 +61,6 @@ impl<'a> DatabaseCopy<'a> {
     ) -> Result<Option<Self>, ApiError> {
         let Some(mut supervisor) = session::connect_to(socket, name).await.map_err(refused)? else { return Ok(None) };
         prepare_database(&mut supervisor, compute).await?;
-        supervisor.simple_query(ISOLATE).await.map_err(refused)?;
         limits.is_verifying = false;
         let (tables, admitted_roles, built) = Default::default();
         Ok(Some(Self { socket, name, limits, supervisor, tables, admitted_roles, built }))

@@ -4,6 +4,7 @@
 //! 2. `values` draws parameters from the rows. `probe` keeps those that resemble the recorded executions.
 //! 3. `search` builds the candidates on the `copy`, and hides one after another until only the needed ones remain.
 //! 4. `search` verifies each remaining index against all statements on its table.
+//!    `writes` estimates its maintenance.
 
 mod candidates;
 mod copy;
@@ -13,9 +14,11 @@ pub mod progress;
 mod search;
 mod tables;
 mod values;
+mod writes;
 
 use std::path::Path;
 
+use compute_migrate::upgrade::care::statements::is_replayable;
 use ogel_activity::redact;
 use ogel_api::{
     advice::{MeasureSpec, MeasuredStatement, Measurement, StatementOutcome},
@@ -28,29 +31,37 @@ use self::{
     limits::{Limits, Stop},
     progress::Progress,
     search::Search,
+    writes::Writes,
 };
+
+/// The number of statements for which indexes are searched.
+const MAX_STATEMENTS: usize = 50;
 
 pub async fn run(compute: &str, socket: &Path, spec: &MeasureSpec) -> Result<Measurement, ApiError> {
     let (mut limits, progress) = (Limits::new(spec), Progress::new(compute));
+    let recorded = &spec.workload.statements;
+    let searched = Vec::from_iter(recorded.iter().filter(|one| is_replayable(&one.query)).take(MAX_STATEMENTS));
     let mut report =
-        Measurement { statements: spec.statements.iter().map(not_reached).collect(), ..Default::default() };
+        Measurement { statements: searched.iter().map(|one| not_reached(one)).collect(), ..Default::default() };
     let mut databases: Vec<&str> = Vec::new();
-    for Statement { database, .. } in &spec.statements {
+    for Statement { database, .. } in &searched {
         if !databases.contains(&database.as_str()) {
             databases.push(database);
         }
     }
     for database in databases {
-        let statements = spec.statements.iter().enumerate().filter(|(_, one)| one.database == database);
+        let statements = searched.iter().copied().enumerate().filter(|(_, one)| one.database == database);
         let Some(copy) = DatabaseCopy::open(compute, socket, database, &mut limits).await? else {
             let note = "its database does not accept connections";
             statements.for_each(|(at, _)| report.statements[at].note = Some(note.into()));
             continue;
         };
-        let mut search = Search::new(copy, &mut report, &progress);
-        let searched = search.add_all(statements.collect()).await;
+        let all = Vec::from_iter(recorded.iter().filter(|one| one.database == database));
+        let writes = Writes::new(&all, spec.workload.writes.get(database));
+        let mut search = Search::new(copy, (all, writes), &mut report, &progress);
+        let found = search.add_all(statements.collect()).await;
         let verified = search.finish().await;
-        for result in [searched, verified] {
+        for result in [found, verified] {
             match result {
                 Ok(()) => {}
                 Err(Stop::Limit(limit)) => limits.note(limit),

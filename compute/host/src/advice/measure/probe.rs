@@ -21,7 +21,7 @@ use super::{
     values::{self, Draw, SAMPLE_ROWS, Values},
 };
 
-const MAX_CANDIDATES: usize = 16;
+const MAX_CANDIDATES: usize = 20;
 const MAX_CASCADED_TABLES: usize = 20;
 const KEPT_SETS: usize = 3;
 /// A slower statement runs with one set of values, and without a run that warms up its session.
@@ -91,8 +91,12 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// A statement without candidates is only planned.
-    pub async fn new(copy: &mut DatabaseCopy<'_>, statement: &Statement) -> Result<Result<Self, Refusal>, Stop> {
+    /// A statement without candidates is only planned, unless it is to be compared with those of other statements.
+    pub async fn new(
+        copy: &mut DatabaseCopy<'_>,
+        statement: &Statement,
+        is_compared: bool,
+    ) -> Result<Result<Self, Refusal>, Stop> {
         let mut probe = Self {
             statement: statement.clone(),
             search_path: String::new(),
@@ -106,7 +110,7 @@ impl Probe {
             sets: Vec::new(),
             is_slow: false,
         };
-        match probe.examine(copy).await {
+        match probe.examine(copy, is_compared).await {
             Ok(()) => Ok(Ok(probe)),
             Err(error) => error.reason(copy).map(Err),
         }
@@ -119,7 +123,7 @@ impl Probe {
         Ok((session, query, types))
     }
 
-    async fn examine(&mut self, copy: &mut DatabaseCopy<'_>) -> Result<(), Error> {
+    async fn examine(&mut self, copy: &mut DatabaseCopy<'_>, is_compared: bool) -> Result<(), Error> {
         copy.show(&[]).await?;
         let (mut session, query, types) = self.open(copy).await?;
         self.search_path = session.lines(SEARCH_PATH).await?.join(", ");
@@ -134,7 +138,7 @@ impl Probe {
         scans.sort_by(|(_, one), (_, other)| other.pages.total_cmp(&one.pages));
         self.ambiguity = scans.iter().find_map(|(_, table)| table.ambiguity(&tokens::scan(&self.statement.query)));
         let updated = self.add_candidates(copy, &plan, &scans).await?;
-        if self.candidates.is_empty() {
+        if self.tables.is_empty() || self.candidates.is_empty() && !is_compared {
             return Ok(());
         }
         let calibrated = async {
@@ -291,6 +295,27 @@ impl Probe {
         copy.show(visible).await?;
         match self.measure(copy).await {
             Ok(cost) => Ok(Ok(cost)),
+            Err(error) => error.reason(copy).map(Err),
+        }
+    }
+
+    /// Its plans with these candidates, or why it has none.
+    pub async fn plans(
+        &self,
+        copy: &mut DatabaseCopy<'_>,
+        visible: &[usize],
+    ) -> Result<Result<Vec<String>, Refusal>, Stop> {
+        copy.show(visible).await?;
+        let planned = async {
+            let (mut session, mut lines) = (self.open(copy).await?.0, Vec::new());
+            for values in &self.sets {
+                let execute = execute(values.iter().map(Option::as_deref));
+                lines.extend(session.lines(&format!("EXPLAIN (COSTS OFF) {execute}")).await?);
+            }
+            Ok::<_, Error>(lines)
+        };
+        match planned.await {
+            Ok(lines) => Ok(Ok(lines)),
             Err(error) => error.reason(copy).map(Err),
         }
     }

@@ -1,24 +1,39 @@
 //! Finds the fewest and simplest indexes that help the statements of one database.
 
-use std::time::Instant;
+use std::{collections::HashSet, time::Instant};
 
+use compute_migrate::upgrade::care::{
+    statements::is_replayable,
+    tokens::{self, Token},
+};
 use ogel_api::{
     advice::{ExecutionCost, MeasuredIndex, MeasuredStatement, Measurement, StatementOutcome},
     upgrade::Statement,
 };
 
-use super::{copy::DatabaseCopy, limits::Stop, probe::Probe, progress::Progress};
+use super::{
+    copy::{Built, DatabaseCopy},
+    limits::Stop,
+    probe::Probe,
+    progress::Progress,
+    writes::{Maintenance, Writes},
+};
 
 /// A smaller saving per execution does not justify an index.
 const MIN_SAVED_PAGES: f64 = 16.0;
+const PREFIX_NOTE: &str = "the index helps only if the patterns of LIKE begin with fixed text";
+const RESTRICTION: &str = "would make writes fail if a key exceeds about 2,700 bytes, or if its expression fails";
 
 /// A statement that could be run.
 struct Measured {
-    position: usize,
+    /// In the report. `None` for a statement that is only compared, because an index changes its plan.
+    position: Option<usize>,
     probe: Probe,
     before: ExecutionCost,
     /// With all indexes that are kept, once they are verified. `None` if it then fails.
     after: Option<ExecutionCost>,
+    /// A note on restrictive indexes that would help much more.
+    alternative: Option<String>,
 }
 
 /// Whether the pages are at least halved, both from those on the copy and from the branch's recorded mean. If the copy
@@ -36,21 +51,55 @@ fn is_worse(pages: f64, than: f64) -> bool {
     pages > 1.25 * than + 2.0
 }
 
+/// Whether a statement with these names could use the index.
+fn may_use(names: &HashSet<String>, Built { candidate, table, .. }: &Built) -> bool {
+    let names_table = table.name_parts().iter().any(|parts| parts.last().is_some_and(|name| names.contains(name)));
+    names_table && candidate.columns(table).iter().any(|column| names.contains(&column.name))
+        || table.indirect_names.iter().any(|name| names.contains(name))
+}
+
+/// Why an index is not recommended, although it saves this many pages in all calls of the statements that were run.
+fn objection(harms: bool, saved: f64, maintenance: Maintenance) -> Option<(StatementOutcome, String)> {
+    let Maintenance { recorded, unattributed } = maintenance;
+    let balance = |pages: f64, writes: &str| {
+        format!("an index would save {saved:.0} pages, but cost {writes} an estimated {pages:.0}")
+    };
+    match () {
+        () if harms || saved <= 0.0 => {
+            Some((StatementOutcome::NotImproved, "an index helps it, but costs other statements more".into()))
+        }
+        () if saved <= recorded => Some((StatementOutcome::NotImproved, balance(recorded, "the table's writes"))),
+        () if saved <= recorded + unattributed => {
+            let writes = "the table's writes, including those that functions and triggers may perform,";
+            Some((StatementOutcome::Unproven, balance(recorded + unattributed, writes)))
+        }
+        () => None,
+    }
+}
+
 pub struct Search<'a> {
     copy: DatabaseCopy<'a>,
     report: &'a mut Measurement,
     progress: &'a Progress,
+    /// The statements of the database that have not been run.
+    others: Vec<&'a Statement>,
+    writes: Writes,
     measured: Vec<Measured>,
     /// Positions in `copy.built`.
     kept: Vec<usize>,
 }
 
 impl<'a> Search<'a> {
-    pub fn new(copy: DatabaseCopy<'a>, report: &'a mut Measurement, progress: &'a Progress) -> Self {
-        Self { copy, report, progress, measured: Vec::new(), kept: Vec::new() }
+    pub fn new(
+        copy: DatabaseCopy<'a>,
+        (others, writes): (Vec<&'a Statement>, Writes),
+        report: &'a mut Measurement,
+        progress: &'a Progress,
+    ) -> Self {
+        Self { copy, report, progress, others, writes, measured: Vec::new(), kept: Vec::new() }
     }
 
-    pub async fn add_all(&mut self, statements: Vec<(usize, &Statement)>) -> Result<(), Stop> {
+    pub async fn add_all(&mut self, statements: Vec<(usize, &'a Statement)>) -> Result<(), Stop> {
         for (position, statement) in statements {
             if !self.copy.has_space(0.0).await? {
                 break;
@@ -63,9 +112,11 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the statement's outcome, which stands unless the verification finds an improvement.
-    async fn add(&mut self, position: usize, statement: &Statement) -> Result<(StatementOutcome, String), Stop> {
-        let probe = match Probe::new(&mut self.copy, statement).await? {
+    async fn add(&mut self, position: usize, statement: &'a Statement) -> Result<(StatementOutcome, String), Stop> {
+        self.others.retain(|other| !std::ptr::eq(*other, statement));
+        let probe = match Probe::new(&mut self.copy, statement, false).await? {
             Ok(probe) if probe.candidates.is_empty() => {
+                self.others.push(statement);
                 return Ok((StatementOutcome::NotImproved, "its plan suggests no new index".into()));
             }
             Ok(probe) => probe,
@@ -81,28 +132,60 @@ impl<'a> Search<'a> {
         } else {
             self.report.statements[position].before = Some(before);
         }
+        let mut alternative = None;
         if is_improved(&probe, before.pages, 0.0) {
             let (built, refusal) = self.build(position, &probe).await?;
-            let (needed, after) = self.reduce(&probe, built, before).await?;
-            let needs_prefix = needed.iter().any(|index| self.copy.built[*index].candidate.needs_prefix);
-            let prefix_note = "the index helps only if the patterns of LIKE begin with fixed text";
-            let doubt = probe.ambiguity.as_deref().or(needs_prefix.then_some(prefix_note));
+            let (needed, after, better) = self.choose(&probe, built, before).await?;
+            let candidates = || needed.iter().map(|index| &self.copy.built[*index].candidate);
+            let doubts = [
+                probe.ambiguity.clone(),
+                candidates().any(|one| one.needs_prefix).then(|| PREFIX_NOTE.into()),
+                candidates().any(|one| one.is_restrictive).then(|| format!("the index {RESTRICTION}")),
+            ];
+            let doubts = Vec::from_iter(doubts.into_iter().flatten());
             if needed.is_empty() {
                 result = refusal.map_or(result, |reason| (StatementOutcome::Skipped, reason));
             } else if probe.why_estimated.is_some() {
                 self.unproven(position, &needed).estimated_cost_ratio = Some(after.pages / before.pages);
-                result.0 = StatementOutcome::Unproven;
-            } else if let Some(note) = doubt {
+                result = (StatementOutcome::Unproven, [vec![result.1], doubts].concat().join("; "));
+            } else if !doubts.is_empty() {
                 self.unproven(position, &needed).after = Some(after);
-                result = (StatementOutcome::Unproven, note.into());
+                result = (StatementOutcome::Unproven, doubts.join("; "));
             } else {
                 self.kept.extend(needed);
+                if !better.is_empty() {
+                    let sql = self.unproven(position, &better).unproven_sql.join("; ");
+                    alternative = Some(format!("{sql} would help more, but {RESTRICTION}"));
+                }
             }
         }
         if probe.why_estimated.is_none() {
-            self.measured.push(Measured { position, probe, before, after: None });
+            self.measured.push(Measured { position: Some(position), probe, before, after: None, alternative });
         }
         Ok(result)
+    }
+
+    /// Returns the needed candidates and their cost. They are restrictive only if no others help. Otherwise, it also
+    /// returns the candidates that would help much more if restrictive ones were allowed.
+    async fn choose(
+        &mut self,
+        probe: &Probe,
+        built: Vec<usize>,
+        before: ExecutionCost,
+    ) -> Result<(Vec<usize>, ExecutionCost, Vec<usize>), Stop> {
+        let mut harmless = built.clone();
+        harmless.retain(|index| !self.copy.built[*index].candidate.is_restrictive);
+        let has_restrictive = harmless.len() < built.len();
+        let (needed, after) = self.reduce(probe, harmless, before).await?;
+        if !has_restrictive {
+            return Ok((needed, after, Vec::new()));
+        }
+        let (mut better, least) = self.reduce(probe, built, before).await?;
+        if needed.is_empty() {
+            return Ok((better, least, Vec::new()));
+        }
+        better.retain(|_| 2.0 * least.pages <= after.pages);
+        Ok((needed, after, better))
     }
 
     fn unproven(&mut self, position: usize, indexes: &[usize]) -> &mut MeasuredStatement {
@@ -162,22 +245,46 @@ impl<'a> Search<'a> {
         Ok((needed, cost))
     }
 
+    /// Adds the statements that want no index, or were not searched, but whose plans the kept indexes change.
+    async fn add_affected(&mut self) -> Result<(), Stop> {
+        for statement in std::mem::take(&mut self.others) {
+            let names: HashSet<String> = tokens::scan(&statement.query).iter().filter_map(Token::name).collect();
+            if !is_replayable(&statement.query) || !self.kept.iter().any(|at| may_use(&names, &self.copy.built[*at])) {
+                continue;
+            }
+            let Ok(probe) = Probe::new(&mut self.copy, statement, true).await? else { continue };
+            if probe.tables.is_empty()
+                || probe.why_estimated.is_some()
+                || probe.plans(&mut self.copy, &[]).await? == probe.plans(&mut self.copy, &self.kept).await?
+            {
+                continue;
+            }
+            if let Ok(before) = probe.cost(&mut self.copy, &[]).await? {
+                self.measured.push(Measured { position: None, probe, before, after: None, alternative: None });
+            }
+        }
+        Ok(())
+    }
+
     /// Verifies the kept indexes together, and reports those that remain.
     pub async fn finish(mut self) -> Result<(), Stop> {
         self.copy.limits.is_verifying = true;
         self.progress.set(format!("verifying the indexes of database {}", self.copy.name));
+        self.add_affected().await?;
         let users = loop {
             if let Some(users) = self.verify().await? {
                 break users;
             }
         };
         for (index, users) in self.kept.iter().zip(users) {
-            for one in users.iter().map(|at| &self.measured[*at]) {
-                let statement = &mut self.report.statements[one.position];
+            for (one, position) in users.iter().map(|(at, position)| (&self.measured[*at], position)) {
+                let statement = &mut self.report.statements[*position];
                 (statement.outcome, statement.after) = (StatementOutcome::Improved, one.after);
-                statement.unproven_sql.clear();
+                statement.unproven_sql.retain(|_| one.alternative.is_some());
                 let assumption = "its result does not show how many rows its range selects, so its width was assumed";
-                statement.note = one.probe.assumes_range.then(|| assumption.into());
+                let notes = [one.probe.assumes_range.then_some(assumption), one.alternative.as_deref()];
+                statement.note = Some(Vec::from_iter(notes.into_iter().flatten()).join("; "));
+                statement.note.take_if(|note| note.is_empty());
             }
             let built = &self.copy.built[*index];
             self.report.indexes.push(MeasuredIndex {
@@ -186,7 +293,7 @@ impl<'a> Search<'a> {
                 sql: built.candidate.sql(&built.table),
                 size_bytes: built.size_bytes,
                 wal_bytes_per_row: None,
-                statements: users.iter().map(|at| self.measured[*at].position).collect(),
+                statements: users.iter().map(|(_, position)| *position).collect(),
             });
         }
         let first = self.report.indexes.len() - self.kept.len();
@@ -196,9 +303,9 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Returns the statements that need each index, as positions in `measured`. Returns `None` if it has removed an
-    /// index, because that changes what the others contribute.
-    async fn verify(&mut self) -> Result<Option<Vec<Vec<usize>>>, Stop> {
+    /// Returns the statements that need each index, as positions in `measured` and in the report. Returns `None` if it
+    /// has removed an index, because that changes what the others contribute.
+    async fn verify(&mut self) -> Result<Option<Vec<Vec<(usize, usize)>>>, Stop> {
         let is_on = |one: &Measured, copy: &DatabaseCopy, index: usize| {
             one.probe.tables.iter().any(|table| table.name == copy.built[index].table.name)
         };
@@ -224,19 +331,23 @@ impl<'a> Search<'a> {
                 saved += one.probe.statement.calls as f64 * (without.pages - with.pages);
                 harms |= !one.probe.is_write && with.pages > 2.0 * without.pages + MIN_SAVED_PAGES;
                 if is_worse(without.pages, with.pages) && is_improved(&one.probe, one.before.pages, with.pages) {
-                    users.push(at);
+                    users.extend(one.position.map(|position| (at, position)));
                 }
             }
-            if users.is_empty() || harms || saved <= 0.0 {
-                self.kept = others;
-                costs.into_iter().for_each(|(at, cost)| self.measured[at].after = cost);
-                for at in users {
-                    let note = "an index helps it, but costs other statements more";
-                    self.report.statements[self.measured[at].position].note = Some(note.into());
-                }
-            } else {
+            let objection = objection(harms, saved, self.writes.maintenance(&self.copy.built[index]));
+            if !users.is_empty() && objection.is_none() {
                 all.push(users);
+                continue;
             }
+            for ((at, position), (outcome, note)) in users.into_iter().zip(objection.iter().cycle()) {
+                let is_unproven = *outcome == StatementOutcome::Unproven;
+                let after = self.measured[at].after.filter(|_| is_unproven);
+                let statement = self.unproven(position, is_unproven.then_some(index).as_slice());
+                (statement.outcome, statement.note, statement.after) = (*outcome, Some(note.clone()), after);
+                self.measured[at].alternative = None;
+            }
+            self.kept = others;
+            costs.into_iter().for_each(|(at, cost)| self.measured[at].after = cost);
         }
         Ok((self.kept.len() == count).then_some(all))
     }
