@@ -11,6 +11,8 @@ pub const DISPOSABLE: &str = "ogel.disposable";
 /// The setting with which a compute refuses its clients' writes. `compute-ext/replica/read_only.c` enforces it. It is
 /// off only on the temporary computes on which OgelBase itself runs SQL.
 pub const READ_ONLY: &str = "ogel.read_only";
+/// The setting that marks a session which replays recorded statements on a disposable compute.
+pub const REPLAY: &str = "ogel.replay";
 /// The setting with which a disposable compute removes stored credentials for other systems before it accepts clients.
 /// Any other compute only discards the statements that `pg_stat_statements` has saved.
 pub const REDACT_CREDENTIALS: &str = "ogel.redact_credentials";
