@@ -107,6 +107,8 @@ async fn open_parts(config: &Config, store: Store, objects: Option<ObjectStore>)
 }
 
 async fn run(config: Config) -> anyhow::Result<()> {
+    // Each slow destination of notifications holds a connection.
+    ogel_service::open_files::raise_limit();
     config.user.switch(&config.data_dir)?;
     let shutdown = Shutdown::on_signals().context("could not install signal handlers")?;
     let _held = DataFolder::take(&config.data_dir)?;

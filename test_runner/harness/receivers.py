@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import secrets
 import ssl
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from email import message_from_bytes, policy
@@ -34,21 +35,28 @@ class Request:
 
 
 class HttpReceiver:
-    """Each instance has a secret path. It responds with `status`, and redirects to `location`."""
+    """Each instance has a secret path. It responds with `status`, and redirects to `location`.
+
+    `refuse` can return another status for a body, and `retry_after` is the value of that header.
+    """
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         self.token, self.secret, self.status, self.location = secrets.token_hex(12), "", 200, ""
         self.requests: list[Request] = []
+        self.refuse: Callable[[bytes], int | None] = lambda _: None
+        self.retry_after = ""
         receiver = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 body = self.rfile.read(int(self.headers.get("content-length", 0)))
-                status = receiver.status if self.path == f"/{receiver.token}" else 404
+                status = (receiver.refuse(body) or receiver.status) if self.path == f"/{receiver.token}" else 404
                 headers = {name.lower(): value for name, value in self.headers.items()}
                 receiver.requests.append(Request(self.command, headers, body, status))
                 self.send_response(status)
                 self.send_header("location", receiver.location)
+                if receiver.retry_after:
+                    self.send_header("retry-after", receiver.retry_after)
                 self.end_headers()
                 self.wfile.write(self.path.encode())  # as many error pages do
 
@@ -92,6 +100,10 @@ class SmtpReceiver:
         self.mode, self.port = mode, free_port()
         self.mails: list[EmailMessage] = []
         self.recipients: list[list[str]] = []
+        # The replies for addresses that it refuses.
+        self.refused: dict[str, str] = {}
+        # While this is false, it queues a message but does not confirm that.
+        self.confirms = True
         options: dict[str, dict[str, Any]] = {
             "off": {},
             "starttls": {"tls_context": tls, "require_starttls": True},
@@ -105,11 +117,19 @@ class SmtpReceiver:
     def authenticate(self, _server: Any, _session: Any, _envelope: Any, _mechanism: str, given: Any) -> AuthResult:
         return AuthResult(success=tuple(given) == (SMTP_USER.encode(), SMTP_PASSWORD.encode()), handled=False)
 
+    async def handle_RCPT(self, _server: Any, _session: Any, envelope: Any, address: str, _options: Any) -> str:  # noqa: N802
+        if refusal := self.refused.get(address):
+            return refusal
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, _server: Any, session: Any, envelope: Any) -> str:  # noqa: N802
         if self.mode != "off" and not session.authenticated:
             return "530 Authentication required"
         self.recipients.append(envelope.rcpt_tos)
         self.mails.append(message_from_bytes(envelope.content, policy=policy.default))  # type: ignore[arg-type]
+        while not self.confirms:
+            await asyncio.sleep(0.1)
         return "250 OK"
 
     def close(self) -> None:
@@ -124,8 +144,11 @@ class SmtpReceiver:
             + ["--smtp-user", SMTP_USER] * (self.mode != "off")
         )
 
-    def count(self, text: str) -> int:
-        return sum(mail.get_content().count(text) for mail in self.mails)
+    def count(self, text: str, recipient: str = "") -> int:
+        mails = (
+            mail for mail, to in zip(self.mails, self.recipients, strict=False) if not recipient or recipient in to
+        )
+        return sum(mail.get_content().count(text) for mail in mails)
 
 
 class Receivers:

@@ -19,7 +19,7 @@ import pytest
 
 from harness import metrics, runbooks
 from harness.api import Api, Refused
-from harness.cluster import RELEASE, Cluster, freeze, wait_until
+from harness.cluster import RELEASE, Cluster, free_port, freeze, wait_until
 from harness.project import AS_DEPLOYED, Project
 from harness.receivers import SMTP_PASSWORD, HttpReceiver, Receivers, start_receivers
 from harness.second_compute import SecondCompute
@@ -94,6 +94,56 @@ def test_a_failure_reaches_each_type_of_destination(watched: Cluster, receivers:
     title = f": {began['subject']} (service)"
     wait_until(lambda: (smtp.count(title), "".join(chat.chat_texts()).count(title)) == (2, 2), "all learn of the end")
     wait_until(lambda: len(heartbeat.requests) > beats, "the heartbeat resumes")
+
+
+def test_no_recipient_message_or_destination_delays_another(receivers: Receivers) -> None:
+    """It has its own cluster, because a finding that returns in the shared one ends much later."""
+    cluster = Cluster(environment=AS_DEPLOYED | SHORT_MINUTES | {"RAILWAY_ENVIRONMENT_ID": "production"})
+    try:
+        check_independent_deliveries(cluster.up("--no-compute"), receivers)
+    finally:
+        cluster.remove()
+
+
+def check_independent_deliveries(cluster: Cluster, receivers: Receivers) -> None:
+    team, slow, title = receivers.smtp("off"), receivers.smtp("off"), "(service)"
+    present, closed, full = (f"{name}@example.com" for name in ("present", "closed", "full"))
+    team.refused, slow.confirms = {closed: "550 no such mailbox", full: "452 mailbox full"}, False
+    team_options = [*team.options(), "--name", "team", "--failures-only"]
+    cluster.ogel("notify", "add", f"mailto:{closed},{present},{full}", *team_options)
+    cluster.ogel("notify", "add", f"mailto:{present}", *slow.options(), "--failures-only")
+    unreachable = ["--smtp", f"127.0.0.1:{free_port()}", "--from", present, "--name", "blocked"]
+    cluster.ogel("notify", "add", f"mailto:{present}", *unreachable, "--smtp-tls", "off")
+    picky, throttled, gone = (receivers.webhook(cluster, "--failures-only") for _ in range(3))
+    picky.refuse = lambda body: 413 if b'"state":"open"' in body else None
+    throttled.status, throttled.retry_after, gone.status = 429, "600", 410
+
+    def errors() -> dict[str, str]:
+        return {one["name"]: one["error"] or "" for one in Api(cluster).ask("GET", PATH)["destinations"]}
+
+    cluster.chaos("kill", "safekeeper-2")
+    wait_until(lambda: team.count(title, present) and slow.count(title), "the failure arrives", 60)
+    queued_at = time.monotonic()
+    wait_until(lambda: "recipient 1 of 3" in errors()["team"], "the closed mailbox is reported")
+    wait_until(lambda: "Railway" in errors()["blocked"], "the unreachable server is reported")
+    assert "example.com" not in errors()["team"]
+    del team.refused[full]
+    wait_until(lambda: team.count(title, full), "the deferred recipient gets the failure")
+    cluster.chaos("resume", "safekeeper-2")
+    await_states(picky, ["resolved"], "service", "safekeeper")
+    wait_until(lambda: time.monotonic() > queued_at + 12, "the slow server has taken 12 seconds")
+    slow.confirms = True
+
+    def counts() -> list[int]:
+        return [team.count(title, present), team.count(title, full), slow.count(title), team.count(title, closed)]
+
+    wait_until(lambda: min(counts()[:3]) >= 2, "the end arrives")
+    assert (counts(), len(throttled.requests), len(gone.requests)) == ([2, 2, 2, 0], 1, 1)
+    assert cluster.run("notify", "test", "team").returncode == 1
+    team.refused.clear()
+    cluster.ogel("notify", "test", "team")
+    wait_until(lambda: team.count(title, closed) == 2 and not errors()["team"], "the reopened mailbox catches up")
+    assert counts() == [2, 2, 2, 2]
 
 
 def test_g6_a_failing_destination_is_reported_without_its_secrets(watched: Cluster, receivers: Receivers) -> None:

@@ -1,27 +1,34 @@
 //! Sends webhooks and heartbeats. Errors are described in fixed words, because those of the library contain the URL.
 
-use std::{error::Error, io, iter};
+use std::{error::Error, io, iter, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
-use jiff::Timestamp;
+use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
+use ogel_health::notify::outcome::{Failure, FailureKind};
 use ogel_service::http_client;
-use reqwest::{Method, RequestBuilder, header::CONTENT_TYPE, redirect::Policy};
+use reqwest::{
+    Method, RequestBuilder,
+    header::{CONTENT_TYPE, RETRY_AFTER},
+    redirect::Policy,
+};
 use ring::hmac;
 
 use super::target::SECRET_PREFIX;
 
+const TIMEOUT: Duration = Duration::from_secs(30);
+
 pub const NO_CERTIFICATES: &str = "could not load the system's certificates; hint: install ca-certificates";
 
-pub async fn get(url: &str) -> Result<(), String> {
+pub async fn get(url: &str) -> Result<(), Failure> {
     send(request(Method::GET, url)?).await
 }
 
-pub async fn post(url: &str, json: String) -> Result<(), String> {
+pub async fn post(url: &str, json: String) -> Result<(), Failure> {
     send(request(Method::POST, url)?.header(CONTENT_TYPE, "application/json").body(json)).await
 }
 
 /// Signs the request as Standard Webhooks specifies. The timestamp is that of this attempt.
-pub async fn post_signed(url: &str, secret: &str, id: &str, json: String) -> Result<(), String> {
+pub async fn post_signed(url: &str, secret: &str, id: &str, json: String) -> Result<(), Failure> {
     let key = BASE64.decode(secret.trim_start_matches(SECRET_PREFIX)).map_err(|_| "its signing secret is corrupt")?;
     let timestamp = Timestamp::now().as_second();
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), format!("{id}.{timestamp}.{json}").as_bytes());
@@ -39,14 +46,32 @@ fn request(method: Method, url: &str) -> Result<RequestBuilder, String> {
     Ok(client.build().map_err(|_| NO_CERTIFICATES)?.request(method, url))
 }
 
-async fn send(request: RequestBuilder) -> Result<(), String> {
-    match request.send().await.map_err(|error| describe(&error.without_url()))?.status() {
-        status if status.is_success() => Ok(()),
-        status if status.is_redirection() => {
-            Err(format!("the server returned {status}, and redirects are not followed"))
-        }
-        status => Err(format!("the server returned {status}")),
-    }
+async fn send(request: RequestBuilder) -> Result<(), Failure> {
+    let response = tokio::time::timeout(TIMEOUT, request.send()).await.map_err(|_| no_response(TIMEOUT))?;
+    let response = response.map_err(|error| describe(&error.without_url()))?;
+    let pause_s = response.headers().get(RETRY_AFTER).and_then(|value| seconds_to_wait(value.to_str().ok()?));
+    let (kind, consequence) = match (response.status().as_u16(), pause_s) {
+        (200..=299, _) => return Ok(()),
+        (300..=399, _) => (FailureKind::Unavailable, ", and redirects are not followed"),
+        (410, _) => (FailureKind::Gone, ", so only one attempt per day is made"),
+        (413, _) => (FailureKind::Refused, ""),
+        (_, Some(seconds)) => (FailureKind::Throttled(seconds), ""),
+        (401 | 404 | 405 | 407 | 408 | 429 | 502..=504, None) => (FailureKind::Unavailable, ""),
+        // A size limit, a firewall's rule or a fault of the receiver can depend on the contents.
+        _ => (FailureKind::Refused, ""),
+    };
+    Err(Failure { kind, reason: format!("the server returned {}{consequence}", response.status()) })
+}
+
+/// `Retry-After` contains a number of seconds or a date.
+fn seconds_to_wait(value: &str) -> Option<u32> {
+    let from_date =
+        || Some(DateTimeParser::new().parse_timestamp(value).ok()?.as_second() - Timestamp::now().as_second());
+    value.parse::<i64>().ok().or_else(from_date).map(|seconds| seconds.clamp(0, u32::MAX.into()) as u32)
+}
+
+pub fn no_response(limit: Duration) -> String {
+    format!("the server did not respond within {} s", limit.as_secs())
 }
 
 /// The cause of a failed connection, without the host name.

@@ -26,7 +26,7 @@ use jiff::Timestamp;
 use ogel_api::notifications::{AddedDestination, Destination, DestinationTest, DestinationType, NewDestination};
 use ogel_health::{
     findings::{Finding, NotificationFacts},
-    notify::{Delivery, Notifier, Pace, Subscriber, event::Message, format},
+    notify::{Attempt, Delivery, Notifier, Pace, Recipients, Subscriber, event::Message, format, outcome::Outcome},
 };
 use parking_lot::Mutex;
 
@@ -34,7 +34,10 @@ use self::target::Target;
 
 /// For the cluster, and for each project.
 const MAX_DESTINATIONS: u32 = 20;
-const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// For the whole dialogue with an SMTP server.
+const SMTP_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The same for a test message, whose result a client waits for.
+const SMTP_TEST_TIMEOUT: Duration = Duration::from_secs(50);
 const UNREADABLE: &str = "its URL was encrypted with another passwords.key; hint: copy the original passwords.key and \
     restart the control plane, or remove the destination and add it again";
 
@@ -85,7 +88,7 @@ impl Notifications {
 
     fn described(&self) -> Vec<Destination> {
         let describe = |(stored, project_name): &(StoredDestination, Option<String>)| {
-            let (state, waiting) = self.notifier.lock().state_of(stored.id);
+            let state = self.notifier.lock().state_of(stored.id);
             Destination {
                 id: stored.id,
                 name: stored.name.clone(),
@@ -97,7 +100,7 @@ impl Notifications {
                 created_at: stored.created_at,
                 delivered_at: state.delivered_at,
                 error: state.error,
-                waiting: waiting as u64,
+                waiting: state.waiting as u64,
             }
         };
         self.destinations.lock().values().map(describe).collect()
@@ -158,14 +161,21 @@ impl Notifications {
 
     /// Sends a test message or a heartbeat once.
     pub async fn test(&self, id: i64) -> Result<DestinationTest, Problem> {
-        let error = if self.find(id).await?.enabled {
-            self.send(id, Delivery::Message(Message::test(id, Timestamp::now()))).await.err()
+        let outcome = if self.find(id).await?.enabled {
+            let delivery = Delivery::Message(Message::test(id, Timestamp::now()));
+            let attempt = Attempt { destination: id, recipients: Recipients::AllExcept(Vec::new()), delivery };
+            self.send(&attempt, SMTP_TEST_TIMEOUT).await
         } else {
-            Some("it is disabled since the cluster was restored; hint: run `ogel notify enable`".into())
+            Err("it is disabled since the cluster was restored; hint: run `ogel notify enable`".into())
         };
-        if error.is_none() {
-            self.notifier.lock().retry_now(id);
-        }
+        let reasons = match outcome {
+            Ok(refused) => {
+                self.notifier.lock().retry_now(id);
+                refused.into_iter().map(|(_, failure)| failure.reason).collect()
+            }
+            Err(failure) => vec![failure.reason],
+        };
+        let error = (!reasons.is_empty()).then(|| reasons.join("; "));
         Ok(DestinationTest { id, delivered: error.is_none(), error })
     }
 
@@ -178,25 +188,21 @@ impl Notifications {
     }
 
     /// An error contains no part of the destination's URL, and no text from its server (G6).
-    async fn send(&self, id: i64, delivery: Delivery) -> Result<(), String> {
-        let (name, target) = self.target(id)?;
-        let sent = async {
-            match (&target, &delivery) {
-                (Target::Heartbeat { url }, _) => http::get(url).await,
-                (_, Delivery::Heartbeat) => Err("it does not accept heartbeats".into()),
-                (Target::Webhook { url, secret }, Delivery::Message(message)) => {
-                    http::post_signed(url, secret, &message.id, format::webhook(&name, message)).await
-                }
-                (Target::Slack { url }, Delivery::Message(message)) => {
-                    http::post(url, format::chat(&name, message)).await
-                }
-                (Target::Email { to, smtp }, Delivery::Message(message)) => {
-                    smtp::send(smtp, to, &format::mail(&name, message, &smtp.from, to)).await
-                }
+    async fn send(&self, Attempt { destination, recipients, delivery }: &Attempt, smtp_timeout: Duration) -> Outcome {
+        let (name, target) = self.target(*destination)?;
+        let sent = match (&target, delivery) {
+            (Target::Heartbeat { url }, _) => http::get(url).await,
+            (_, Delivery::Heartbeat) => Err("it does not accept heartbeats".into()),
+            (Target::Webhook { url, secret }, Delivery::Message(message)) => {
+                http::post_signed(url, secret, &message.id, format::webhook(&name, message)).await
+            }
+            (Target::Slack { url }, Delivery::Message(message)) => http::post(url, format::chat(&name, message)).await,
+            (Target::Email { to, smtp }, Delivery::Message(message)) => {
+                let mail = smtp::Mail { smtp, to, recipients, text: &format::mail(&name, message, &smtp.from, to) };
+                return smtp::send(&mail, smtp_timeout, self.config.railway.railway_environment.is_some()).await;
             }
         };
-        let late = |_| format!("the server did not respond within {} s", SEND_TIMEOUT.as_secs());
-        tokio::time::timeout(SEND_TIMEOUT, sent).await.map_err(late)?
+        sent.map(|()| Vec::new())
     }
 
     /// Without an enabled destination, no assessment is needed.

@@ -4,13 +4,19 @@
 //! |---|---|
 //! | [`event`] | The beginning or end of a finding, and the message that contains several of them |
 //! | `tracker` | Decides when a finding has begun and when it has ended |
-//! | `outbox` | The queue of one destination, with grouping and backoff |
+//! | `queues` | The outboxes of one destination: one for each refused recipient, and one for the others |
+//! | `outbox` | One queue, with grouping and backoff |
+//! | `refused` | Retries the events of refused messages in smaller batches |
+//! | [`outcome`] | The result of an attempt |
 //! | [`format`] | Formats a message for a webhook, a chat or an e-mail |
 
 pub mod event;
 pub mod format;
 mod outbox;
+pub mod outcome;
 mod pace;
+mod queues;
+mod refused;
 #[cfg(test)]
 mod tests;
 mod tracker;
@@ -23,10 +29,14 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     event::{Event, Message},
-    outbox::Outbox,
+    outcome::Outcome,
+    queues::Queues,
     tracker::Tracker,
 };
-pub use self::{outbox::DeliveryState, pace::Pace};
+pub use self::{
+    pace::Pace,
+    queues::{DeliveryState, Recipients},
+};
 use crate::findings::{self, Finding};
 
 /// The check of the finding that represents all failures of the cluster for a project's destinations.
@@ -61,12 +71,20 @@ pub enum Delivery {
     Heartbeat,
 }
 
+/// A delivery that has begun.
+#[derive(Debug, Clone)]
+pub struct Attempt {
+    pub destination: i64,
+    pub recipients: Recipients,
+    pub delivery: Delivery,
+}
+
 /// The serialized part survives a restart or a failover of the control plane.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Notifier {
     tracker: Tracker,
-    outboxes: BTreeMap<i64, Outbox>,
+    outboxes: BTreeMap<i64, Queues>,
     #[serde(skip)]
     subscribers: Vec<Subscriber>,
     /// The time of the last assessment, and the projects of its failures. `None` stands for the cluster.
@@ -87,7 +105,7 @@ impl Notifier {
         self.has_changed |= self.outboxes.len() != before || ids.len() != before;
         for subscriber in &subscribers {
             self.outboxes.entry(subscriber.id).or_insert_with(|| {
-                let mut outbox = Outbox::default();
+                let mut outbox = Queues::default();
                 self.tracker.open().filter(|event| subscriber.wants(event)).for_each(|event| outbox.push(event));
                 outbox
             });
@@ -116,44 +134,55 @@ impl Notifier {
         }
     }
 
-    /// At most `limit` deliveries, each of which the caller must report with [`Self::record`]. Failing destinations
-    /// come last, so that they cannot delay the others.
-    pub fn due(&mut self, now: Timestamp, limit: usize) -> Vec<(i64, Delivery)> {
+    /// Begins at most `limit` attempts, each of which the caller must report with [`Self::record`]. An outbox has one
+    /// attempt at a time. Failing destinations come last, so that they cannot delay the others.
+    pub fn begin_due(&mut self, now: Timestamp, limit: usize) -> Vec<Attempt> {
         let (pace, mut all) = (self.pace, Vec::new());
         let failures = self.failures.as_ref().filter(|(at, _)| !pace.has_passed(HEARTBEAT_S, *at, now));
-        for Subscriber { id, project, is_heartbeat, .. } in &self.subscribers {
-            let Some(outbox) = self.outboxes.get_mut(id).filter(|one| !one.is_backing_off(now, pace)) else { continue };
-            let order = (outbox.state.error.is_some(), project.is_some(), outbox.state.attempted_at);
-            if *is_heartbeat {
-                let affects = |failed: &Option<String>| project.is_none() || failed.is_none() || failed == project;
-                let is_healthy = failures.is_some_and(|(_, failed)| !failed.iter().any(affects));
-                let is_due = outbox.state.delivered_at.is_none_or(|at| pace.has_passed(HEARTBEAT_S, at, now));
-                all.extend((is_healthy && is_due).then_some((order, *id, Delivery::Heartbeat)));
-            } else {
-                self.has_changed |= outbox.compose(*id, now, pace);
-                all.extend(outbox.message().map(|message| (order, *id, Delivery::Message(message.clone()))));
+        let subscribers = BTreeMap::from_iter(self.subscribers.iter().map(|one| (one.id, one)));
+        for (id, queues) in &mut self.outboxes {
+            let Some(Subscriber { project, is_heartbeat, .. }) = subscribers.get(id) else { continue };
+            for (recipients, outbox) in queues.outboxes() {
+                outbox.report_if_slow(now);
+                let is_due = if !outbox.is_ready(now, pace) {
+                    false
+                } else if *is_heartbeat {
+                    let affects = |failed: &Option<String>| project.is_none() || failed.is_none() || failed == project;
+                    failures.is_some_and(|(_, failed)| !failed.iter().any(affects))
+                        && outbox.delivered_at().is_none_or(|at| pace.has_passed(HEARTBEAT_S, at, now))
+                } else {
+                    self.has_changed |= outbox.compose(*id, now, pace);
+                    outbox.message().is_some()
+                };
+                if is_due {
+                    let order = (outbox.error().is_some(), project.is_some(), outbox.attempted_at());
+                    all.push((order, *id, recipients, outbox));
+                }
             }
         }
         all.sort_by_key(|(order, ..)| *order);
-        all.into_iter().take(limit).map(|(_, id, delivery)| (id, delivery)).collect()
+        let attempts = all.into_iter().take(limit).map(|(_, destination, recipients, outbox)| {
+            outbox.begin(now);
+            let delivery = outbox.message().cloned().map_or(Delivery::Heartbeat, Delivery::Message);
+            Attempt { destination, recipients, delivery }
+        });
+        attempts.collect()
     }
 
-    /// Takes the result of a delivery that began at `at`.
-    pub fn record(&mut self, id: i64, at: Timestamp, result: Result<(), String>) {
-        let Some(outbox) = self.outboxes.get_mut(&id) else { return };
-        self.has_changed |= result.is_ok() && outbox.message().is_some();
-        outbox.record(at, result);
+    /// Takes the result of an attempt that has ended at `now`.
+    pub fn record(&mut self, attempt: &Attempt, now: Timestamp, outcome: Outcome) {
+        let Some(queues) = self.outboxes.get_mut(&attempt.destination) else { return };
+        self.has_changed |= outcome.is_ok() && matches!(attempt.delivery, Delivery::Message(_));
+        queues.record(&attempt.recipients, now, self.pace, outcome);
     }
 
     /// Ends the backoff of a destination that has accepted a test message.
     pub fn retry_now(&mut self, id: i64) {
-        if let Some(outbox) = self.outboxes.get_mut(&id) {
-            outbox.state.attempted_at = None;
-        }
+        let queues = self.outboxes.get_mut(&id).into_iter();
+        queues.flat_map(Queues::outboxes).for_each(|(_, outbox)| outbox.retry_now());
     }
 
-    /// The outcome of a destination's deliveries, and the number of events that it has not received.
-    pub fn state_of(&self, id: i64) -> (DeliveryState, usize) {
-        self.outboxes.get(&id).map(|outbox| (outbox.state.clone(), outbox.waiting())).unwrap_or_default()
+    pub fn state_of(&self, id: i64) -> DeliveryState {
+        self.outboxes.get(&id).map(Queues::state).unwrap_or_default()
     }
 }

@@ -8,6 +8,7 @@ use ogel_diagnostics::cluster::{
 use super::{
     event::FindingState::{self, Open, Resolved},
     outbox::MAX_WAITING,
+    outcome::{Failure, FailureKind},
     *,
 };
 
@@ -30,6 +31,10 @@ struct Simulation {
     notifier: Notifier,
     seconds: i64,
     is_down: bool,
+    /// Takes the seconds since the start.
+    respond: fn(i64, &Attempt) -> Outcome,
+    /// The recipient and the events of each accepted message, for a destination with two recipients.
+    accepted: Vec<(usize, Vec<Event>)>,
     /// The time, the destination and the contents of each attempt.
     attempts: Vec<(i64, i64, Delivery)>,
 }
@@ -38,7 +43,14 @@ impl Simulation {
     fn of(subscribers: Vec<Subscriber>) -> Self {
         let mut notifier = Notifier::default();
         notifier.set_subscribers(subscribers);
-        Self { notifier, seconds: 0, is_down: false, attempts: Vec::new() }
+        Self {
+            notifier,
+            seconds: 0,
+            is_down: false,
+            respond: |_, _| Ok(Vec::new()),
+            accepted: Vec::new(),
+            attempts: Vec::new(),
+        }
     }
 
     fn new() -> Self {
@@ -52,9 +64,14 @@ impl Simulation {
             if second % 10 == 0 {
                 self.notifier.observe(now, found(second));
             }
-            for (id, delivery) in self.notifier.due(now, 10) {
-                self.attempts.push((self.seconds, id, delivery));
-                self.notifier.record(id, now, if self.is_down { Err("down".into()) } else { Ok(()) });
+            for attempt in self.notifier.begin_due(now, 10) {
+                let outcome = if self.is_down { Err("down".into()) } else { (self.respond)(self.seconds, &attempt) };
+                if let (Ok(refused), Delivery::Message(message)) = (&outcome, &attempt.delivery) {
+                    let has_it = |one: &usize| attempt.recipients.contains(*one) && refused.iter().all(|r| r.0 != *one);
+                    self.accepted.extend((0..2).filter(has_it).map(|one| (one, message.events.clone())));
+                }
+                self.notifier.record(&attempt, now, outcome);
+                self.attempts.push((self.seconds, attempt.destination, attempt.delivery));
             }
             self.seconds += 5;
         }
@@ -77,6 +94,11 @@ impl Simulation {
 
     fn events(&self, destination: i64) -> Vec<(FindingState, &str)> {
         let events = self.messages(destination).into_iter().flat_map(|message| &message.events);
+        events.map(|event| (event.state, event.check.as_str())).collect()
+    }
+
+    fn received(&self, recipient: usize) -> Vec<(FindingState, &str)> {
+        let events = self.accepted.iter().filter(|(one, _)| *one == recipient).flat_map(|(_, events)| events);
         events.map(|event| (event.state, event.check.as_str())).collect()
     }
 
@@ -143,7 +165,7 @@ fn a_message_is_retried_with_its_id_across_a_restart() {
     run.run(100, |_| quorum());
     run.run(900, |_| vec![finding(Failed, "disk", "pageserver", None)]);
     assert_eq!(run.times(0), [10, 15, 25, 45, 85, 145, 265, 565, 865]);
-    assert_eq!(run.notifier.state_of(0).0.error.as_deref(), Some("down"));
+    assert_eq!(run.notifier.state_of(0).error.as_deref(), Some("down"));
     run.restart();
     run.is_down = false;
     run.run(50, |_| Vec::new());
@@ -151,7 +173,106 @@ fn a_message_is_retried_with_its_id_across_a_restart() {
     assert!(messages.len() == 11 && messages[..10].iter().all(|message| message.id == messages[0].id));
     assert_eq!(run.events(0)[10..], [(Open, "disk"), (Resolved, "quorum")]);
     run.run(20, |_| Vec::new());
-    assert_eq!((run.events(0)[12], run.notifier.state_of(0).1), ((Resolved, "disk"), 0));
+    assert_eq!((run.events(0)[12], run.notifier.state_of(0).waiting), ((Resolved, "disk"), 0));
+}
+
+fn failure(kind: FailureKind) -> Failure {
+    Failure { kind, reason: "refused".into() }
+}
+
+fn events_of(attempt: &Attempt) -> &[Event] {
+    let Delivery::Message(message) = &attempt.delivery else { panic!("not a message") };
+    &message.events
+}
+
+#[test]
+fn a_refused_message_is_split_and_delays_no_other() {
+    let mut run = Simulation::new();
+    run.respond = |_, attempt| match events_of(attempt) {
+        events if events.len() > 100 || events.iter().any(|one| one.check == "disk") => {
+            Err(failure(FailureKind::Refused))
+        }
+        _ => Ok(Vec::new()),
+    };
+    let found = [computes(0..1000), vec![finding(Failed, "disk", "pageserver", None)]].concat();
+    run.run(30, |_| found.clone());
+    run.run(15, |_| [found.clone(), quorum()].concat());
+    assert_eq!(run.received(0), [(Open, "quorum")]);
+    run.restart();
+    run.run(600, |_| [found.clone(), quorum()].concat());
+    assert_eq!(run.received(0)[1..], [(Open, "compute")].repeat(1000));
+    let state = run.notifier.state_of(0);
+    assert_eq!((state.waiting, state.error.as_deref()), (1, Some("refused")));
+    // The end replaces the refused beginning, and is dropped after a day.
+    run.run(25 * 3600, |_| Vec::new());
+    let state = run.notifier.state_of(0);
+    assert_eq!((state.waiting, state.error, run.received(0).len()), (0, None, 2002));
+}
+
+#[test]
+fn a_receiver_that_refused_everything_gets_few_messages_after_its_repair() {
+    let mut run = Simulation::new();
+    run.respond = |second, _| if second < 3000 { Err(failure(FailureKind::Refused)) } else { Ok(Vec::new()) };
+    run.run(3400, |_| computes(0..100));
+    assert_eq!(run.received(0), [(Open, "compute")].repeat(100));
+    assert_eq!(run.accepted.len(), 2 * 2);
+}
+
+#[test]
+fn a_refused_recipient_catches_up_and_the_other_gets_no_duplicate() {
+    let mut run = Simulation::new();
+    run.respond = |second, attempt| match &attempt.recipients {
+        recipients if second >= 400 || !recipients.contains(1) => Ok(Vec::new()),
+        Recipients::Only(_) => Err(failure(FailureKind::NoMailbox)),
+        Recipients::AllExcept(_) => Ok(vec![(1, failure(FailureKind::NoMailbox))]),
+    };
+    run.run(300, |_| quorum());
+    assert_eq!((run.times(0), run.notifier.state_of(0).error.is_some()), (vec![10], true));
+    run.restart();
+    run.run(200, |_| Vec::new());
+    assert_eq!((run.received(0), run.received(1)), (vec![(Open, "quorum"), (Resolved, "quorum")], vec![]));
+    run.run(60, |_| computes(0..1));
+    let attempts = run.attempts.len();
+    run.run(60, |_| Vec::new());
+    let [mut first, mut second] = [0, 1].map(|recipient| run.received(recipient));
+    first.sort();
+    second.sort();
+    assert_eq!((first.len(), &first, run.notifier.state_of(0).error), (4, &second, None));
+    assert_eq!(run.attempts.len(), attempts + 1, "the recipients share a message again");
+}
+
+#[test]
+fn a_server_can_request_a_pause_or_the_end_of_requests() {
+    let mut run = Simulation::of(vec![Subscriber::default(), Subscriber { id: 1, ..Subscriber::default() }]);
+    run.respond =
+        |_, attempt| Err(failure([FailureKind::Throttled(120), FailureKind::Gone][attempt.destination as usize]));
+    run.run(300, |_| quorum());
+    run.notifier.retry_now(1);
+    run.run(5, |_| quorum());
+    assert_eq!((run.times(0), run.times(1)), (vec![10, 130, 250], vec![10, 300]));
+}
+
+#[test]
+fn a_slow_attempt_is_reported_but_not_repeated() {
+    let mut run = Simulation::new();
+    run.run(10, |_| quorum());
+    let now = Timestamp::UNIX_EPOCH + SignedDuration::from_secs(10);
+    run.notifier.observe(now, quorum());
+    let [attempt] = &run.notifier.begin_due(now, 10)[..] else { panic!("one attempt is due") };
+    run.run(100, |_| quorum());
+    assert!(run.attempts.is_empty() && run.notifier.state_of(0).error.is_some());
+    run.notifier.record(attempt, now, Ok(Vec::new()));
+    assert_eq!((run.notifier.state_of(0).error, run.notifier.state_of(0).waiting), (None, 0));
+}
+
+#[test]
+fn the_saved_state_of_release_0_5_is_read() {
+    let now = Timestamp::UNIX_EPOCH;
+    let message = Message::new(0, now, vec![Event::opening(quorum().remove(0), now)], 0);
+    let groups = serde_json::json!({ "compute Open": { "messages": 1, "sent_at": now } });
+    let outbox = serde_json::json!({ "message": message, "waiting": {}, "dropped": 0, "groups": groups });
+    let saved = serde_json::json!({ "tracker": { "entries": {} }, "outboxes": { "0": outbox } }).to_string();
+    assert_eq!(serde_json::from_str::<Notifier>(&saved).unwrap().state_of(0).waiting, 1);
 }
 
 #[test]
@@ -161,7 +282,7 @@ fn a_full_queue_counts_what_it_drops_and_keeps_the_findings_of_the_cluster() {
     run.run(20, |_| computes(0..1));
     run.run(20, |_| computes(0..MAX_WAITING as i64 + 51));
     run.run(20, |_| [computes(0..MAX_WAITING as i64 + 51), quorum()].concat());
-    assert_eq!(run.notifier.state_of(0).1, MAX_WAITING + 2);
+    assert_eq!(run.notifier.state_of(0).waiting, MAX_WAITING + 2);
     run.is_down = false;
     run.run(60, |_| [computes(0..MAX_WAITING as i64 + 51), quorum()].concat());
     let last = *run.messages(0).last().unwrap();
@@ -212,7 +333,7 @@ fn a_heartbeat_stops_while_the_cluster_is_unhealthy_or_not_assessed() {
     run.run(120, |_| quorum());
     run.run(10, |_| Vec::new());
     assert_eq!((run.times(0), run.times(1)), (vec![0, 60, 360], vec![0, 60, 120, 180, 360]));
-    assert!(run.notifier.due(Timestamp::UNIX_EPOCH + SignedDuration::from_secs(600), 10).is_empty());
+    assert!(run.notifier.begin_due(Timestamp::UNIX_EPOCH + SignedDuration::from_secs(600), 10).is_empty());
 }
 
 #[test]
