@@ -32,9 +32,11 @@ TOKEN_SERVERS = {
 FEDERATED = {"AZURE_CLIENT_ID": "client", "AZURE_TENANT_ID": "tenant", "AZURE_FEDERATED_TOKEN_FILE": "assertion"}
 
 
-def start_safekeeper(directory: Path, variables: dict[str, str]) -> tuple[str, list[Request]]:
+def start_safekeeper(
+    directory: Path, variables: dict[str, str], token_failures: tuple[int, ...] = ()
+) -> tuple[str, list[Request]]:
     """The store denies every request, so the safekeeper exits. Returns its message and the store's requests."""
-    requests = []
+    requests, failures = [], list(token_failures)
 
     def respond(request: Request) -> Response:
         path = request.path.partition("?")[0]
@@ -43,6 +45,8 @@ def start_safekeeper(directory: Path, variables: dict[str, str]) -> tuple[str, l
             "/managed/token": "managed",
             "/tenant/oauth2/v2.0/token": "federated" if b"client_assertion=projected" in request.body else None,
         }.get(path)
+        if token and failures:
+            return failures.pop(0), {}, b""
         if token:
             expiry = {"expires_in": 3600, "expires_on": str(int(time.time()) + 3600)}
             return 200, {}, json.dumps({"access_token": token} | expiry).encode()
@@ -80,6 +84,11 @@ def test_a_request_has_the_configured_identity(tmp_path: Path, variables: dict[s
     assert request.headers[name] == value
     assert request.path.startswith("/bucket/prefix%2F" if is_google else "/container/prefix/")
     assert ("OGEL_GCS_KEY" if is_google else "OGEL_AZURE_KEY") in message and "OGEL_S3_" not in message
+
+
+def test_azure_identity_endpoint_is_retried_while_it_is_unavailable(tmp_path: Path) -> None:
+    _, requests = start_safekeeper(tmp_path, AZURE, token_failures=(404, 410, 404))
+    assert "PUT" in [request.method for request in requests]
 
 
 def test_a_sas_token_is_sent_but_not_logged(tmp_path: Path) -> None:

@@ -107,6 +107,8 @@ const CHECK_SETTINGS: &str = "check OGEL_REMOTE (--remote) and the S3 settings (
 pub(crate) const USE_CONDITIONAL_WRITES: &str = "use a store with conditional writes, such as AWS S3, Cloudflare R2, \
      Google Cloud Storage (with a gs:// URL) or Azure Blob Storage; see docs/store.md#supported-stores";
 
+const TOKEN_REQUEST: &str = "performing token request";
+
 /// The status is 404, as for a missing object.
 const MISSING_BUCKET: [&str; 2] = ["NoSuchBucket", "ContainerNotFound"];
 
@@ -123,7 +125,7 @@ const OVERWRITE_DENIALS: [&str; 5] = [
 /// What the store's own error code asks for, by what codes it is told.
 const REMEDIES: [(&[&str], &str); 7] = [
     (&MISSING_BUCKET, "create the bucket, or specify another one in OGEL_REMOTE (--remote)"),
-    (&["performing token request"], "check the workload identity of this process, or configure credentials"),
+    (&[TOKEN_REQUEST], "check the workload identity of this process, or configure credentials"),
     (&["BlobArchived"], "move the objects out of the archive tier, and remove the rule that archives them"),
     (&["BlobImmutable", "RetentionPolicyNotMet", "ObjectUnderActiveHold"], "remove the retention policy or the hold"),
     (
@@ -151,6 +153,11 @@ fn passes(cause: &str) -> bool {
     PASSING.iter().any(|code| cause.contains(&format!("<Code>{code}")))
 }
 
+/// Azure's identity endpoint returns these statuses while it is updated, or the identity is being assigned.
+fn is_identity_pending(cause: &str) -> bool {
+    cause.contains(TOKEN_REQUEST) && cause.contains("MicrosoftAzure") && matches!(status(cause), Some(404 | 410))
+}
+
 fn mentions(cause: &str, codes: &[&str]) -> bool {
     codes.iter().any(|code| cause.contains(code))
 }
@@ -164,7 +171,9 @@ impl Failure {
     pub(crate) fn of_listing(error: object_store::Error) -> Self {
         let cause = describe(&error);
         match status(&cause) {
-            Some(404) => Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause },
+            Some(404) if !is_identity_pending(&cause) => {
+                Failure::Permanent { remedy: remedy(&cause).unwrap_or(CHECK_SETTINGS), cause }
+            }
             _ => error.into(),
         }
     }
@@ -214,7 +223,7 @@ impl From<object_store::Error> for Failure {
             }
             Error::Generic { .. } => match status(&cause) {
                 Some(429 | 503) => Failure::Transient { cause, slow_down: true },
-                _ if passes(&cause) => Failure::transient(cause),
+                _ if passes(&cause) || is_identity_pending(&cause) => Failure::transient(cause),
                 Some(409) if cause.contains(BATCH_FAILURE) => {
                     Failure::Permanent { cause, remedy: "remove the object's immutability policy, hold or snapshots" }
                 }
