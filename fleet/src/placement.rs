@@ -22,6 +22,10 @@ const LONGEST_SUSPENSION: Duration = Duration::from_secs(30);
 const STOPS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// What a new compute is reckoned to take until its host's own figures show it.
 const NEW_COMPUTE_BYTES: u64 = 192 << 20;
+/// As [`LOW_BYTES`], for a host with a limit on its processes and threads. It leaves room for a full pool of backends.
+const LOW_PROCESSES: u64 = 128;
+/// An idle compute has about half as many.
+const NEW_COMPUTE_PROCESSES: u64 = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -44,6 +48,8 @@ struct Host {
     state: State,
     lost_after: Duration,
     available_bytes: u64,
+    /// `None` if it has no limit.
+    available_processes: Option<u64>,
     /// The host has said what it runs, since we began to ask.
     has_told: bool,
     /// It is shutting down, and gets no further computes.
@@ -69,7 +75,16 @@ impl Host {
     }
 
     fn has_room(&self) -> bool {
-        self.accepts() && self.available_bytes >= LOW_BYTES + NEW_COMPUTE_BYTES
+        self.accepts() && self.capacity() >= LOW_BYTES + NEW_COMPUTE_BYTES
+    }
+
+    /// Its free memory, or the memory of the computes that its limit on processes still allows, if that is less.
+    fn capacity(&self) -> u64 {
+        let in_bytes = |processes: u64| match processes.checked_sub(LOW_PROCESSES) {
+            Some(spare) => spare.saturating_mul(NEW_COMPUTE_BYTES / NEW_COMPUTE_PROCESSES).saturating_add(LOW_BYTES),
+            None => processes * (LOW_BYTES / LOW_PROCESSES),
+        };
+        self.available_bytes.min(self.available_processes.map_or(u64::MAX, in_bytes))
     }
 
     /// A host that has not said what it has may have anything: its own refusal says more than ours.
@@ -102,6 +117,7 @@ impl Placement {
             state: State::SilentSince(now),
             lost_after: LOST_AFTER,
             available_bytes: 0,
+            available_processes: None,
             has_told: false,
             is_leaving: false,
             pg_versions: Vec::new(),
@@ -153,6 +169,7 @@ impl Placement {
                 state: State::Answers,
                 lost_after: LOST_AFTER,
                 available_bytes,
+                available_processes: None,
                 has_told: true,
                 is_leaving: false,
                 pg_versions,
@@ -160,6 +177,11 @@ impl Placement {
             },
         );
         strays
+    }
+
+    /// The host's last answer has reported how many more processes and threads it can start.
+    pub fn note_available_processes(&mut self, host: &str, available: Option<u64>) {
+        self.hosts.get_mut(host).into_iter().for_each(|host| host.available_processes = available);
     }
 
     /// The host's last answer has said that it is shutting down.
@@ -247,10 +269,10 @@ impl Placement {
         }
     }
 
-    /// Whether a compute's host has hardly any memory left.
+    /// Whether a compute's host has hardly any memory or processes left.
     pub fn is_short(&self, compute: &str) -> bool {
         let host = self.place(compute).and_then(|host| self.hosts.get(host));
-        host.is_some_and(|host| host.state == State::Answers && host.available_bytes < LOW_BYTES)
+        host.is_some_and(|host| host.state == State::Answers && host.capacity() < LOW_BYTES)
     }
 
     /// Hosts that will hardly come back.
@@ -321,7 +343,7 @@ impl Placement {
     pub fn choose_for_upgrade<'a>(&'a self, own: &'a str, pg_versions: [u32; 2]) -> &'a str {
         let fits = |host: &Host| host.accepts() && pg_versions.iter().all(|version| host.may_have(*version));
         let suitable = self.hosts.iter().filter(|(_, host)| fits(host) && host.may_be(self.architecture(own)));
-        let best = suitable.max_by_key(|(address, host)| (*address == own, host.available_bytes));
+        let best = suitable.max_by_key(|(address, host)| (*address == own, host.capacity()));
         best.map_or(own, |(address, _)| address)
     }
 
@@ -329,7 +351,7 @@ impl Placement {
     pub fn move_targets(&self, from: &str, pg_version: u32) -> Vec<String> {
         let fits = |host: &Host| host.has_room() && host.may_have(pg_version) && host.may_be(self.architecture(from));
         let mut targets: Vec<_> = self.hosts.iter().filter(|(address, host)| *address != from && fits(host)).collect();
-        targets.sort_by_key(|(_, host)| std::cmp::Reverse(host.available_bytes));
+        targets.sort_by_key(|(_, host)| std::cmp::Reverse(host.capacity()));
         targets.into_iter().map(|(address, _)| address.clone()).collect()
     }
 
@@ -337,7 +359,7 @@ impl Placement {
         let is_fit = |address: &&str| self.hosts.get(*address).is_none_or(&fits);
         let own = self.place(compute).filter(|place| self.health(place, now) != Some(Health::Lost)).filter(is_fit);
         let answering = self.hosts.iter().filter(|(_, host)| host.accepts() && fits(host));
-        let roomiest = || answering.max_by_key(|(_, host)| host.available_bytes).map(|(address, _)| address.as_str());
+        let roomiest = || answering.max_by_key(|(_, host)| host.capacity()).map(|(address, _)| address.as_str());
         // A single host is asked whatever is known of it: its own answer says more than ours.
         let only = || self.hosts.keys().next().filter(|_| self.hosts.len() == 1).map(String::as_str).filter(is_fit);
         let cached = self.caches.get(compute).map(|place| place.host.as_str()).filter(is_fit);
@@ -371,6 +393,8 @@ impl Placement {
         let before = self.places.insert(compute.to_owned(), Place { host: host.to_owned(), since: now });
         if let Some(taken) = self.hosts.get_mut(host).filter(|_| before.is_none_or(|place| place.host != host)) {
             taken.available_bytes = taken.available_bytes.saturating_sub(NEW_COMPUTE_BYTES);
+            taken.available_processes =
+                taken.available_processes.map(|left| left.saturating_sub(NEW_COMPUTE_PROCESSES));
         }
     }
 
@@ -462,6 +486,20 @@ mod tests {
         assert!(all.is_short("ep-0") || all.place("ep-0") != Some("a"));
         // All are reckoned with before a host says how much is left.
         assert_eq!(counts, [("a".to_owned(), 7), ("b".to_owned(), 13)].into());
+    }
+
+    #[test]
+    fn a_host_near_its_limit_on_processes_is_avoided_and_short() {
+        let now = Duration::from_secs(100);
+        let mut all = two_hosts(now);
+        all.note_started("ep", "b", now);
+        all.note_available_processes("b", Some(1000));
+        assert_eq!((all.choose("new", now).as_deref(), all.is_short("ep")), (Some("b"), false));
+        all.note_available_processes("b", Some(LOW_PROCESSES + NEW_COMPUTE_PROCESSES - 1));
+        assert_eq!((all.choose("new", now).as_deref(), all.is_short("ep")), (Some("a"), false));
+        assert!(all.move_targets("a", 18).is_empty());
+        all.note_started("other", "b", now);
+        assert!(all.is_short("ep"));
     }
 
     #[test]

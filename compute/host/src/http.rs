@@ -138,6 +138,7 @@ async fn list(State(host): Server, query: Result<Query<Listed>, QueryRejection>)
         outdated_extensions: host.bundles.outdated(),
         computes: host.list(direct_ports).await,
         available_bytes: memory::available_bytes(),
+        available_processes: crate::process_limit::available(),
         postgres: host.installations.iter().next().map(|oldest| oldest.release.clone()),
         pg_versions: host.installations.iter().map(|one| (one.major, one.release.clone())).collect(),
     }))

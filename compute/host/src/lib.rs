@@ -57,6 +57,7 @@ mod metrics;
 mod own_address;
 mod pageserver_http;
 mod paused_jobs;
+mod process_limit;
 mod processors;
 mod program;
 mod reach;

@@ -123,6 +123,7 @@ fn listed(computes: Vec<Compute>) -> Computes {
     Computes {
         computes,
         available_bytes: 1 << 40,
+        available_processes: None,
         is_leaving: false,
         losses: BTreeMap::new(),
         postgres: None,

@@ -302,6 +302,9 @@ pub struct Computes {
     /// Memory available for more computes.
     #[serde(default)]
     pub available_bytes: u64,
+    /// How many more processes and threads its control groups allow. A host without such a limit reports none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub available_processes: Option<u64>,
     /// The release of its oldest PostgreSQL, such as `17.11`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<String>,

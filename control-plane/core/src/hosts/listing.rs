@@ -81,6 +81,7 @@ impl Hosts {
         let Computes {
             computes,
             available_bytes,
+            available_processes,
             postgres,
             pg_versions,
             is_leaving,
@@ -102,6 +103,7 @@ impl Hosts {
             let mut placement = self.placement.lock();
             placement.note_platform(host, platform);
             let duplicates = placement.note_answer(host, available_bytes, &ids, asked_at);
+            placement.note_available_processes(host, available_processes);
             if is_leaving {
                 placement.note_leaving(host);
             }
