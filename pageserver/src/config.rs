@@ -96,6 +96,10 @@ pub struct Config {
     /// A timeline that is neither read nor written is closed after this many seconds
     #[arg(long, env = "OGEL_IDLE_TIMEOUT_S", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86400))]
     pub idle_timeout_s: u64,
+    /// Release the kernel's page cache of a timeline's layer files after this many seconds without a compute, or ten
+    /// times as long with an idle one; 0 leaves that to the kernel
+    #[arg(long, env = "OGEL_KERNEL_CACHE_S", value_name = "SECONDS", default_value_t = 60)]
+    pub kernel_cache_s: u32,
     /// Evict a timeline's layer files from the local disk after it has been closed for this many seconds; they remain
     /// in the object store
     #[arg(long, env = "OGEL_ARCHIVE_AFTER_S", default_value_t = 86_400, value_parser = clap::value_parser!(u64).range(0..=3_153_600_000))]

@@ -6,7 +6,7 @@
 //! - `compactor`: merges and the giving up of history. `absorption`: timelines take over deleted ancestors.
 //! - `activity`: which timelines are open; `news`: which of those have something to ingest.
 //! - `attach`: timelines come from the object store and are made in it. `eviction`: the local disk stays within its
-//!   limits.
+//!   limits. `kernel_cache`: idle timelines hold no page cache of the kernel.
 //! - `tenants`: whose each tenant is. `handover`: a tenant changes its pageserver; `warm`: its files come ahead of it.
 //!   `node`: what the control plane is told of this process. `secondary`: the layers of another pageserver's tenant.
 //! - `rollback`: refuses a primary whose safekeepers have lost committed WAL.
@@ -24,6 +24,7 @@ mod eviction;
 mod handover;
 pub mod health;
 mod identity;
+mod kernel_cache;
 mod key_copies;
 mod layer_usage;
 mod news;

@@ -69,6 +69,9 @@ pub struct Args {
     /// How long the file cache of a suspended or restarting compute is kept, unencrypted; 0 keeps none
     #[arg(long, env = "OGEL_KEEP_CACHE_S", value_name = "SECONDS", default_value_t = 86400)]
     pub keep_cache_s: u64,
+    /// Release the kernel's page cache of a kept file cache after this many seconds; 0 leaves that to the kernel
+    #[arg(long, env = "OGEL_KERNEL_CACHE_S", value_name = "SECONDS", default_value_t = 60)]
+    pub kernel_cache_s: u32,
     /// Disk space per project for the server logs of earlier runs of its computes; the host uses at most 16 times this
     #[arg(long, env = "OGEL_SERVER_LOG_MB", value_name = "MB", default_value_t = 128)]
     pub server_log_mb: u32,
@@ -132,6 +135,7 @@ pub struct Config {
     pub limits: Limits,
     pub file_cache_budget_mb: Option<u64>,
     pub keep_cache_for: Duration,
+    pub kernel_cache_for: Duration,
     pub server_log_bytes: u64,
     pub extension_apt_sources: Option<PathBuf>,
 }
@@ -167,6 +171,7 @@ impl TryFrom<Args> for Config {
             file_cache_budget_mb: args.file_cache_budget_mb,
             extension_apt_sources: args.extension_apt_sources.map(std::path::absolute).transpose()?,
             keep_cache_for: Duration::from_secs(args.keep_cache_s),
+            kernel_cache_for: Duration::from_secs(args.kernel_cache_s.into()),
             server_log_bytes: u64::from(args.server_log_mb) << 20,
         })
     }

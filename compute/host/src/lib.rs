@@ -189,6 +189,9 @@ async fn clean_up_earlier_run(host: &Host, computes: &Path) -> anyhow::Result<()
 fn start_jobs(host: &Arc<Host>, shutdown: &Shutdown) {
     shutdown.spawn_lasting(Job::continuous("used"), used::watch(host.clone()));
     shutdown.spawn_lasting(cache_budget::JOB, cache_budget::run(host.clone()));
+    if !host.config.kernel_cache_for.is_zero() {
+        shutdown.spawn_lasting(cache_budget::kernel_cache::JOB, cache_budget::kernel_cache::run(host.clone()));
+    }
     server_log::PRUNE.spawn(server_log::prune(host.clone()));
     if let Some(limit) = memory::container_limit().filter(|_| !host.bounds.has_groups()) {
         shutdown.spawn_lasting(Job::continuous("memory_guard"), memory_guard::run(host.clone(), limit));

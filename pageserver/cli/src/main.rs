@@ -95,6 +95,10 @@ async fn run(mut config: Config) -> anyhow::Result<()> {
     shutdown.spawn_lasting(health::EVICTION, pageserver.clone().run_eviction());
     shutdown.spawn_lasting(health::COMPACTION, pageserver.clone().run_compaction());
     shutdown.spawn_lasting(health::ENCRYPTION, pageserver.clone().run_encryption());
+    if config.kernel_cache_s > 0 {
+        let release = pageserver.clone().run_kernel_cache_release(Duration::from_secs(config.kernel_cache_s.into()));
+        shutdown.spawn_lasting(health::KERNEL_CACHE, release);
+    }
     if config.scrub_every_s > 0 && !config.follows_copies {
         let period = Duration::from_secs(config.scrub_every_s.into());
         let scrub = PeriodicScrub::new(pageserver.store.clone(), pageserver.node_id, config.data_dir.clone(), period);

@@ -28,6 +28,7 @@ pub const KEY_REMOVAL: Job =
     Job::routine("key_removal", "could not remove the wrapped keys of a project that has left this pageserver");
 pub const STORE_ROLLBACK: Job = Job::critical("store_rollback", "could not repair the object store");
 pub const EVICTION: Job = Job::critical("eviction", "could not evict layers from the local disk");
+pub const KERNEL_CACHE: Job = Job::routine("kernel_cache", "could not release the page cache of idle timelines");
 pub const ENCRYPTION: Job = Job::routine("encryption", "could not encrypt older objects");
 const OPEN: Job = Job::critical("open", "could not open the timeline");
 const INGEST: Job = Job::critical("ingest", "could not ingest WAL");

@@ -35,6 +35,8 @@ const RESTART_GRACE: Duration = Duration::from_secs(30);
 struct Kept {
     saved: SavedCache,
     listed_at: Instant,
+    /// Whether the kernel's page cache of its files has been released.
+    is_released: bool,
 }
 
 impl Kept {
@@ -111,7 +113,9 @@ impl CacheStore {
         };
         let mut caches = self.caches.lock();
         match SavedCache::find(&self.root.join(id)).filter(is_usable) {
-            Some(saved) => drop(caches.insert(id.to_owned(), Kept { saved, listed_at: Instant::now() })),
+            Some(saved) => {
+                caches.insert(id.to_owned(), Kept { saved, listed_at: Instant::now(), is_released: false });
+            }
             None => {
                 self.ended.take(&self.root.join(id))?;
                 caches.remove(id);
@@ -128,6 +132,15 @@ impl CacheStore {
             caches.remove(id);
         }
         Ok(())
+    }
+
+    /// Returns each cache once, with its directory, after it has been listed for `idle_time`.
+    pub fn next_to_release(&self, idle_time: Duration) -> Option<(String, PathBuf)> {
+        let mut caches = self.caches.lock();
+        let (id, kept) =
+            caches.iter_mut().find(|(_, kept)| !kept.is_released && kept.listed_at.elapsed() >= idle_time)?;
+        kept.is_released = true;
+        Some((id.clone(), self.root.join(id)))
     }
 
     pub fn list(&self) -> Vec<KeptCache> {

@@ -3,6 +3,7 @@
 
 mod allocation;
 pub mod kept;
+pub mod kernel_cache;
 
 use std::{
     collections::BTreeMap,
