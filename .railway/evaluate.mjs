@@ -6,5 +6,5 @@ if (process.argv.includes("--as-cli")) {
   process.execArgv.push("--experimental-strip-types", "--input-type=module", "-e", source);
 }
 const { createRailwayContext } = await import("railway/iac");
-const program = (await import("./railway.ts")).default;
-console.log(JSON.stringify(await program(createRailwayContext({ environment: "production" })), null, 2));
+const { default: program, partial = null } = await import("./railway.ts");
+console.log(JSON.stringify({ partial, ...(await program(createRailwayContext({ environment: "production" }))) }, null, 2));

@@ -4,7 +4,6 @@
 import { defineRailway, image, preserve, project, service, volume } from "railway/iac";
 
 type Service = ReturnType<typeof service>;
-type ServiceConfig = NonNullable<Parameters<typeof service>[1]>;
 
 /** What .railway/deploy passes in. */
 type Settings = {
@@ -14,17 +13,26 @@ type Settings = {
   backups: boolean;
   /** Values by variable name, and keys by their file name in `ogel keys platform`. A missing value is preserved. */
   values: Record<string, string>;
-  /** The resources that exist on Railway, as `railway config plan --json` reports them. */
+  /** The same for the services that do not exist yet, if `values` lacks them. */
+  valuesForNew?: Record<string, string>;
+  /** Our resources that exist on Railway, as `railway config plan --json` reports them. */
   live: (Partial<Service> & { name: string; config?: { sizeMB?: number } })[];
   /** If set, all other services keep their live configuration, so that only this one restarts. */
   only?: string;
+  /** Set if Railway refuses the partial, because an earlier release has claimed the whole project. */
+  ownsWholeProject?: boolean;
 };
+/** A variable's value, or a function that finds it for a new or an existing service. */
+type Variable = string | ((isNew: boolean) => string | undefined);
 
 if (!process.env.OGEL_RAILWAY_SETTINGS) {
   throw new Error("run .railway/deploy instead: applying this file directly would restart all safekeepers at once");
 }
 const settings: Settings = JSON.parse(process.env.OGEL_RAILWAY_SETTINGS);
-const { region, values } = settings;
+const { region, values, valuesForNew } = settings;
+
+// A partial leaves the project's other services alone, so that applications can share its private network.
+export const partial = settings.ownsWholeProject ? undefined : "ogelbase";
 
 const NODES = [1, 2, 3];
 const PAGESERVER_VOLUME_MB = 5000;
@@ -36,7 +44,7 @@ const safekeepersById = NODES.map((node) => `${node}=${address(`safekeeper-${nod
 // Railway substitutes the value.
 const reference = (name: string, variable: string) => `\${{${name}.${variable}}}`;
 
-const value = (name: string) => values[name] ?? preserve();
+const value = (name: string) => (isNew: boolean) => values[name] ?? (isNew ? valuesForNew?.[name] : undefined);
 const configurable = (...names: string[]) => Object.fromEntries(names.map((name) => [name, value(name)]));
 const store = (prefix: string) =>
   configurable(...["REMOTE", "S3_ENDPOINT", "S3_REGION", "S3_ACCESS_KEY_ID", "S3_SECRET_ACCESS_KEY"].map((name) => prefix + name));
@@ -48,13 +56,17 @@ const volumeMB = (name: string, leastMB: number) => Math.max(leastMB, liveVolume
 /** A service and its volume. */
 function define(
   name: string,
-  own: { start: string; port: number; drainingSeconds?: number; volumeMB?: number; tcp?: number[]; env: ServiceConfig["env"] },
+  own: { start: string; port: number; drainingSeconds?: number; volumeMB?: number; tcp?: number[]; env: Record<string, Variable> },
 ) {
   const current = live(name);
   const isHeld = settings.only !== undefined && settings.only !== name;
   if (isHeld && !current) return [];
-  // An apply deletes undeclared variables, so declare those that an operator has added.
+  // An apply deletes undeclared variables, so declare all that exist. Preserving one that does not exist can fail.
   const preserved = Object.fromEntries(Object.keys(current?.variables ?? {}).map((variable) => [variable, preserve()]));
+  const resolved = Object.entries(own.env).flatMap(([variable, source]) => {
+    const text = typeof source === "string" ? source : source(!current);
+    return text === undefined ? [] : [[variable, text] as const];
+  });
   const sizeMB = isHeld ? liveVolumeMB(name) : volumeMB(name, own.volumeMB ?? 0);
   const volumes = own.volumeMB ? [volume(`${name}-data`, { region, sizeMB })] : [];
   const wanted = service(name, {
@@ -74,7 +86,7 @@ function define(
     ...(own.volumeMB && { volumeMounts: { "/data": volumes[0] } }),
     ...(own.tcp && { tcp: own.tcp }),
     // The services start as root: volumes belong to root, and the host runs each tenant's computes as a separate user.
-    env: { ...preserved, PORT: String(own.port), RAILWAY_RUN_UID: "0", OGEL_LOG_FORMAT: "json", ...own.env },
+    env: { ...preserved, PORT: String(own.port), RAILWAY_RUN_UID: "0", OGEL_LOG_FORMAT: "json", ...Object.fromEntries(resolved) },
   });
   if (!isHeld || !current) return [wanted, ...volumes];
   // The plan's JSON omits volume attachments, so only these fields can be taken from it.
@@ -87,7 +99,7 @@ export default defineRailway(() => {
   const unprivileged = { OGEL_RUN_AS: "10001" };
   const bucket = store("OGEL_");
   // The backup service needs no key.
-  const encryption = configurable(...["OGEL_KEY", "OGEL_OLD_KEY", "OGEL_ENCRYPTION"].filter((name) => name in values));
+  const encryption = configurable("OGEL_KEY", "OGEL_OLD_KEY", "OGEL_ENCRYPTION");
 
   const safekeeperServices = NODES.flatMap((node) =>
     define(`safekeeper-${node}`, {
@@ -185,7 +197,13 @@ export default defineRailway(() => {
     start: "proxy --data-dir /data --sql-listen [::]:5432 --http-listen [::]:7879",
     port: 7879,
     tcp: [5432],
-    env: { OGEL_CONTROL_PLANE: address("control-plane", 8080), OGEL_API_KEY: value("proxy/api.key"), ...unprivileged },
+    env: {
+      OGEL_CONTROL_PLANE: address("control-plane", 8080),
+      OGEL_API_KEY: value("proxy/api.key"),
+      // A volume would also keep the certificate, but Railway would then stop the old proxy before it starts the new one.
+      ...configurable("OGEL_TLS_PEM"),
+      ...unprivileged,
+    },
   });
 
   // .railway/deploy updates the services in this order.

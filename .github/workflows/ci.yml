@@ -210,7 +210,7 @@ jobs:
         run: |
           : "${RAILWAY_TOKEN:?add the secret RAILWAY_TOKEN, a project token of the environment}"
           : "${DATABASE_URL:?add the secret DATABASE_URL, the connection string that .railway/deploy prints}"
-      - run: npm install --global @railway/cli@5.63.1
+      - run: cargo install railwayapp --version 5.90.6 --locked
       - name: Update each service, and wait for its deployment
         # Standard output contains the password and the API key.
         run: OGEL_IMAGE="$REGISTRY/${GITHUB_REPOSITORY,,}/ogel:$TAG" .railway/deploy --yes >/dev/null

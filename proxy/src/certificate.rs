@@ -47,6 +47,13 @@ impl Certificates {
         Self::load(&chain, &key)
     }
 
+    /// The key and the chain in `pem`, for a platform that has variables but no files. It is copied into `folder`.
+    pub fn from_text(folder: &Path, pem: &str) -> anyhow::Result<Self> {
+        let file = folder.join("configured.pem");
+        durable_file::replace_secret(&file, pem.as_bytes())?;
+        Self::load(&file, &file)
+    }
+
     /// For a client that comes now.
     pub fn current(&self) -> Arc<Certificate> {
         self.files.current()

@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, path::PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::Parser;
 use ogel_service::{
     RunAsArgs,
@@ -12,6 +12,9 @@ use ogel_service::{
 };
 
 use crate::certificate::Certificates;
+
+/// It has no flag, because other users can see a command line.
+const TLS_PEM: &str = "OGEL_TLS_PEM";
 
 /// Serves all databases of a control plane on one port: authenticates clients, resumes suspended computes and pools
 /// connections.
@@ -33,7 +36,8 @@ pub struct Config {
     /// The key for it.
     #[command(flatten)]
     pub api_key: ApiKeyArgs,
-    /// TLS certificate chain in PEM format, reloaded within seconds of a change [default: a self-signed certificate]
+    /// TLS certificate chain in PEM format, reloaded within seconds of a change [default: the private key and the chain
+    /// that OGEL_TLS_PEM contains, or else a self-signed certificate]
     #[arg(long, env = "OGEL_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
     /// Private key of the TLS certificate, in PEM format
@@ -77,14 +81,34 @@ impl Config {
     }
 
     /// The certificate, if one is given.
-    pub fn certificates(&self) -> anyhow::Result<Option<Certificates>> {
+    fn certificate_files(&self) -> anyhow::Result<Option<Certificates>> {
         let (Some(chain), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(None) };
         Certificates::load(chain, key).context("OGEL_TLS_CERT and OGEL_TLS_KEY (--tls-cert, --tls-key)").map(Some)
+    }
+
+    /// The text of a key and a certificate, if one is given.
+    fn certificate_text(&self) -> anyhow::Result<Option<String>> {
+        let Some(pem) = std::env::var(TLS_PEM).ok().filter(|pem| !pem.is_empty()) else { return Ok(None) };
+        ensure!(self.tls_cert.is_none(), "both {TLS_PEM} and OGEL_TLS_CERT (--tls-cert) are set; hint: remove one");
+        ensure!(
+            pem.contains("PRIVATE KEY-----") && pem.contains("CERTIFICATE-----"),
+            "{TLS_PEM} must contain a private key and a certificate chain in PEM format"
+        );
+        Ok(Some(pem))
+    }
+
+    /// The configured certificate, or else the proxy's own. It may write to the data directory.
+    pub fn certificates(&self) -> anyhow::Result<Certificates> {
+        match self.certificate_text()? {
+            Some(pem) => Certificates::from_text(&self.data_dir, &pem).context(TLS_PEM),
+            None => self.certificate_files()?.map_or_else(|| Certificates::own(&self.data_dir), Ok),
+        }
     }
 
     /// Whether all that is named can be used.
     pub fn check(&self) -> anyhow::Result<()> {
         self.key()?;
-        self.certificates().map(drop)
+        self.certificate_text()?;
+        self.certificate_files().map(drop)
     }
 }

@@ -76,10 +76,7 @@ pub struct Proxy {
 
 impl Proxy {
     pub fn new(config: &Config, registry: &mut Registry) -> anyhow::Result<Self> {
-        let certificates = match config.certificates()? {
-            Some(certificates) => certificates,
-            None => Certificates::own(&config.data_dir)?,
-        };
+        let certificates = config.certificates()?;
         let key = config.key()?;
         // The secret is the key, so that a role that does not exist keeps its salt after a restart and at another proxy
         // with this key, as real roles do.

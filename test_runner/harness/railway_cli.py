@@ -2,7 +2,9 @@
 
 As with the real CLI, a plan deletes undeclared services and variables but no volumes, `apply --yes` refuses a
 destructive plan, a changed service or variable causes a deployment, and the plan's JSON omits volume attachments.
-The SDK checks the CLI's version, and the platform does not store default values.
+The SDK checks the CLI's version, and the platform does not store default values. A named partial deletes only the
+services that it has claimed, and cannot take over those of another owner. Sealed variables are listed as null. As
+reported of Railway, `preserve()` fails for a variable that does not exist.
 """
 
 from __future__ import annotations
@@ -94,7 +96,14 @@ class RailwayCli:
 
     def __init__(self, platform: Railway, checkout: Path) -> None:
         self.platform, self.checkout, self.project = platform, checkout, copy_project(checkout)
-        self.version = "5.63.1"
+        self.version = "5.90.6"
+        # The partial that owns each resource; "*" is a file without one.
+        self.owners: dict[str, str] = {}
+        self.refuses_empty_preserve = True
+        self.sealed: set[str] = set()
+        self.commands: list[list[str]] = []
+        # Each of these subcommands is refused once.
+        self.rate_limited: set[str] = set()
         platform.routes["/cli"] = self._respond
         commands = checkout / "bin"
         commands.mkdir()
@@ -114,6 +123,10 @@ class RailwayCli:
 
     def run(self, args: list[str], settings: str | None = None, program: str = "") -> Any:
         platform = self.platform
+        self.commands.append(args)
+        if (subcommand := " ".join(args[:2])) in self.rate_limited:
+            self.rate_limited.remove(subcommand)
+            raise ValueError("You are being ratelimited. Please try again later")
         match args:
             case ["--version"]:
                 return f"railway {self.version}"
@@ -131,11 +144,13 @@ class RailwayCli:
                 if any(kind == "destructive" for *_, kind in changes):
                     raise ValueError("destructive changes require --confirm-destructive")
                 platform.resources |= {name: without_defaults(resource) for name, resource in wanted.items()}
+                self.owners |= dict.fromkeys(wanted, self._partial(settings or "", program))
                 changed = {name for name, *_ in changes}
                 platform.deploy(name for name in wanted if name in changed and wanted[name]["type"] == "service")
                 return ""
             case ["variable", "list", "--service", service, "--json"]:
-                return platform.variables(service)
+                variables = platform.variables(service).items()
+                return {name: None if name in self.sealed else value for name, value in variables}
             case ["variable", "set", "--service", service, *rest]:
                 platform.resources[service]["variables"] |= dict(pair.split("=", 1) for pair in rest if "=" in pair)
                 platform.deploy([] if "--skip-deploys" in rest else [service])
@@ -157,16 +172,25 @@ class RailwayCli:
 
         return {"resources": [masked(resource) for resource in resources.values()]}
 
+    def _partial(self, settings: str, program: str) -> str:
+        return evaluate(self.project, settings, self.env["PATH"], program)["partial"] or "*"
+
     def _plan(self, settings: str, program: str) -> tuple[Resources, list[tuple[str, str, str]]]:
         """The declared resources, and the changes as (resource, summary, severity)."""
         live = self.platform.resources
         graph = evaluate(self.project, settings, self.env["PATH"], program)
         wanted = {resource["name"]: resource for resource in graph["resources"]}
-        changes = []
+        changes, partial = [], self._partial(settings, program)
+        if partial == "*" and set(self.owners.values()) - {"*"}:
+            raise ValueError("This environment already has named IaC partials.")
         for name, resource in wanted.items():
+            if self.owners.get(name, partial) != partial:
+                raise ValueError(f'Cannot manage "{name}": already managed by partial "{self.owners[name]}".')
             before = live.get(name, {}).get("variables", {})
             declared = resource.get("variables", {}).items()
             after = {key: one.get("value", before.get(key)) for key, one in declared}
+            if None in after.values() and self.refuses_empty_preserve:
+                raise ValueError("Invalid RailwayChangeSet patch")
             resource["variables"] = after = {key: value for key, value in after.items() if value is not None}
             if name not in live:
                 changes.append((name, f"Create {resource['type']} {name}", "safe"))
@@ -179,5 +203,6 @@ class RailwayCli:
                 changes.append((name, f"Update {name} {field}", "destructive" if loses_data else "safe"))
             if live[name].get("volumeAttachments", {}).keys() - resource.get("volumeAttachments", {}).keys():
                 changes.append((name, f"Update {name} volumeAttachments", "destructive"))
-        undeclared = (name for name in live.keys() - wanted.keys() if live[name]["type"] == "service")
+        owned = {name for name in live if partial in ("*", self.owners.get(name))}
+        undeclared = (name for name in owned - wanted.keys() if live[name]["type"] == "service")
         return wanted, changes + [(name, f"Delete service {name}", "destructive") for name in undeclared]

@@ -28,6 +28,14 @@ def resources(workspace: Path) -> dict[str, dict]:
     return {resource["address"]: resource for resource in evaluate(workspace, pageservers=2, backups=True)["resources"]}
 
 
+@pytest.fixture(scope="module")
+def configured(workspace: Path) -> list[dict]:
+    """The services, with a value for every setting and key that the file names."""
+    names = re.findall(r'"([\w./-]+)"', (workspace / "railway.ts").read_text())
+    values = {prefix + name: "given" for name in names for prefix in ("", "OGEL_", "OGEL_SECOND_")}
+    return [resource for resource in evaluate(workspace, backups=True, values=values)["resources"] if resource["type"] == "service"]
+
+
 def evaluate(workspace: Path, **choices: object) -> dict:
     return railway_cli.evaluate(workspace, json.dumps(SETTINGS | choices))
 
@@ -73,14 +81,14 @@ def test_whatever_holds_data_has_a_volume_and_time_to_stop(resources: dict[str, 
     assert reached == {"service.proxy"}, "nothing else is served to the outside"
 
 
-def test_secrets_are_not_in_the_file(resources: dict[str, dict]):
-    words = re.compile(r"PASSWORD|SECRET|TOKEN|API_KEY|AUTH_|ACCESS_KEY")
-    secrets = {(address, name): value["type"] for address, resource in resources.items() for name, value in resource.get("variables", {}).items() if words.search(name)}
-    assert len(secrets) > 15 and set(secrets.values()) == {"preserve"}, secrets
+def test_secrets_are_not_in_the_file(configured: list[dict]):
+    words = re.compile(r"PASSWORD|SECRET|TOKEN|API_KEY|AUTH_|ACCESS_KEY|TLS_PEM")
+    secrets = {(service["name"], name): value["value"] for service in configured for name, value in service["variables"].items() if words.search(name)}
+    assert len(secrets) > 15 and set(secrets.values()) == {"given"}, secrets
 
 
-def test_our_programs_read_its_variables(resources: dict[str, dict]):
-    for service in (resource for resource in resources.values() if resource["type"] == "service"):
+def test_our_programs_read_its_variables(configured: list[dict]):
+    for service in configured:
         program, *verbs = service["deploy"]["startCommand"].partition(" --")[0].split()
         text = subprocess.run([RELEASE / program, *verbs, "--help"], capture_output=True, text=True).stdout
         assert set(service["variables"]) - PLATFORM - set(re.findall(r"OGEL_\w+", text)) == set(), service["name"]

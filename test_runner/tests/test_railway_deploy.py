@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import ssl
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +15,7 @@ import psycopg
 import pytest
 
 from harness import runbooks
-from harness.cluster import RELEASE, ROOT, pgbench_invariants, wait_until
+from harness.cluster import RELEASE, ROOT, free_port, pgbench_invariants, wait_until
 from harness.engine import Engine
 from harness.ministack import Ministack
 from harness.railway_cli import RailwayCli
@@ -68,7 +70,15 @@ def create(cli: RailwayCli) -> None:
 
 
 def test_one_command_deploys_each_service_once_with_valid_settings(cli: RailwayCli, tmp_path: Path):
-    create(cli)
+    """An application of another repository shares the project."""
+    shop = cli.platform.resources["shop"] = {"name": "shop", "type": "service", "variables": {}}
+    cli.owners["shop"], cli.rate_limited = "shop", {"config apply"}
+    done = deploy(cli, OGEL_IMAGE=V1, **BUCKET)
+    assert done.returncode == 0, done.stderr
+    assert [one.service for one in cli.platform.deployments] == SERVICES and cli.platform.resources["shop"] is shop
+    printed = dict(line.split(": ") for line in done.stdout.splitlines())
+    private = printed["connection string"].replace("proxy.example:15432", "proxy.railway.internal:5432")
+    assert printed["private connection string"] == private != printed["connection string"]
     for name in SERVICES:
         command = local_command(cli.platform.resources[name]["deploy"]["startCommand"], tmp_path)
         done = subprocess.run([*command, "--check-config"], env=cli.platform.variables(name), capture_output=True)
@@ -131,6 +141,7 @@ def test_an_unfinished_update_needs_its_settings_again(cli: RailwayCli, tmp_path
 def test_additions_survive_later_runs(cli: RailwayCli):
     assert deployed(cli, OGEL_IMAGE=V1, OGEL_REGION="europe-west4", **BUCKET) == SERVICES
     platform = cli.platform
+    certificate = platform.variables("proxy")["OGEL_TLS_PEM"]
     added = deployed(cli, "--yes", OGEL_IMAGE=V1, OGEL_PAGESERVERS="2", **as_backup_repository(BACKUPS))
     assert added == ["pageserver-2", "copier", "control-plane"]
     for name in ("OGEL_AUTH_TOKEN", "OGEL_REMOTE", "OGEL_S3_SECRET_ACCESS_KEY"):
@@ -138,7 +149,69 @@ def test_additions_survive_later_runs(cli: RailwayCli):
     cli.run(["variable", "set", "--service", "proxy", "OGEL_POOL_SIZE=7"])
     platform.resources["safekeeper-1-data"]["config"]["sizeMB"] = 50_000
     assert deployed(cli, OGEL_IMAGE=V1) == []
-    assert platform.variables("proxy")["OGEL_POOL_SIZE"] == "7"
+    assert [platform.variables("proxy")[name] for name in ("OGEL_POOL_SIZE", "OGEL_TLS_PEM")] == ["7", certificate]
+
+
+def test_the_control_plane_starts_again_once_the_public_address_exists(cli: RailwayCli, tmp_path: Path):
+    containers = cli.platform.containers
+    containers.proxy_address = ("", "")
+
+    def start(name: str, command: str, variables: dict[str, str]) -> None:
+        if name == "control-plane":
+            containers.proxy_address = Containers.proxy_address
+            check = [*local_command(command, tmp_path), "--check-config"]
+            if subprocess.run(check, env=variables, capture_output=True).returncode != 0:
+                raise ChildProcessError(name)
+
+    containers.start = start  # type: ignore[method-assign]
+    assert deployed(cli, OGEL_IMAGE=V1, **BUCKET) == [*SERVICES, "control-plane"]
+    assert [one.status for one in cli.platform.history("control-plane")] == ["SUCCESS", "FAILED"]
+
+
+def test_the_certificate_survives_a_deployment(cli: RailwayCli, tmp_path: Path):
+    create(cli)
+    variables, shown = cli.platform.variables("proxy"), []
+    variables |= {"OGEL_CONTROL_PLANE": f"127.0.0.1:{free_port()}"}
+    del variables["OGEL_RUN_AS"]
+    for container in ("first", "second"):
+        port = free_port()
+        listen = ["--sql-listen", f"127.0.0.1:{port}", "--http-listen", "127.0.0.1:0"]
+        command = [str(RELEASE / "proxy"), "--data-dir", str(tmp_path / container), *listen]
+        with subprocess.Popen(command, env=variables, stderr=subprocess.DEVNULL) as proxy:
+            try:
+                shown.append(wait_until(partial(served_certificate, port), "the proxy listens").strip())
+            finally:
+                proxy.kill()
+    assert shown[0] == shown[1] and shown[0] in variables["OGEL_TLS_PEM"]
+
+
+def served_certificate(port: int) -> str:
+    with suppress(ConnectionError):
+        return ssl.get_server_certificate(("127.0.0.1", port))
+    return ""
+
+
+@pytest.mark.slow
+def test_sealed_variables_are_unknown(cli: RailwayCli):
+    key, other = (letter * 43 + "=" for letter in "AE")
+    assert deployed(cli, OGEL_IMAGE=V1, OGEL_KEY=key, **BUCKET) == SERVICES
+    cli.sealed = {"OGEL_KEY", "OGEL_PASSWORD", "OGEL_TLS_PEM"}
+    assert deployed(cli, "--yes", status=1, OGEL_KEY=other) == []
+    assert deployed(cli, "--yes", status=1, OGEL_PAGESERVERS="2") == []
+    assert deployed(cli, "--yes", OGEL_PAGESERVERS="2", OGEL_KEY=key) == ["pageserver-2", "control-plane"]
+    assert cli.platform.variables("pageserver-2")["OGEL_KEY"] == key
+    assert deployed(cli, "--yes", status=1, OGEL_PAGESERVERS="1") == []
+    assert "postgres:PASSWORD@" in deploy(cli).stdout
+
+
+@pytest.mark.slow
+def test_a_project_of_release_0_5_is_updated_with_few_commands(cli: RailwayCli):
+    create(cli)
+    cli.owners, cli.commands = dict.fromkeys(cli.owners, "*"), []
+    del cli.platform.resources["proxy"]["variables"]["OGEL_TLS_PEM"]
+    cli.rate_limited = {"deployment list", "variable list"}
+    assert deployed(cli, "--yes", OGEL_IMAGE=V2) == SERVICES
+    assert "OGEL_TLS_PEM" in cli.platform.variables("proxy") and len(cli.commands) < 60
 
 
 @pytest.mark.slow
@@ -184,22 +257,23 @@ def test_mistakes_change_nothing(cli: RailwayCli):
     refuses("OGEL_IMAGE", OGEL_IMAGE="example/ogel:latest", **BUCKET)
     refuses("OGEL_IMAGE", OGEL_IMAGE="example:5000/ogel", **BUCKET)
     refuses("OGEL_PAGESERVERS", OGEL_PAGESERVERS="two", **BUCKET)
+    cli.platform.resources["proxy"] = {"name": "proxy", "type": "service", "variables": {"PORT": "80"}}
+    refuses("proxy", **BUCKET)
+    cli.platform.resources.clear()
     create(cli)
     refuses("OGEL_REMOTE", OGEL_REMOTE="s3://another")
     refuses("OGEL_SECOND_REMOTE", **as_backup_repository(BUCKET))
     refuses("pageserver-data", OGEL_REGION="europe-west4")
-    cli.platform.resources["shop"] = {"name": "shop", "type": "service", "variables": {}}
-    refuses("shop")
     with pytest.raises(ValueError, match=r"\.railway/deploy"):
         cli.run(["config", "apply", "--yes"])
-    cli.version = "5.9.0"
-    refuses("5.63.1")
+    cli.version = "5.63.1"
+    refuses("5.80.0")
 
 
 @pytest.mark.slow
 def test_the_guide_of_the_last_release_fails(cli: RailwayCli, tmp_path: Path):
     """Shows that the mock detects that guide's faults."""
-    platform = cli.platform
+    platform, cli.refuses_empty_preserve = cli.platform, False
     for name in ("railway.ts", "secrets"):
         (cli.project / name).write_bytes(
             subprocess.check_output(["git", "show", f"{LAST_RELEASE}:.railway/{name}"], cwd=ROOT)
@@ -274,6 +348,8 @@ def test_the_guide_reaches_a_query_and_an_update_loses_no_commit(running: Runnin
     assert [(one.service, one.status) for one in platform.deployments] == [(name, "SUCCESS") for name in SERVICES]
     database: Any = Database(printed["connection string"])
     assert database.sql("SELECT 1") == [(1,)]
+    with psycopg.connect(printed["private connection string"], hostaddr=containers.ip("proxy")) as application:
+        assert application.execute("SELECT 1").fetchall() == [(1,)]
 
     platform.most_safekeepers_down = 0
     recorder, load = Recorder(database, writers=1).create().start(), Load(database).start()

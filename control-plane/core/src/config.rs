@@ -49,7 +49,7 @@ pub struct Config {
     pub domain: Option<String>,
     /// Client-facing address of the proxy. It is used in connection strings, and enables the suspension of idle
     /// computes [default: clients connect directly to computes]
-    #[arg(long, env = "OGEL_PROXY", value_name = "HOST:PORT")]
+    #[arg(long, env = "OGEL_PROXY", value_name = "HOST:PORT", value_parser = host_and_port)]
     pub proxy: Option<String>,
     /// HTTP addresses of the proxies, separated by commas, so that `ogel status` and `ogel doctor` include them
     #[arg(long, env = "OGEL_PROXY_HTTP", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = host_and_port)]
