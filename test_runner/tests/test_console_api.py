@@ -328,3 +328,22 @@ def test_a_password_that_is_not_known_is_asked_for(browser: Browser, project: di
         assert (status, refusal["code"]) == (403, "PASSWORD_NEEDED")
     reader = Session(browser, project["project"]["id"], role="reader", password="read")
     assert reader.rows("SELECT current_user") == [["reader"]]
+
+
+def test_a_text_is_split_without_a_session(browser: Browser, project: dict[str, Any]) -> None:
+    def split(sql: str) -> list[tuple[str, str | None]]:
+        status, found = browser.ask("POST", f"/ogel/v1/projects/{project['project']['id']}/sql/split", {"sql": sql})
+        assert status == 200, found
+        units, spans = sql.encode("utf-16-le"), found["statements"]
+        return [(units[2 * one["from"] : 2 * one["to"]].decode("utf-16-le"), one["outline"]) for one in spans]
+
+    assert split("-- a;\nSELECT '👋;', $x$;$x$;;\n\\d t\n/* ; */ DELETE FROM \"é\"; SELECT 'open; SELECT 2") == [
+        ("SELECT '👋;', $x$;$x$", "SELECT ? , ?"),
+        ("\\d t", "\\"),
+        ('DELETE FROM "é"', "DELETE FROM ?"),
+        ("SELECT 'open; SELECT 2", None),
+    ]
+    assert split("SELECT 'C:\\'; SELECT 1") == [("SELECT 'C:\\'", "SELECT ?"), ("SELECT 1", "SELECT 1")]
+    # One statement with standard_conforming_strings, and two without.
+    ambiguous = "SELECT '\\''; COMMIT; --'"
+    assert split(ambiguous) == [(ambiguous, None)]

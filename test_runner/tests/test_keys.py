@@ -34,6 +34,7 @@ CHANGES = {
     "read": {
         "POST /ogel/v1/projects/{project}/masking/check",
         "POST /ogel/v1/projects/{project}/sql",
+        "POST /ogel/v1/projects/{project}/sql/split",
         "POST /ogel/v1/sql/{session}/run",
         "POST /ogel/v1/sql/{session}/cancel",
         "DELETE /ogel/v1/sql/{session}",

@@ -19,6 +19,7 @@ const HARMLESS: &[&str] = &[
     "/reach",
     "/branches/{branch}/look",
     "/projects/{project}/sql",
+    "/sql/split",
     "/sql/{session}",
     "/sql/{session}/run",
     "/sql/{session}/cancel",

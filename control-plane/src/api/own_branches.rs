@@ -61,6 +61,7 @@ const ROUTES: RouteList = &[
     ("POST", "/ogel/v1/B/sessions/{backend}/cancel"),
     ("POST", "/ogel/v1/B/sessions/{backend}/terminate"),
     ("POST", "/ogel/v1/P/sql"),
+    ("POST", "/ogel/v1/P/sql/split"),
     ("DELETE", "/ogel/v1/sql/{session}"),
     ("POST", "/ogel/v1/sql/{session}/run"),
     ("POST", "/ogel/v1/sql/{session}/cancel"),

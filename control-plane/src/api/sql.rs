@@ -13,7 +13,7 @@ use control_plane_catalog::{caller, find, problem::Problem};
 use control_plane_core::{access, roles::own_passwords};
 use control_plane_operations::{
     Parts,
-    sql::{Run, Session, TargetRequest},
+    sql::{Run, Session, TargetRequest, statements},
 };
 use futures::stream;
 use jiff::Timestamp;
@@ -43,7 +43,9 @@ pub fn routes() -> Routes {
          the branch, unless it is limited to its own branches.";
     let run = "Runs SQL. Each line of the response is a JSON object; the last contains `ready`, or `lost` if the \
          session has ended. If the client disconnects, the statement is cancelled.";
+    let splits = "Finds the statements of an SQL text by psql's rules. It runs nothing, and wakes no compute.";
     Routes::default()
+        .at("/projects/{project}/sql/split", post(splits, split).needs(Right::Read))
         .at("/projects/{project}/sql", post(open, open_session).needs(Right::Read))
         .at("/sql/{session}", delete("Closes an SQL session.", close_session).needs(Right::Read))
         .at("/sql/{session}/run", post(run, run_sql).needs(Right::Read))
@@ -52,6 +54,37 @@ pub fn routes() -> Routes {
             post("Cancels the running statement of an SQL session.", cancel).needs(Right::Read),
         )
         .wrap(|router| router.layer(DefaultBodyLimit::max(LONGEST_SQL)))
+}
+
+/// A text to split.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SqlText {
+    sql: String,
+}
+
+/// The statements of a text, in their order.
+#[derive(Serialize, ToSchema)]
+struct SqlStatements {
+    statements: Vec<SqlStatement>,
+}
+
+/// A statement without its semicolon, or a psql command.
+#[derive(Serialize, ToSchema)]
+struct SqlStatement {
+    /// The offset of its beginning, in UTF-16 code units.
+    from: usize,
+    /// The offset of its end.
+    to: usize,
+    /// Its first 10,000 tokens, separated by spaces, with `?` for each string and quoted identifier. Null for the rest
+    /// of a text that cannot be split, for example after an unterminated string.
+    outline: Option<String>,
+}
+
+async fn split(JsonBody(SqlText { sql }): JsonBody<SqlText>) -> Result<Json<SqlStatements>, Problem> {
+    let spans = ogel_service::task::spawn_blocking(move || statements::split(&sql)).await.map_err(Problem::internal)?;
+    let describe = |statements::Span { range, outline }| SqlStatement { from: range.start, to: range.end, outline };
+    Ok(Json(SqlStatements { statements: spans.into_iter().map(describe).collect() }))
 }
 
 /// The branch, database and role of a new session.

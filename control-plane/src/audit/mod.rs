@@ -44,6 +44,7 @@ const ACCESS_ROUTES: &[&str] = &[
     "/{branch}/look",
     "/{branch}/sessions",
     "/{project}/sql",
+    "/sql/split",
     "/sql/{session}",
     "/{session}/run",
     "/{session}/cancel",

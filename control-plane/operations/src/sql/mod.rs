@@ -4,6 +4,7 @@
 //! - [`session`]: its connection, and what it runs.
 //! - [`reserved`]: its connection when clients have all others.
 //! - [`answer`]: what PostgreSQL says, as lines of JSON.
+//! - [`statements`]: where the statements of a text begin and end.
 //! - [`csv`]: CSV import, from the file in [`upload`].
 
 mod answer;
@@ -11,6 +12,7 @@ mod csv;
 pub(crate) mod key_expiry;
 mod reserved;
 mod session;
+pub mod statements;
 mod target;
 mod upload;
 
