@@ -12,16 +12,20 @@ use control_plane_catalog::{find, problem::Problem};
 use control_plane_core::{access, computes::settings, roles::own_passwords};
 use control_plane_operations::Parts;
 use futures::{StreamExt, stream};
+use jiff::Timestamp;
 use ogel_api::{
-    server_log::{ServerLog, ServerLogQuery},
+    server_log::{ServerLog, ServerLogFilter, ServerLogQuery},
     v2::Right,
 };
 use ogel_service::http::described::{Answers, Operation, get};
+use serde::Deserialize;
 use serde_json::json;
+use utoipa::ToSchema;
 
 use super::{Ids, QueryParams, Routes, Server};
 
 const TEXT: &str = "text/plain; charset=utf-8";
+const MAX_SEARCH_BYTES: usize = 1000;
 
 pub fn routes() -> Routes {
     let downloads =
@@ -35,6 +39,34 @@ pub fn routes() -> Routes {
             "/projects/{project}/endpoints/{endpoint}/server-log/download",
             get(downloads, download).needs(Right::Write),
         )
+}
+
+/// Selects entries of the log.
+#[derive(Deserialize, ToSchema)]
+struct LogSearch {
+    /// The default is `all`.
+    filter: Option<ServerLogFilter>,
+    /// The number of entries, from 1 to 1000. The default is 100. A download has no limit.
+    limit: Option<u32>,
+    /// Only entries from this time on.
+    from: Option<Timestamp>,
+    /// Only entries before this time.
+    to: Option<Timestamp>,
+    /// Only entries that contain this text after redaction, ignoring case.
+    search: Option<String>,
+}
+
+impl LogSearch {
+    fn into_parts(self) -> Result<(ServerLogQuery, String), Problem> {
+        let Self { filter, limit, from, to, search } = self;
+        let search = search.unwrap_or_default();
+        if search.len() > MAX_SEARCH_BYTES {
+            return Err(Problem::bad_request(format!(
+                "the search text cannot be longer than {MAX_SEARCH_BYTES} bytes"
+            )));
+        }
+        Ok((ServerLogQuery { filter, limit, from, to }, search))
+    }
 }
 
 /// Checks the request, and returns the endpoint's ID and its `log_timezone`.
@@ -59,10 +91,11 @@ async fn admit(
 async fn read(
     State(parts): Server,
     Path(ids): Ids,
-    QueryParams(query): QueryParams<ServerLogQuery>,
+    QueryParams(query): QueryParams<LogSearch>,
 ) -> Result<Json<ServerLog>, Problem> {
+    let (query, search) = query.into_parts()?;
     let (id, zone) = admit(&parts, ids, query).await?;
-    parts.hosts.server_log(&id, query, &zone).await.map(Json)
+    parts.hosts.server_log(&id, query, &search, &zone).await.map(Json)
 }
 
 struct Download(Body);
@@ -82,12 +115,13 @@ impl Answers for Download {
 async fn download(
     State(parts): Server,
     Path(ids): Ids,
-    QueryParams(query): QueryParams<ServerLogQuery>,
+    QueryParams(query): QueryParams<LogSearch>,
 ) -> Result<Download, Problem> {
+    let (query, search) = query.into_parts()?;
     if query.limit.is_some() {
         return Err(Problem::bad_request("a download cannot have a limit; hint: use `from` and `to`"));
     }
     let (id, zone) = admit(&parts, ids, query).await?;
-    let parts = parts.hosts.download_log(&id, query, &zone).await?;
+    let parts = parts.hosts.download_log(&id, query, &search, &zone).await?;
     Ok(Download(Body::from_stream(stream::iter(parts).flat_map(|part| part.bytes_stream()))))
 }

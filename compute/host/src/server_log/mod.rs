@@ -62,9 +62,11 @@ pub fn routes() -> Routes<Arc<Host>> {
 }
 
 #[derive(Deserialize, ToSchema)]
-struct Zone {
+struct Options {
     /// The compute's `log_timezone`. The default is UTC.
     zone: Option<String>,
+    /// Only entries that contain this text after redaction, ignoring case.
+    search: Option<String>,
 }
 
 fn check_id(id: &str) -> Result<(), ApiError> {
@@ -88,12 +90,19 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + S
 
 type Parsed<T> = Result<Query<T>, QueryRejection>;
 
-async fn open(host: Arc<Host>, id: String, query: ServerLogQuery, zone: Parsed<Zone>) -> Result<Search, ApiError> {
+async fn open(
+    host: Arc<Host>,
+    id: String,
+    query: ServerLogQuery,
+    options: Parsed<Options>,
+) -> Result<Search, ApiError> {
     check_id(&id)?;
     query.check().map_err(|cause| ApiError::bad_request(cause, "correct that parameter"))?;
-    let zone = asked(zone, "use ?zone=NAME")?.zone.unwrap_or_default();
+    let Options { zone, search } = asked(options, "use ?zone=NAME&search=TEXT")?;
+    let (zone, search) = (zone.unwrap_or_default(), search.unwrap_or_default().to_lowercase());
     let zone = TimeZone::get(&zone).or_else(|_| TimeZone::posix(&zone)).unwrap_or(TimeZone::UTC);
-    let selection = Selection { filter: query.filter.unwrap_or_default(), from: query.from, to: query.to, zone };
+    let selection =
+        Selection { filter: query.filter.unwrap_or_default(), from: query.from, to: query.to, search, zone };
     let files = blocking(move || host.server_logs.open(&id, &host.folder(&id)).map_err(Error::Io)).await?;
     Ok(Search { files, selection })
 }
@@ -102,10 +111,10 @@ async fn read(
     State(host): State<Arc<Host>>,
     extract::Path(id): extract::Path<String>,
     query: Parsed<ServerLogQuery>,
-    zone: Parsed<Zone>,
+    options: Parsed<Options>,
 ) -> Result<Json<ServerLog>, ApiError> {
     let query = asked(query, "use ?filter=all|slow|errors&limit=NUMBER&from=TIME&to=TIME")?;
-    let search = open(host, id, query, zone).await?;
+    let search = open(host, id, query, options).await?;
     let entries = blocking(move || search.last(query.limit.unwrap_or(DEFAULT_LIMIT) as usize)).await?;
     Ok(Json(ServerLog { entries }))
 }
@@ -129,10 +138,10 @@ async fn download(
     State(host): State<Arc<Host>>,
     extract::Path(id): extract::Path<String>,
     query: Parsed<ServerLogQuery>,
-    zone: Parsed<Zone>,
+    options: Parsed<Options>,
 ) -> Result<Download, ApiError> {
     let query = asked(query, "use ?filter=all|slow|errors&from=TIME&to=TIME")?;
-    let search = open(host, id, query, zone).await?;
+    let search = open(host, id, query, options).await?;
     let (chunks, search) = blocking(move || Ok((search.chunks()?, Arc::new(search)))).await?;
     let texts = stream::iter(chunks.into_iter().rev()).then(move |chunk| {
         let search = search.clone();

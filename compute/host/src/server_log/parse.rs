@@ -19,6 +19,8 @@ pub struct Selection {
     pub filter: ServerLogFilter,
     pub from: Option<Timestamp>,
     pub to: Option<Timestamp>,
+    /// A text in lower case that each entry must contain.
+    pub search: String,
     /// The compute's `log_timezone`.
     pub zone: TimeZone,
 }
@@ -30,7 +32,7 @@ pub struct UnknownTime;
 impl Selection {
     #[cfg(test)]
     pub fn all() -> Self {
-        Self { filter: ServerLogFilter::All, from: None, to: None, zone: TimeZone::UTC }
+        Self { filter: ServerLogFilter::All, from: None, to: None, search: String::new(), zone: TimeZone::UTC }
     }
 
     /// The time of the first entry; none without a time range, which alone needs it.
@@ -69,7 +71,7 @@ pub fn format(ServerLogEntry { prefix, severity, message, details, .. }: &Server
 
 /// The last `limit` selected entries.
 pub fn entries(log: &str, selection: &Selection, limit: usize) -> Result<Vec<ServerLogEntry>, UnknownTime> {
-    let Selection { filter, from, to, zone } = selection;
+    let Selection { filter, from, to, search, zone } = selection;
     let mut entries = Vec::new();
     log.lines().filter(|line| !line.is_empty()).for_each(|line| add_line(&mut entries, line));
     if from.or(*to).is_some() {
@@ -86,6 +88,14 @@ pub fn entries(log: &str, selection: &Selection, limit: usize) -> Result<Vec<Ser
         ServerLogFilter::Slow => entry.duration_ms.is_some(),
         ServerLogFilter::Errors => ERRORS.contains(&entry.severity.as_str()),
     });
+    if !search.is_empty() {
+        // A search of the original text would reveal passwords one character at a time.
+        entries.retain(|entry| {
+            let mut shown = entry.clone();
+            redact(&mut shown);
+            format(&shown).to_lowercase().contains(search)
+        });
+    }
     let mut recent = entries.split_off(entries.len().saturating_sub(limit));
     for entry in &mut recent {
         entry.time = entry.time.or_else(|| time::of_prefix(&entry.prefix, zone));

@@ -62,10 +62,16 @@ impl Hosts {
     }
 
     /// The last matching entries. `zone` is the compute's `log_timezone`.
-    pub async fn server_log(&self, id: &str, query: ServerLogQuery, zone: &str) -> Result<ServerLog, Problem> {
+    pub async fn server_log(
+        &self,
+        id: &str,
+        query: ServerLogQuery,
+        search: &str,
+        zone: &str,
+    ) -> Result<ServerLog, Problem> {
         let (own, path) = self.place(id, &format!("/server-log?{}", query.encode()))?;
-        let (path, zone) = (&path, &[("zone", zone)]);
-        let ask = |host: String| async move { self.http.get_with_query::<ServerLog>(&host, path, zone).await };
+        let (path, options) = (&path, &[("zone", zone), ("search", search)]);
+        let ask = |host: String| async move { self.http.get_with_query::<ServerLog>(&host, path, options).await };
         let mut parts = self.ask_for_log(id, &own, ask).await?;
         parts.retain(|(_, part)| !part.entries.is_empty());
         // A host of an earlier release ignores the range, and reports no times.
@@ -86,10 +92,17 @@ impl Hosts {
     }
 
     /// The responses whose bodies form the redacted log.
-    pub async fn download_log(&self, id: &str, query: ServerLogQuery, zone: &str) -> Result<Vec<Response>, Problem> {
+    pub async fn download_log(
+        &self,
+        id: &str,
+        query: ServerLogQuery,
+        search: &str,
+        zone: &str,
+    ) -> Result<Vec<Response>, Problem> {
         let (own, path) = self.place(id, &format!("/server-log/download?{}", query.encode()))?;
-        let (http, path, zone) = (&self.http.within(DOWNLOAD_TIMEOUT), &path, &[("zone", zone)]);
-        let parts = self.ask_for_log(id, &own, |host| async move { http.get_stream(&host, path, zone).await }).await?;
+        let (http, path, options) = (&self.http.within(DOWNLOAD_TIMEOUT), &path, &[("zone", zone), ("search", search)]);
+        let parts =
+            self.ask_for_log(id, &own, |host| async move { http.get_stream(&host, path, options).await }).await?;
         Ok(parts.into_iter().map(|(_, response)| response).collect())
     }
 }
