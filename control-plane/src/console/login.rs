@@ -47,6 +47,8 @@ pub struct ConsoleSession {
     version: String,
     /// Commit of the control plane; null if the build did not record it.
     commit: Option<String>,
+    /// The UTC offset of the times of day in reasons, such as those for a suspension. Only `GET` returns it.
+    utc_offset_s: Option<i32>,
     /// The key of the login; null without one.
     key: Option<ConsoleKey>,
 }
@@ -183,7 +185,7 @@ fn session(needs_login: bool, is_logged_in: bool, key: Option<ApiKey>) -> Consol
         expires_at,
     });
     let Release { version, commit } = Release::current();
-    ConsoleSession { needs_login, is_logged_in, version, commit, key }
+    ConsoleSession { needs_login, is_logged_in, version, commit, utc_offset_s: None, key }
 }
 
 pub async fn show(State(parts): State<Arc<Parts>>, Browser(headers): Browser) -> Result<Json<ConsoleSession>, Problem> {
@@ -191,7 +193,8 @@ pub async fn show(State(parts): State<Arc<Parts>>, Browser(headers): Browser) ->
         Err(problem) if problem.status != StatusCode::UNAUTHORIZED => return Err(problem),
         checked => (checked.is_ok(), checked.ok().flatten()),
     };
-    Ok(Json(session(needs_login(&parts, &headers), is_logged_in, key)))
+    let utc_offset_s = Some(parts.zone.to_offset(Timestamp::now()).seconds());
+    Ok(Json(ConsoleSession { utc_offset_s, ..session(needs_login(&parts, &headers), is_logged_in, key) }))
 }
 
 pub async fn log_in(

@@ -390,7 +390,10 @@ impl Line {
             Err(error) => {
                 let why = answer.last_words.take().unwrap_or_else(|| error.to_string());
                 let _nobody_may_listen = out.send(answer.take().into()).await;
-                Err(format!("the connection was lost, and uncommitted changes are rolled back: {why}"))
+                Err(format!(
+                    "the connection was lost, and uncommitted changes are rolled back, but a commit in progress may \
+                     have completed: {why}"
+                ))
             }
         }
     }

@@ -262,6 +262,11 @@ impl SqlTargets {
             ))
         })?;
         let verifier: Verifier = stored.parse().map_err(|error| Problem::rule(format!("role {role}: {error}")))?;
-        verifier.keys_of(password).ok_or_else(|| password_needed(format!("incorrect password for role {role}")))
+        verifier.keys_of(password).ok_or_else(|| {
+            password_needed(match password.is_empty() {
+                true => format!("role {role} requires a password, which is not stored in the control plane"),
+                false => format!("incorrect password for role {role}"),
+            })
+        })
     }
 }
