@@ -23,7 +23,7 @@ try {
   await page.getByLabel("API key").fill(process.env.OGEL_API_KEY);
   await page.getByRole("button", { name: "Log in" }).click();
   for (const [cause, texts] of Object.entries(JSON.parse(options.findings))) {
-    const shown = await page.locator(`[data-cause="${cause}"]`).textContent();
+    const shown = await page.locator(`[data-cause="${cause}"]`).first().textContent();
     for (const text of texts) assert.ok(shown.includes(text), `${cause}: ${shown} lacks ${text}`);
   }
   await check("monitoring");
@@ -37,7 +37,7 @@ try {
   await page.mouse.up();
   await page.getByText("This period has no samples.").waitFor();
   await page.getByRole("button", { name: "Clear selection" }).click();
-  await page.locator('[data-cause="lock_queue"]').getByRole("button").click();
+  await page.locator('[data-cause="lock_queue"]').first().getByRole("button").click();
   await page.getByRole("button", { name: "Clear selection" }).waitFor();
   await page.getByRole("button", { name: "Blockers" }).click();
   await page.getByRole("grid", { name: "Blockers" }).getByText("idle in transaction").first().waitFor();

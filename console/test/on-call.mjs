@@ -20,6 +20,7 @@ await page.getByText(`waits for process ${pid}`).waitFor();
 assert.deepEqual(await faults(page), []);
 if (process.env.OGEL_SCREENSHOT) await page.screenshot({ path: process.env.OGEL_SCREENSHOT });
 await blocker.getByRole("button", { name: "Terminate session" }).click();
+await page.getByRole("dialog").getByRole("button", { name: "Terminate session" }).click();
 await blocker.waitFor({ state: "detached" });
 
 const links = page.getByRole("navigation").getByRole("link");

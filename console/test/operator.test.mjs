@@ -114,3 +114,11 @@ test("the state of the backups is shown, also if there are none", async () => {
     await page.getByRole("link", { name: "Operations" }).click();
   }
 });
+
+test("a key for hosts is not listed with the permission all", async () => {
+  const page = await console.open("/");
+  const json = [{ id: 1, name: "rack", right: "all", scope: "hosts", created_at: new Date().toISOString() }];
+  await page.route("**/api/v2/api_keys", (route) => route.fulfill({ json }));
+  await page.getByRole("link", { name: "Operator" }).click();
+  await page.getByRole("row", { name: /^rack compute hosts/ }).waitFor();
+});

@@ -67,5 +67,6 @@ test("what runs is shown and can be cancelled", async () => {
   const page = await console.open(path());
   const item = page.getByRole("listitem").filter({ hasText: "waits for process 4101" });
   await item.getByRole("button", { name: "Cancel" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Cancel statement" }).click();
   await item.waitFor({ state: "detached" });
 });

@@ -69,3 +69,15 @@ test("one of three thousand roles is found, and a branch that is gone is not tak
   await page.getByText("Branch not found").waitFor();
   assert.equal(await page.getByRole("button", { name: /^Delete/ }).count(), 0);
 });
+
+test("a role named .. is addressed in a way that the browser keeps", async () => {
+  const page = await console.open(await at());
+  await page.getByRole("button", { name: "Create role" }).click();
+  await page.getByRole("dialog").getByLabel("Name").fill("..");
+  await page.keyboard.press("Enter");
+  await page.getByRole("button", { name: "Done" }).click();
+  await page.getByRole("button", { name: "Delete role .." }).click();
+  const sent = page.waitForRequest((request) => request.method() === "DELETE");
+  await page.getByRole("dialog").getByRole("button", { name: "Delete role" }).click();
+  assert.match((await sent).url(), /\/roles\/\.\.%00$/);
+});

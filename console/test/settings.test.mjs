@@ -111,3 +111,32 @@ test("a project goes only when its name is typed; one whose name cannot be typed
   await page.getByText("was permanently deleted").waitFor();
   assert.deepEqual((await console.fixture("/ogel/v1/deleted")).deleted, []);
 });
+
+test("a pending restart is shown after a reload, and an ignored setting is not called applied", async () => {
+  const page = await console.open(`/projects/${(await project(0)).id}/settings`);
+  const settings = part(page, "PostgreSQL settings");
+  await settings.getByLabel("Value of work_mem").fill("24MB");
+  await save(page, "PostgreSQL settings");
+  await settings.getByText("still uses the previous settings").waitFor();
+  await page.reload();
+  await settings.getByText("still uses the previous settings").waitFor();
+  await page.route("**/restart*", async (route) => {
+    if (!route.request().url().endsWith("?accept_loss=true")) {
+      const json = { code: "UNLOGGED_ROWS_AT_RISK", message: "work_mem is not the cause", request_id: "1" };
+      return route.fulfill({ status: 422, json });
+    }
+    const { endpoint } = await (await route.fetch()).json();
+    await route.fulfill({
+      json: { endpoint: { ...endpoint, ignored_settings: [{ name: "a.b", reason: "unknown" }] } },
+    });
+  });
+  const dialog = page.getByRole("dialog");
+  await settings.getByRole("button", { name: "Restart compute" }).click();
+  await dialog.getByRole("button", { name: "Restart compute" }).click();
+  // A name keeps its case at the beginning of a sentence.
+  await dialog.getByText("work_mem is not the cause.", { exact: true }).waitFor();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await settings.getByRole("button", { name: "Restart and lose unlogged rows" }).click();
+  await dialog.getByRole("button", { name: "Restart and lose them" }).click();
+  await page.getByText("ignores some of its settings").waitFor();
+});

@@ -8,10 +8,10 @@ import { root } from "../bundle.mjs";
 import { startConsole } from "./console.mjs";
 import { withDatabase } from "./sql-database.mjs";
 
-const contents = ["parts/quote", "screens/sql/file", "screens/sql/plan", "screens/sql/statements"].map((name) => `export * from "./web/${name}";`).join("\n");
+const contents = ["parts/quote", "screens/sql/file", "screens/sql/plan", "screens/sql/statements", "screens/sql/losses", "screens/sql/marks"].map((name) => `export * from "./web/${name}";`).join("\n");
 const outfile = `${mkdtempSync(`${tmpdir()}/ogel-console-test-`)}/parts.mjs`;
 await build({ stdin: { contents, resolveDir: root }, bundle: true, outfile, format: "esm", logLevel: "silent" });
-const { FileWriter, offsetOf, quoteName, quoteValue, readPlan, statements } = await import(outfile);
+const { FileWriter, offsetOf, quoteName, quoteValue, readPlan, changesAll, markPoints, withMarks } = await import(outfile);
 rmSync(dirname(outfile), { recursive: true });
 
 const database = withDatabase(startConsole());
@@ -33,11 +33,37 @@ test("PostgreSQL reads every name as it is meant", async () => {
   assert.deepEqual(found.flat(), names);
 });
 
-test("statements end at their own semicolons only", () => {
-  const parts = ["SELECT ';'", "DO $x$ BEGIN; END $x$", `SELECT 1 AS "a;b" -- ;\n`, "SELECT /* ; */ 2"];
-  const text = `-- first;\n${parts.join(";\n")};;`;
-  assert.deepEqual(statements(text).map(({ from, to }) => text.slice(from, to)), parts);
-  assert.equal(offsetOf("a👋b", 3), 3);
+/** Statements whose tokens are separated by spaces already. */
+const partsOf = (text) => [...text.matchAll(/[^; ][^;]*/g)].map(({ 0: sql, index }) => ({ from: index, to: index + sql.length, sql, outline: sql }));
+
+test("a change of every row is found wherever the text commits it", () => {
+  const asks = (text, isOpen = false) => changesAll(partsOf(text), isOpen) !== undefined;
+  for (const text of [
+    "begin; delete from t; commit",
+    "begin; rollback; update t set a = ( select 1 where true )",
+    "with d as ( delete from t returning * ) select * from d where true",
+    "with s as ( select 1 ) update t set a = 1",
+    "explain analyze delete from t",
+    "explain ( analyze , buffers ) delete from t",
+    "begin; savepoint s; delete from t; rollback to s; delete from u; end",
+  ]) assert.ok(asks(text), text);
+  for (const text of [
+    "begin; delete from t",
+    "delete from t where ( a = 1 )",
+    "begin; commit and chain; delete from t",
+    "begin; delete from t; rollback",
+    "explain delete from t",
+    "with s as ( select 1 for update ) insert into t values ( 1 ) on conflict ( a ) do update set a = 1",
+  ]) assert.ok(!asks(text), text);
+  assert.deepEqual([asks("delete from t", true), asks("commit; delete from t", true)], [false, true]);
+});
+
+test("the position of an error does not count the questions for marks", () => {
+  const text = "begin; delete from 👋; commit; delete from nope";
+  const { sent, originalPosition } = withMarks(text, markPoints(partsOf(text), false));
+  assert.equal(sent.match(/ogel_mark/g).length, 2);
+  const position = [...sent.slice(0, sent.indexOf("nope"))].length + 1;
+  assert.equal(offsetOf(text, originalPosition(position)), text.indexOf("nope"));
 });
 
 test("the shares of a plan's steps add up to the whole, with workers and CTEs, too", async () => {

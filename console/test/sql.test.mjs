@@ -178,6 +178,7 @@ test("what was run on one branch is taken back there, and read there, whatever i
   await run(page, "SELECT repeat('long ', 400) AS body; DELETE FROM crates WHERE n = 1");
   await shown(page).getByText("DELETE 1").waitFor();
   await page.getByLabel("Branch").selectOption(other.id);
+  await shown(page).getByText("From the branch main,").waitFor();
   asked.length = 0;
   await page.locator('[data-at="0,0"]').dblclick();
   await page.getByText("text, 2,000 characters").waitFor();

@@ -76,6 +76,12 @@ test("what somebody else has changed meanwhile is not overwritten, and nothing i
   await page.getByText("another session changed or deleted it").waitFor();
   const names = await database.run("SELECT name FROM customers WHERE id IN (1, 2) ORDER BY id");
   assert.deepEqual(names, [["<b>bold</b><script>alert(1)</script>"], ["theirs"]]);
+  await page.getByRole("button", { name: "Cancel" }).click();
+  await page.getByRole("button", { name: "Discard" }).click();
+  await cell(page, 1, 1).getByText("theirs").waitFor();
+  await page.getByRole("button", { name: "Add row" }).click();
+  // Only the rows in view are drawn.
+  await cell(page, 200, 0).waitFor();
 });
 
 test("rows are changed, added and deleted as the SQL says that is shown before", async () => {

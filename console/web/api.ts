@@ -10,14 +10,22 @@ export interface Problem {
   /** Cause and next step. */
   message: string;
   requestId?: string;
+  /** A change was sent, and may or may not have been applied. */
+  isUnsure?: boolean;
 }
 
-/** A change was sent, and nobody has heard what became of it. */
-export const UNSURE = "UNSURE";
+/** Counts the changes with an unknown outcome. What the screen shows is loaded again after each. */
+export const unknownOutcomes = signal(0);
 
-/** What a refused change means: `failure`, unless it may have been done. */
-export const consequence = ({ code }: Problem, failure: string) =>
-  code === UNSURE || code === "TIMEOUT" ? "The outcome is unknown" : failure;
+export function unsure(problem: Problem): Problem {
+  unknownOutcomes.value += 1;
+  return { ...problem, isUnsure: true };
+}
+
+/** What a failed change means: `failure`, unless it may have been applied. */
+export const consequence = ({ isUnsure }: Problem, failure: string) => (isUnsure ? "The outcome is unknown" : failure);
+
+export const INTERRUPTED: Problem = { status: 0, code: "LOST", message: "the response was interrupted" };
 
 export type Answer<T> = { value: T; problem?: undefined } | { value?: undefined; problem: Problem };
 
@@ -25,7 +33,11 @@ export interface Options {
   signal?: AbortSignal;
   /** Waking a database and making a project take longer than reading. */
   limitMs?: number;
+  /** The request changes nothing that lasts, although it is not a GET. */
+  isSafe?: boolean;
 }
+
+export const SAFE = { isSafe: true };
 
 const LIMIT_MS = 30_000;
 
@@ -43,7 +55,7 @@ function noteOmission(path: string, omitted: string | null): void {
   omissions.value = all;
 }
 
-export const get = <T>(path: string, options?: Options) => request<T>("GET", path, undefined, options);
+export const get = <T>(path: string, options?: Options) => request<T>("GET", path, undefined, { ...options, ...SAFE });
 export const post = <T>(path: string, body?: unknown, options?: Options) => request<T>("POST", path, body, options);
 export const put = <T>(path: string, body: unknown, options?: Options) => request<T>("PUT", path, body, options);
 export const patch = <T>(path: string, body: unknown, options?: Options) => request<T>("PATCH", path, body, options);
@@ -53,6 +65,10 @@ export const remove = <T>(path: string, options?: Options) => request<T>("DELETE
 export function url(parts: TemplateStringsArray, ...values: (string | number)[]): string {
   return parts.reduce((path, part, at) => path + encodeURIComponent(values[at - 1] ?? "") + part);
 }
+
+/** The path of a role or a database. Browsers drop the segments `.` and `..`, so the server accepts them with a suffix. */
+export const named = (list: string, name: string) =>
+  `${list}/${encodeURIComponent(name)}${/^\.\.?$/.test(name) ? "%00" : ""}`;
 
 /** The control plane says "none" by null or by leaving a field out; screens see only the latter. Lists keep their nulls. */
 function dropNull(this: unknown, _name: string, value: unknown): unknown {
@@ -72,7 +88,7 @@ async function request<T>(method: string, path: string, body: unknown, options: 
 
 /** A response as a file. One that is interrupted is a problem. */
 export async function download(path: string): Promise<Answer<Blob>> {
-  const options = { limitMs: 3_600_000 };
+  const options = { limitMs: 3_600_000, ...SAFE };
   const { response, problem } = await send("GET", path, undefined, options);
   if (problem) return { problem };
   try {
@@ -121,7 +137,10 @@ async function send(method: string, path: string, body: unknown, options: Option
     noteOmission(path, response.ok ? response.headers.get("ogel-omitted") : null);
     if (response.ok) return { response };
     if (response.status === 401 && path !== "/ogel/v1/session") isLoggedOut.value = true;
-    return { problem: await refusal(response) };
+    const problem = await refusal(response);
+    // Only the control plane's own 503 says that it has not carried out the request.
+    const isRefused = response.status < 500 || (response.status === 503 && problem.requestId !== undefined);
+    return { problem: isRefused || options.isSafe ? problem : unsure(problem) };
   } catch (error) {
     return { problem: broken(error, options) };
   }
@@ -145,15 +164,16 @@ async function refusal(response: Response): Promise<Problem> {
   };
 }
 
-function broken(error: unknown, { signal, limitMs = LIMIT_MS }: Options): Problem {
-  if (signal?.aborted) return { status: 0, code: "ABORTED", message: "the request was cancelled" };
-  if (error instanceof DOMException && error.name === "TimeoutError") {
-    const message = `no answer within ${Math.round(limitMs / 1000)} s: check whether the operation completed before you retry`;
-    return { status: 0, code: "TIMEOUT", message };
-  }
-  return {
-    status: 0,
-    code: "UNREACHABLE",
-    message: "the control plane cannot be reached: `ogel status` shows whether it is running",
-  };
+function broken(error: unknown, { signal, limitMs = LIMIT_MS, isSafe }: Options): Problem {
+  const isTimeout = error instanceof DOMException && error.name === "TimeoutError";
+  const problem = signal?.aborted
+    ? { status: 0, code: "ABORTED", message: "the request was cancelled" }
+    : isTimeout
+      ? { status: 0, code: "TIMEOUT", message: `no answer within ${Math.round(limitMs / 1000)} s` }
+      : {
+          status: 0,
+          code: "UNREACHABLE",
+          message: "the control plane cannot be reached: `ogel status` shows whether it is running",
+        };
+  return isSafe ? problem : unsure(problem);
 }

@@ -1,6 +1,7 @@
 import { render } from "preact";
 import { useEffect } from "preact/hooks";
 import { isLoggedOut } from "./api";
+import "./double-click";
 import { Failure } from "./parts/failure";
 import { Toasts } from "./parts/toast";
 import { Lazy } from "./screen";

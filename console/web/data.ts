@@ -1,7 +1,7 @@
 // Answers that screens show: kept while other screens are open, so that going back shows them at once, and asked for again in the background.
-import { type Signal, signal } from "@preact/signals";
+import { type Signal, effect, signal, untracked } from "@preact/signals";
 import { useCallback, useEffect } from "preact/hooks";
-import { type Answer, type Problem, get } from "./api";
+import { type Answer, type Problem, get, unknownOutcomes } from "./api";
 
 /** What is known of an answer. After a failed refresh there are both: the last value, and why it is not newer. */
 export interface Got<T> {
@@ -32,11 +32,13 @@ export function useGet<T>(path: string | undefined, everyS = 0): Got<T> & { relo
   return useAnswer<T>(path, () => get<T>(path!), everyS);
 }
 
-/** Like `useGet`, for answers that take more than one request. `key` tells them apart. What is there so far can be shown meanwhile. */
+/** Like `useGet`, for answers that take more than one request. `key` tells them apart. What is there so far can be shown meanwhile.
+ * Without `isKept`, the answer is forgotten when its screen closes: use that for one from which a change is derived. */
 export function useAnswer<T>(
   key: string | undefined,
   ask: (showSoFar: (value: T) => void) => Promise<Answer<T>>,
   everyS = 0,
+  { isKept = true } = {},
 ): Got<T> & { reload: () => Promise<void> } {
   const reload = useCallback(async () => {
     if (key === undefined) return;
@@ -54,7 +56,9 @@ export function useAnswer<T>(
     return () => {
       clearInterval(timer);
       here.delete(reload);
-      if (here.size === 0) shown.delete(key);
+      if (here.size > 0) return;
+      shown.delete(key);
+      if (!isKept) kept.delete(key);
     };
   }, [key, everyS, reload]);
   return { ...(key === undefined ? {} : entry<T>(key).value), reload };
@@ -68,6 +72,10 @@ export function refresh(prefix: string): void {
     else kept.delete(key);
   }
 }
+
+effect(() => {
+  if (unknownOutcomes.value > 0) untracked(() => refresh("/"));
+});
 
 /** Nothing of one login is shown to the next. */
 export function forgetAll(): void {

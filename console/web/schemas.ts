@@ -19,6 +19,10 @@ export interface components {
             unattributed_s: number;
             waits: components["schemas"]["WaitShare"][];
         };
+        AddedDestination: {
+            destination: components["schemas"]["Destination"];
+            signing_secret?: string;
+        };
         Advice: {
             findings: components["schemas"]["AdviceFinding"][];
             incomplete: string[];
@@ -52,6 +56,7 @@ export interface components {
         ApplyReport: {
             already_equal: string[];
             already_equal_count: number;
+            applied_at?: string;
             conflict_count: number;
             conflicts: components["schemas"]["RowConflict"][];
             dropped: string[];
@@ -132,6 +137,7 @@ export interface components {
             default: boolean;
             expires_at?: string;
             id: string;
+            keeps_credentials?: boolean;
             last_reset_at?: string;
             name: string;
             own_passwords?: boolean;
@@ -217,6 +223,7 @@ export interface components {
             is_logged_in: boolean;
             key?: components["schemas"]["ConsoleKey"];
             needs_login: boolean;
+            utc_offset_s?: number;
             version: string;
         };
         Counters: {
@@ -360,6 +367,7 @@ export interface components {
             disabled: boolean;
             host: string;
             id: string;
+            ignored_settings?: components["schemas"]["IgnoredSetting"][];
             lag?: components["schemas"]["Lag"];
             passwordless_access: boolean;
             pooler_enabled: boolean;
@@ -369,6 +377,7 @@ export interface components {
             proxy_host: string;
             region_id: string;
             replica_kind?: components["schemas"]["ReplicaKind"];
+            restart_pending: boolean;
             settings: components["schemas"]["EndpointSettings"];
             suspend_timeout_seconds: number;
             type: components["schemas"]["EndpointType"];
@@ -432,6 +441,7 @@ export interface components {
             own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
+            scope: components["schemas"]["KeyScope"];
             server_log?: boolean;
         }[];
         "GET /ogel/v1/projects/{project}/tier": {
@@ -483,6 +493,10 @@ export interface components {
             error: components["schemas"]["HistoryError"];
         };
         HostState: "answers" | "silent" | "lost";
+        IgnoredSetting: {
+            name: string;
+            reason: string;
+        };
         Import: {
             began_at: string;
             branch: string;
@@ -567,6 +581,21 @@ export interface components {
             image: string;
             name: string;
         };
+        KeyPassword: {
+            branches: string[];
+            error?: string;
+            project: string;
+            project_name: string;
+            read_at: string;
+            replaced: boolean;
+            restorable_on?: string[];
+            role: string;
+        };
+        KeyPasswords: {
+            is_incomplete?: boolean;
+            passwords: components["schemas"]["KeyPassword"][];
+        };
+        KeyScope: "all" | "hosts" | "proxies" | "on_call";
         KnownHost: {
             address: string;
             computes: number;
@@ -942,6 +971,14 @@ export interface components {
             role: string;
             server_version: string;
             session: string;
+        };
+        SqlStatement: {
+            from: number;
+            outline?: string;
+            to: number;
+        };
+        SqlStatements: {
+            statements: components["schemas"]["SqlStatement"][];
         };
         Statement: {
             calls: number;

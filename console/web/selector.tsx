@@ -17,7 +17,7 @@ interface Selection {
 }
 
 /** Query parameters that name objects of one branch, which another branch may not have. */
-const PER_BRANCH = { database: "", role: "", schema: "", table: "", statement: "", upgrade: "" };
+const PER_BRANCH = { database: "", role: "", schema: "", table: "", statement: "", upgrade: "", compute: "" };
 
 const override = signal<Selection | undefined>(undefined);
 

@@ -1,6 +1,6 @@
 // Whether somebody is logged in.
 import { signal } from "@preact/signals";
-import { type Problem, get, isLoggedOut, post, remove } from "./api";
+import { type Problem, SAFE, get, isLoggedOut, post, remove } from "./api";
 import { forgetAll } from "./data";
 import type { Session } from "./types";
 
@@ -19,7 +19,7 @@ export async function loadSession(): Promise<void> {
 }
 
 export async function logIn(key: string): Promise<Problem | undefined> {
-  const { problem } = await post(PATH, { key });
+  const { problem } = await post(PATH, { key }, SAFE);
   // The previous login may have expired, and had other permissions.
   forgetAll();
   if (!problem) await loadSession();

@@ -1,7 +1,7 @@
 // What is around every screen: where one is, and where one can go.
 import { signal } from "@preact/signals";
 import { useEffect, useMemo, useRef } from "preact/hooks";
-import { url } from "./api";
+import { consequence, url } from "./api";
 import { useGet } from "./data";
 import { KeySummary } from "./key-summary";
 import { Empty } from "./parts/empty";
@@ -129,7 +129,7 @@ function Foot() {
   const { needs_login, version, commit } = session.value!;
   const leave = async () => {
     const problem = await logOut();
-    if (problem) toast(`Still logged in: ${problem.message}`, "problem");
+    if (problem) toast(`${consequence(problem, "Still logged in")}: ${problem.message}`, "problem");
   };
   return (
     <footer class="shell-foot">

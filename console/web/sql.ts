@@ -1,6 +1,6 @@
 // SQL sessions on a project: `open`, then `run` any number of times, then `close`. Opening wakes the database.
-import { type Answer, type Options, type Problem, post, remove, stream, url } from "./api";
-import type { SqlSession, Time } from "./types";
+import { type Answer, type Options, type Problem, SAFE, post, remove, stream, url } from "./api";
+import type { SqlSession, SqlStatements, Time } from "./types";
 
 const OPEN_LIMIT_MS = 60_000;
 
@@ -48,12 +48,16 @@ export type Line =
   | { problem: Problem };
 
 export function open(project: string, wanted: SessionWanted, options?: Options): Promise<Answer<SqlSession>> {
-  return post<SqlSession>(url`/ogel/v1/projects/${project}/sql`, { use_reserved: false, ...wanted }, { limitMs: OPEN_LIMIT_MS, ...options });
+  return post<SqlSession>(url`/ogel/v1/projects/${project}/sql`, { use_reserved: false, ...wanted }, { limitMs: OPEN_LIMIT_MS, ...SAFE, ...options });
 }
 
+/** Unless `options` say otherwise, the SQL must commit no change. */
 export function run(session: string, sql: string, maxRows?: number, options?: Options): AsyncGenerator<Line> {
-  return stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows }, options);
+  return stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows }, { ...SAFE, ...options });
 }
 
-export const cancel = (session: string) => post<void>(url`/ogel/v1/sql/${session}/cancel`);
-export const close = (session: string) => remove<void>(url`/ogel/v1/sql/${session}`);
+export const cancel = (session: string) => post<void>(url`/ogel/v1/sql/${session}/cancel`, undefined, SAFE);
+export const close = (session: string) => remove<void>(url`/ogel/v1/sql/${session}`, SAFE);
+
+/** Finds the statements of a text with the server's lexer. Wakes no compute. */
+export const split = (project: string, sql: string) => post<SqlStatements>(url`/ogel/v1/projects/${project}/sql/split`, { sql }, SAFE);

@@ -28,6 +28,7 @@ export type Snapshot = Schemas["Snapshot"];
 // /ogel/v1
 
 export type ActivityReport = Schemas["ActivityReport"];
+export type AddedDestination = Schemas["AddedDestination"];
 export type Advice = Schemas["Advice"];
 export type AllDeleted = Schemas["AllDeleted"];
 export type ApplyReport = Schemas["ApplyReport"];
@@ -53,6 +54,7 @@ export type Drill = Schemas["Drill"];
 export type HistoryLine = Schemas["HistoryLine"];
 export type Import = Schemas["Import"];
 export type Imports = Schemas["Imports"];
+export type KeyPasswords = Schemas["KeyPasswords"];
 export type KnownHost = Schemas["KnownHost"];
 export type Level = Schemas["Level"];
 export type Limits = Schemas["Limits"];
@@ -78,6 +80,7 @@ export type Session = Schemas["ConsoleSession"];
 export type Slot = Schemas["Slot"];
 export type SlotList = Schemas["Slots"];
 export type SqlSession = Schemas["SqlSession"];
+export type SqlStatements = Schemas["SqlStatements"];
 export type StorageMeasurement = Schemas["StorageMeasurement"];
 export type StorageUsage = Schemas["StorageUsage"];
 export type StoredBranch = Schemas["BranchCard"];

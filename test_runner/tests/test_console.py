@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
 from harness.cluster import pg_bin
 from harness.console import CONSOLE, MISSING
-from harness.project import Project
+from harness.project import MakeProject, Project
 
 
 @pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
@@ -37,3 +40,39 @@ def test_the_console_offers_each_key_what_it_may_do(make_cluster, monkeypatch: p
     keys = {kind: shop.ogel("key", "create", kind, *options)["key"] for kind, options in kinds.items()}
     command = ["node", "test/keys.mjs", shop.api.url.removesuffix("/api/v2"), shop.id, json.dumps(keys)]
     subprocess.run(command, cwd=CONSOLE, check=True, timeout=1200)
+    (local,) = shop.api.ask("GET", "/projects?search=main")["projects"]
+    address = f"{shop.api.url.removesuffix('/api/v2')}/projects/{local['id']}/queries"
+    subprocess.run(["node", "test/password.mjs", address, keys["all"]], cwd=CONSOLE, check=True, timeout=240)
+
+
+def run_in_browser(project: Project, file: str, **variables: str) -> None:
+    environment = os.environ | {
+        "OGEL_TEST_CONSOLE": project.api.url.removesuffix("/api/v2"),
+        "OGEL_TEST_KEY": project.api.key,
+        "OGEL_TEST_PROJECT": project.id,
+        "OGEL_TEST_URL": project.url(),
+        "OGEL_TEST_PSQL": str(pg_bin("psql")),
+        **variables,
+    }
+    done = subprocess.run(["node", file], cwd=CONSOLE, env=environment, capture_output=True, text=True, timeout=900)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
+@pytest.mark.timeout(960)
+def test_the_console_acts_on_what_the_user_saw(make_project: MakeProject) -> None:
+    # The test restores the branch to before its last change, which must not be one of autovacuum.
+    run_in_browser(make_project(autovacuum_naptime="1h"), "test/actions.mjs")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
+@pytest.mark.timeout(960)
+def test_logs_replicas_destinations_and_keys_in_the_console(make_isolated_project: MakeProject) -> None:
+    with HTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as webhook:
+        threading.Thread(target=webhook.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{webhook.server_port}/"
+        try:
+            run_in_browser(make_isolated_project(), "test/screens.mjs", OGEL_TEST_WEBHOOK=url)
+        finally:
+            webhook.shutdown()

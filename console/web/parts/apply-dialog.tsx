@@ -14,34 +14,42 @@ const ACTIONS: { value: OnConflict; name: string }[] = [
   { value: "overwrite", name: "Overwrite them" },
 ];
 
+/** A committed transaction. A restore can reuse its ID, so the server also checks when and where it was seen. */
+export interface Transaction {
+  xid: number;
+  known_at?: string;
+  /** The position of its commit. */
+  source_lsn?: string;
+}
+
 interface ApplyProps {
   place: HistoryPlace;
   /** The transaction to undo. Without it, the branch is merged into its parent. */
-  xid?: number;
+  transaction?: Transaction;
   title: string;
-  done: (applied: { target: string; xid: number }) => void;
+  done: (applied: Transaction, target: string) => void;
   close: () => void;
   children?: ComponentChildren;
 }
 
 /** Previews an undo or a merge on a copy, and applies it when the user confirms. */
-export function ApplyDialog({ place, xid, title, done, close, children }: ApplyProps) {
-  const route = xid === undefined ? "merge" : "undo";
+export function ApplyDialog({ place, transaction, title, done, close, children }: ApplyProps) {
+  const route = transaction ? "undo" : "merge";
   const [action, setAction] = useState<OnConflict>("stop");
   const [running, setRunning] = useState<string>();
   /** The result of an attempt that did not commit. */
   const [failed, setFailed] = useState<Answer<Result>>();
-  const { step, answer: preview } = useResult(place, route, { xid, on_conflict: action, dry_run: true });
+  const { step, answer: preview } = useResult(place, route, { ...transaction, on_conflict: action, dry_run: true });
   const report = failed?.value?.apply ?? preview?.value?.apply;
   const problem = failed?.problem ?? preview?.problem;
   const apply = async () => {
     setRunning("starting");
-    const body = { xid, on_conflict: action, dry_run: false, source_lsn: report?.source_lsn };
+    const body = { ...transaction, on_conflict: action, dry_run: false, source_lsn: report?.source_lsn };
     const answer = await request(place, route, body, setRunning);
     const applied = answer.value?.apply;
     setRunning(undefined);
     if (!applied?.xid) return setFailed(answer);
-    done({ target: applied.target, xid: applied.xid });
+    done({ xid: applied.xid, known_at: applied.applied_at }, applied.target);
     close();
   };
   const choose = (chosen: OnConflict) => {
@@ -50,7 +58,7 @@ export function ApplyDialog({ place, xid, title, done, close, children }: ApplyP
   };
   const canOverride = report?.conflicts.some((conflict) => conflict.can_override) || action !== "stop";
   return (
-    <Dialog title={title} close={close}>
+    <Dialog title={title} close={close} isBusy={!!running}>
       <div class="apply">
         {!preview && <p class="loading">{progressText(step)}</p>}
         {report && <Report report={report} />}
@@ -59,8 +67,8 @@ export function ApplyDialog({ place, xid, title, done, close, children }: ApplyP
         {running && <p role="status">{progressText(running)}</p>}
         {children}
         <footer>
-          <button type="button" class="button" onClick={close}>
-            {running ? "Close" : "Cancel"}
+          <button type="button" class="button" disabled={!!running} onClick={close}>
+            Cancel
           </button>
           <button
             type="button"
@@ -68,7 +76,7 @@ export function ApplyDialog({ place, xid, title, done, close, children }: ApplyP
             disabled={report?.outcome !== "ready" || !!running}
             onClick={apply}
           >
-            {xid === undefined ? "Merge rows" : "Undo transaction"}
+            {transaction ? "Undo transaction" : "Merge rows"}
           </button>
         </footer>
       </div>

@@ -2,6 +2,7 @@
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import type { Why } from "../types";
+import { inLocalTime } from "./local-time";
 
 /** The catalog may hold an earlier release's wording. A reason without a code is displayed unchanged. */
 const REASONS = new Map<Why["reason_code"], string>([
@@ -28,7 +29,7 @@ export function describe({ is_awake, reason = "", reason_code, is_off = reason_c
   const state = is_awake ? "Running" : is_off ? "Stopped" : "Suspended";
   // A compute that is stopped while suspended keeps the reason for its suspension.
   const code = state === "Stopped" ? "user_stopped" : reason_code;
-  return { state, because: REASONS.get(code) ?? reason };
+  return { state, because: REASONS.get(code) ?? inLocalTime(reason) };
 }
 
 /** The response of the `why` route, for screens whose list of branches does not say which are stopped. */

@@ -1,7 +1,7 @@
 // Questions of screens to a database, one after the other.
 import { effect } from "@preact/signals";
 import { useEffect, useMemo } from "preact/hooks";
-import { type Answer, type Problem, UNSURE, isLoggedOut, stream, url } from "../api";
+import { type Answer, INTERRUPTED, type Options, type Problem, SAFE, isLoggedOut, stream, unsure, url } from "../api";
 import { type Cell, type Line, type SessionWanted, type SqlError, type SqlSession, cancel, close, open, run } from "../sql";
 import { ASK_MARK, type Mark, readMark } from "./mark";
 import { askPassword } from "./password";
@@ -66,7 +66,7 @@ export async function gather(lines: AsyncGenerator<Line>): Promise<Answer<Result
     else if ("lost" in line) return { problem: problem ?? { status: 0, code: "LOST", message: line.lost }, isLost: true };
     else if ("ready" in line) return problem ? { problem } : { value: results };
   }
-  return { problem: { status: 0, code: "LOST", message: "the response was interrupted: check whether the operation completed before you retry" }, isLost: true };
+  return { problem: INTERRUPTED, isLost: true };
 }
 
 /** Closes a session while its page goes: a transaction that nobody can end any more would hold its locks. Only `keepalive` outlives a page. */
@@ -78,8 +78,8 @@ export function leave(session: string): void {
 export const NEW_CONNECTION = "NEW_CONNECTION";
 
 /** Like `run`, but only where the run before was: it relies on what that has set. */
-export const runThere = (session: string, sql: string, maxRows: number) =>
-  stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows, same_connection: true });
+export const runThere = (session: string, sql: string, maxRows: number, options: Options = SAFE) =>
+  stream<Line>(url`/ogel/v1/sql/${session}/run`, { sql, max_rows: maxRows, same_connection: true }, options);
 
 /** The session is not there any more, or cannot log in again after it was idle: nothing was run. */
 export const needsNewSession = ({ code }: Problem) => code === "NOT_FOUND" || code === "PASSWORD_NEEDED";
@@ -90,22 +90,24 @@ export class Database {
   #branch?: string;
   #last: Promise<unknown> = Promise.resolve();
   #isClosed = false;
+  #cancellations = 0;
 
   constructor(
     readonly project: string,
     readonly wanted: SessionWanted,
   ) {}
 
-  /** The results of one statement or several. An error of any is the answer to all. */
+  /** The results of one query or several. An error of any is the answer to all. Changes need `change`. */
   ask(sql: string, mostRows = MOST_ROWS): Promise<Answer<Result[]>> {
     return this.#inTurn(() => this.#askAgain(sql, mostRows));
   }
 
   /** Does several things, or none: what `check` finds wrong with their results takes them back. */
-  change(sql: string, check: (results: Result[]) => Problem | undefined): Promise<Answer<Saved>> {
+  change(sql: string, check?: (results: Result[]) => Problem | undefined): Promise<Answer<Saved>> {
+    const cancellations = this.#cancellations;
     return this.#inTurn(async () => {
       const { value, problem } = await this.#askAgain(`BEGIN;\n${sql}`, MOST_ROWS);
-      const wrong = problem ?? check(value.slice(1));
+      const wrong = this.#cancellations > cancellations ? CANCELLED : (problem ?? check?.(value.slice(1)));
       if (!this.#session) return { problem: wrong ?? LOST };
       const ended = await this.#ask(this.#session, wrong ? "ROLLBACK" : `${ASK_MARK}; COMMIT`, 1);
       const failed = wrong ?? unheard(ended.problem) ?? (ended.value![1]?.tag === "COMMIT" ? undefined : LOST);
@@ -141,7 +143,9 @@ export class Database {
     return answer;
   }
 
+  /** Cancels the running statement. A change that has not begun to commit is rolled back. */
   cancel(): void {
+    this.#cancellations += 1;
     if (this.#session) void cancel(this.#session);
   }
 
@@ -161,10 +165,11 @@ export class Database {
 const SQLSTATE = /^[0-9A-Z]{5}$/;
 
 /** Of a COMMIT: only PostgreSQL itself can say that it was none. */
-function unheard(problem: Problem | undefined): Problem | undefined {
-  return problem && !SQLSTATE.test(problem.code) ? { ...problem, code: UNSURE } : problem;
+export function unheard(problem: Problem | undefined): Problem | undefined {
+  return problem && !SQLSTATE.test(problem.code) ? unsure(problem) : problem;
 }
 
+const CANCELLED: Problem = { status: 0, code: "CANCELLED", message: "the change was cancelled, and rolled back" };
 const LOST: Problem = { status: 0, code: "LOST", message: "the session has ended meanwhile, and what was not committed is rolled back: look at the rows again" };
 const openOnes = new Set<Database>();
 addEventListener("pagehide", () => openOnes.forEach((database) => database.close(leave)));

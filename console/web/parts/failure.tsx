@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { Problem } from "../api";
+import { type Problem, consequence } from "../api";
 import type { Got } from "../data";
 import { Empty } from "./empty";
 import { Icon } from "./icon";
@@ -12,8 +12,9 @@ export function Failure({ what, problem, retry }: { what: string; problem: Probl
     <div class="failure" role="alert">
       <Icon name="alert" />
       <div>
-        <strong>{what}</strong>
+        <strong>{consequence(problem, what)}</strong>
         <p>{marked(sentence(problem.message))}</p>
+        {problem.isUnsure && <p>The server may have applied the request. Check that before you repeat it.</p>}
         {problem.requestId && <p class="muted small">Request {problem.requestId}</p>}
         {retry && (
           <button class="button" onClick={retry}>
@@ -60,8 +61,11 @@ export function Loaded<T>({ got: { value, problem, at, reload }, what, isScreen,
   );
 }
 
+/** A first word that may be a name, whose case matters: it is not a plain word, or is a subject without an article. */
+const NAME_FIRST = /^(?:[a-z]*[^a-z\s,:;'-]|(?!(?:it|this|that|there|nothing|which)\b)\S+ (?:is|was|has|does|must|cannot|needs|requires|already)\b)/;
+
 /** Messages of the API begin small and end without a point. */
 export function sentence(text: string): string {
   const [first = "", ...rest] = text;
-  return first.toUpperCase() + rest.join("") + (/[.!?]$/.test(text) ? "" : ".");
+  return (NAME_FIRST.test(text) ? first : first.toUpperCase()) + rest.join("") + (/[.!?]$/.test(text) ? "" : ".");
 }

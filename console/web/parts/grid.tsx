@@ -29,6 +29,8 @@ interface GridProps {
   choose?: (first: number, last: number) => void;
   /** A word of a row's state, as "deleted", for its looks. */
   mark?: (row: number) => string | undefined;
+  /** A cell that is selected and scrolled into view whenever this value is another. */
+  target?: At;
 }
 
 const ROW_HEIGHT = 28;
@@ -42,7 +44,7 @@ const START: [At, At] = [[0, 0], [0, 0]];
 const NUMBERS = /^((big|small)?int|float|numeric|real|double|money|oid$)(?!.*\]$)/;
 
 /** Results of any length and width: only what is in view is drawn. Arrow keys move, with Shift they choose; Ctrl+C copies as TSV. */
-export function Grid({ label, columns, rows, count, open, choose, mark }: GridProps) {
+export function Grid({ label, columns, rows, count, open, choose, mark, target }: GridProps) {
   const id = useId();
   const box = useRef<HTMLDivElement>(null);
   const body = useRef<HTMLDivElement>(null);
@@ -71,6 +73,7 @@ export function Grid({ label, columns, rows, count, open, choose, mark }: GridPr
     choose?.(...order(start[0], next[0]));
     show(box.current!, next, edges);
   };
+  useEffect(() => target && move(target, false), [target]);
   const press = (event: KeyboardEvent) => {
     if (event.target !== event.currentTarget || count === 0) return;
     const [row, column] = active;

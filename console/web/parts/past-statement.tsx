@@ -1,4 +1,5 @@
 import { url } from "../api";
+import { isOnCall } from "../permissions";
 import { go, place, setQuery } from "../router";
 import { addTab } from "../screens/sql/tabs";
 import type { RedactedStatement } from "../types";
@@ -42,11 +43,13 @@ export function PastStatement({ project, branch, rows }: { project: string; bran
       <p>
         The history keeps no values, so <em>Explain</em> shows a generic plan. {query_id && `Query ID: ${query_id}`}
       </p>
-      <footer>
-        <button type="button" class="button primary" onClick={open}>
-          Open in SQL
-        </button>
-      </footer>
+      {!isOnCall() && (
+        <footer>
+          <button type="button" class="button primary" onClick={open}>
+            Open in SQL
+          </button>
+        </footer>
+      )}
     </WholeCell>
   );
 }

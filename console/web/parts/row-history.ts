@@ -1,6 +1,6 @@
 // Requests for a diff, an undo or a merge, whose responses are streamed.
 import { useEffect, useState } from "preact/hooks";
-import { type Answer, stream, url } from "../api";
+import { type Answer, INTERRUPTED, stream, unsure, url } from "../api";
 import type { ApplyReport, DiffReport, HistoryLine, RowChange, TableChanges, TableColumns } from "../types";
 
 export interface HistoryPlace {
@@ -19,7 +19,7 @@ export interface Result {
 
 type Route = "diff" | "undo" | "merge";
 
-/** Aborting the signal cancels the request on the server too. */
+/** Aborting the signal cancels the request on the server too. Only a request that changes nothing has one. */
 export async function request(
   { project, branch, database, role }: HistoryPlace,
   route: Route,
@@ -28,8 +28,9 @@ export async function request(
   signal?: AbortSignal,
 ): Promise<Answer<Result>> {
   const path = url`/ogel/v1/projects/${project}/branches/${branch}/${route}`;
+  const isSafe = signal !== undefined;
   const tables: Result["tables"] = [];
-  for await (const line of stream<HistoryLine>(path, { ...body, scope: { database, role } }, { signal })) {
+  for await (const line of stream<HistoryLine>(path, { ...body, scope: { database, role } }, { signal, isSafe })) {
     if ("problem" in line) return line;
     if ("error" in line) return { problem: { status: 0, ...line.error } };
     if ("progress" in line) progress(line.progress);
@@ -37,7 +38,7 @@ export async function request(
     else if ("row" in line) tables.at(-1)?.rows.push(line.row);
     else return { value: { ...line, tables } };
   }
-  return { problem: { status: 0, code: "UNREACHABLE", message: "the response ended early; trying again is safe" } };
+  return { problem: isSafe ? INTERRUPTED : unsure(INTERRUPTED) };
 }
 
 /** Runs a request that changes nothing, again whenever `body` changes. */

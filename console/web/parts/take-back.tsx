@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { url } from "../api";
 import { may, onlyIf } from "../permissions";
 import type { SessionWanted } from "../sql";
-import { ApplyDialog } from "./apply-dialog";
+import { ApplyDialog, type Transaction } from "./apply-dialog";
 import type { Mark } from "./mark";
 
 /** Where something was committed. */
@@ -14,7 +14,7 @@ export interface Place extends Pick<SessionWanted, "database" | "role"> {
 /** The transaction that reverted a change, or that applied it again. */
 export interface Taken {
   place: Place;
-  xid: number;
+  transaction: Transaction;
   isReverted: boolean;
 }
 
@@ -38,9 +38,9 @@ export function TakeBack({ project, place, mark, done, disabled }: TakeBackProps
       {isAsked && (
         <ApplyDialog
           place={{ project, ...place }}
-          xid={mark.xid}
+          transaction={{ xid: mark.xid, known_at: new Date(mark.at).toISOString() }}
           title="Revert this change?"
-          done={({ xid }) => done({ place, xid, isReverted: true })}
+          done={(transaction) => done({ place, transaction, isReverted: true })}
           close={() => setIsAsked(false)}
         >
           <p class="muted">
@@ -60,12 +60,12 @@ interface TakenBackProps {
 }
 
 /** Says what was reverted, and undoes that. */
-export function TakenBack({ project, taken: { place, xid, isReverted }, change }: TakenBackProps) {
+export function TakenBack({ project, taken: { place, transaction, isReverted }, change }: TakenBackProps) {
   const [isAsked, setIsAsked] = useState(false);
   return (
     <div class="card taken-back">
       <p role="status">
-        {isReverted ? "Reverted" : "Applied again"} by transaction {xid}.
+        {isReverted ? "Reverted" : "Applied again"} by transaction {transaction.xid}.
       </p>
       <button type="button" class="button" onClick={() => setIsAsked(true)} {...onlyIf(may("write"))}>
         {isReverted ? "Undo the revert" : "Revert"}
@@ -73,9 +73,9 @@ export function TakenBack({ project, taken: { place, xid, isReverted }, change }
       {isAsked && (
         <ApplyDialog
           place={{ project, ...place }}
-          xid={xid}
-          title={`Undo transaction ${xid}?`}
-          done={({ xid }) => change({ place, xid, isReverted: !isReverted })}
+          transaction={transaction}
+          title={`Undo transaction ${transaction.xid}?`}
+          done={(transaction) => change({ place, transaction, isReverted: !isReverted })}
           close={() => setIsAsked(false)}
         />
       )}

@@ -1,7 +1,8 @@
 import type { ComponentChildren } from "preact";
-import { useLayoutEffect, useState } from "preact/hooks";
+import { useContext, useId, useLayoutEffect, useState } from "preact/hooks";
 import { Field } from "./field";
 import { clockTime } from "./time";
+import { Validity } from "./validity";
 import { momentsOf, wallTime, zoneAt } from "./wall-clock";
 
 interface TimeFieldProps {
@@ -9,7 +10,7 @@ interface TimeFieldProps {
   /** In ms. */
   value: number;
   onChange: (at: number) => void;
-  /** What can be had. Beyond it the field says so, and nothing changes. */
+  /** What can be had. Beyond it the field says so, and reports to `Validity` instead of changing the value. */
   min?: number;
   max?: number;
   /** Why that is the earliest: the end of "… is too early: ". */
@@ -28,6 +29,12 @@ export function TimeField({ label, value, onChange, min = -Infinity, max = Infin
     setText(wallTime(value));
     setError(undefined);
   }, [value]);
+  const [id, report, isValid] = [useId(), useContext(Validity), error === undefined];
+  useLayoutEffect(() => {
+    if (isValid) return;
+    report?.(id, false);
+    return () => report?.(id, true);
+  }, [isValid]);
   const moments = momentsOf(text);
   const take = (at: number) => {
     const second = 1000;

@@ -6,7 +6,7 @@ import { Loaded, sentence } from "../parts/failure";
 import { OnBranch } from "../parts/on-branch";
 import { may } from "../permissions";
 import type { Advice } from "../types";
-import { Measure } from "./advice/measure";
+import { hasRecommendation, Measure } from "./advice/measure";
 import { Incomplete, Sql } from "./advice/parts";
 
 /** For a suspended branch, the control plane first starts a temporary copy. */
@@ -33,17 +33,17 @@ function OfBranch({ path }: { path: string }) {
       {may("write") && <Measure path={`${path}/measure`} />}
       <section class="stack" aria-label="Findings">
         <Loaded got={advice} what="The findings">
-          {(value) => <Findings {...value} />}
+          {(value) => <Findings {...value} isAfterIndex={hasRecommendation(`${path}/measure`)} />}
         </Loaded>
       </section>
     </>
   );
 }
 
-function Findings({ findings, notes, incomplete }: Advice) {
+function Findings({ findings, notes, incomplete, isAfterIndex }: Advice & { isAfterIndex: boolean }) {
   return (
     <>
-      {findings.length === 0 ? <Empty title="No findings" /> : <h2>Findings</h2>}
+      {findings.length === 0 ? <Empty title={isAfterIndex ? "No other findings" : "No findings"} /> : <h2>Findings</h2>}
       <Incomplete reasons={incomplete} />
       {findings.map(({ database, title, evidence, remedy, sql }, position) => (
         <article class="card" key={position}>

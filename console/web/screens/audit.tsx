@@ -74,8 +74,15 @@ function Entries({ filters }: { filters: string }) {
     { name: "When", width: "132px", isWide: true, cell: ({ at }) => <Clock at={at} /> },
     {
       name: "Key",
-      width: "minmax(0, 1fr)",
-      cell: ({ key }) => (key ? <bdi>{key}</bdi> : <span class="muted">none</span>),
+      width: "minmax(72px, 1fr)",
+      cell: ({ key, at }) => (
+        <>
+          {key ? <bdi>{key}</bdi> : <span class="muted">none</span>}
+          <span class="narrow small muted">
+            <Clock at={at} />
+          </span>
+        </>
+      ),
     },
     { name: "Address", width: "120px", isWide: true, cell: ({ address }) => address ?? "several" },
     { name: "Request", width: "minmax(0, 5fr)", cell: Request },

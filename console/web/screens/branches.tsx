@@ -89,7 +89,7 @@ function Tree({ project, branches }: { project: string; branches: StoredBranch[]
         )}
       </div>
       {chosen ? (
-        <Details key={chosen.id} project={project} branch={chosen} branches={branches} hasOwnPasswords={ownPasswords.has(chosen.id)} close={back} />
+        <Details key={chosen.id} project={project} branch={chosen} branches={branches} hasOwnPasswords={ownPasswords.has(chosen.id)} isIsolated={ownPasswords.get(chosen.id) === true} close={back} />
       ) : (
         <aside class="card branches-details" aria-label="Details">
           <h2>Branch not found</h2>

@@ -1,7 +1,8 @@
 import { useState } from "preact/hooks";
-import { post, url } from "../api";
+import { named, post, url } from "../api";
 import { refresh, useGet } from "../data";
 import type { Params } from "../params";
+import { AddCompute } from "../parts/add-compute";
 import { Confirm } from "../parts/dialog";
 import { Empty } from "../parts/empty";
 import { Loaded } from "../parts/failure";
@@ -21,15 +22,23 @@ export default function Connect({ project }: Params) {
   return (
     <div class="stack">
       <h1>Connect</h1>
-      <OnBranch project={project}>{(branch) => <ToBranch key={project} project={project} branch={branch} />}</OnBranch>
+      <OnBranch project={project}>{(branch) => (branch.endpoints.length > 0 ? <ToBranch key={project} project={project} branch={branch} /> : <NoCompute project={project} branch={branch} />)}</OnBranch>
     </div>
   );
 }
 
-/** The one that the address names, else the first. */
+function NoCompute({ project, branch }: { project: string; branch: StoredBranch }) {
+  return (
+    <Empty title="This branch has no compute" action={<AddCompute project={project} branch={branch} />}>
+      Clients can connect when it has one.
+    </Empty>
+  );
+}
+
+/** The one that the address names, or the first if it names none. Another must not replace a missing one. */
 function chosen<T>(name: string, all: readonly T[], id: (one: T) => string): T | undefined {
   const wanted = place.value.query.get(name);
-  return all.find((one) => id(one) === wanted) ?? all[0];
+  return wanted === null ? all[0] : all.find((one) => id(one) === wanted);
 }
 
 function ToBranch({ project, branch }: { project: string; branch: StoredBranch }) {
@@ -52,6 +61,8 @@ function ToBranch({ project, branch }: { project: string; branch: StoredBranch }
                 </div>
                 {database && role ? (
                   <AsRole project={project} branch={branch} database={database.name} role={role.name} />
+                ) : databases.length > 0 && roles.length > 0 ? (
+                  <Empty title={database ? "Role not found" : "Database not found"}>This branch does not have the one that the link names. Select another.</Empty>
                 ) : (
                   <Empty title="This branch cannot accept connections yet">It needs a database and a role.</Empty>
                 )}
@@ -98,7 +109,7 @@ function AsRole({ project, branch, database, role }: AsRoleProps) {
   const uri = useGet<{ uri: string }>(path);
   const [isResetting, setIsResetting] = useState(false);
   const reset = async () => {
-    const { problem } = await post(url`/api/v2/projects/${project}/branches/${branch.id}/roles/${role}/reset_password`);
+    const { problem } = await post(`${named(url`/api/v2/projects/${project}/branches/${branch.id}/roles`, role)}/reset_password`);
     if (problem) return problem;
     toast(`${role} has a new password`);
     refresh(url`/api/v2/projects/${project}/connection_uri`);

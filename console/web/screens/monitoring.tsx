@@ -4,11 +4,12 @@ import { useGet } from "../data";
 import type { Params } from "../params";
 import { HOUR, RANGES, chosenMinutes } from "../parts/activity";
 import { Loaded } from "../parts/failure";
+import { inLocalTime } from "../parts/local-time";
 import { marked } from "../parts/marked";
 import { OnBranch } from "../parts/on-branch";
 import { Segments } from "../parts/segments";
 import { Clock, clockTime } from "../parts/time";
-import { mayWriteData } from "../permissions";
+import { isOnCall, mayWriteData } from "../permissions";
 import { setQuery } from "../router";
 import type { Series } from "../types";
 import { CHARTS } from "./monitoring/charts";
@@ -29,7 +30,7 @@ export default function Monitoring({ project }: Params) {
             <div class="choices">
               <Segments label="Time" options={RANGES} value={minutes} onChange={(value) => setQuery("minutes", value === HOUR ? "" : String(value))} />
             </div>
-            {mayWriteData() && <Load project={project} branch={branch.id} minutes={minutes} />}
+            {(mayWriteData() || isOnCall()) && <Load project={project} branch={branch.id} minutes={minutes} />}
             <Charts key={branch.id} path={url`/ogel/v1/projects/${project}/branches/${branch.id}/series?minutes=${minutes}`} made={branch.created_at} />
           </>
         )}
@@ -73,7 +74,7 @@ function Pointed({ series }: { series: Series }) {
         </>
       ) : (
         <>
-          {clockTime(time * 1000)} {near && marked(near.text)}
+          {clockTime(time * 1000)} {near && marked(inLocalTime(near.text))}
         </>
       )}
     </p>
@@ -96,7 +97,7 @@ function Marks({ series: { marks } }: { series: Series }) {
               <span class="muted">
                 <Clock at={at} />
               </span>
-              <span>{marked(text)}</span>
+              <span>{marked(inLocalTime(text))}</span>
             </li>
           ))}
       </ol>

@@ -6,6 +6,7 @@ import { mainCompute } from "../parts/compute";
 import { Computes } from "../parts/compute-state";
 import { CopyButton } from "../parts/copy";
 import { Loaded } from "../parts/failure";
+import { inLocalTime } from "../parts/local-time";
 import { marked } from "../parts/marked";
 import { Badge, DoesNotStart, StateBadge, StateSentence, settingsOf } from "../parts/state";
 import { type Column, Table } from "../parts/table";
@@ -92,11 +93,11 @@ function State({ project, branch, why }: { project: string; branch?: string; why
             Connections are refused. <code>ogel compute start</code> starts it.
           </>
         ) : busy ? (
-          <>Suspension is delayed because {marked(busy)}.</>
+          <>Suspension is delayed because {marked(inLocalTime(busy))}.</>
         ) : outlook ? (
           <>
             {isAwake ? "Suspends" : "Wakes in advance"} {isToday(outlook.until) && "at "}
-            <Clock at={outlook.until} />: {marked(outlook.because)}.
+            <Clock at={outlook.until} />: {marked(inLocalTime(outlook.because))}.
           </>
         ) : (
           !isAwake && "Wakes at the next connection."

@@ -52,7 +52,7 @@ export default function Restore({ project }: Params) {
 /** Before a project was made, nothing was. */
 function OfBranch({ project, branch, since }: { project: string; branch: StoredBranch; since: number }) {
   const path = url`/ogel/v1/projects/${project}/branches/${branch.id}/wal`;
-  const got = useAnswer<History>(path, () => loadHistory(project, branch.id, since));
+  const got = useAnswer<History>(path, () => loadHistory(project, branch.id, since), 0, { isKept: false });
   useEffect(() => {
     // Whoever comes back wants to see what has been written since.
     const returned = () => void (document.visibilityState === "visible" && got.at && Date.now() - got.at > OLD_MS && got.reload());

@@ -50,7 +50,7 @@ function OfBranch({ project, branch, isLocal }: { project: string; branch: Store
           {({ roles }) => (
             <>
               <Databases at={at} databases={databases} roles={roles} isLocal={isLocal} />
-              <Roles at={at} project={project} databases={databases} roles={roles} isLocal={isLocal} />
+              <Roles at={at} project={project} branch={branch.id} databases={databases} roles={roles} isLocal={isLocal} />
             </>
           )}
         </Loaded>

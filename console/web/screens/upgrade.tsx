@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { consequence, type Problem, post, url } from "../api";
+import { type Problem, post, url } from "../api";
 import { refresh, useGet } from "../data";
 import type { Params } from "../params";
 import { Empty } from "../parts/empty";
@@ -141,7 +141,7 @@ function Offer({ project, branch, to, own }: OfferProps) {
           <a href={url`/projects/${project}/branches?branch=${branch.id}`}>unprotect it</a> first.
         </p>
       )}
-      {problem && <Failure what={consequence(problem, "Could not start the trial upgrade")} problem={problem} />}
+      {problem && <Failure what="Could not start the trial upgrade" problem={problem} />}
       {isAsking && (
         <ConfirmUpgrade
           branch={branch}

@@ -1,8 +1,9 @@
-import { useEffect, useRef, useState } from "preact/hooks";
-import { type Answer, stream } from "../../api";
+import { effect, signal } from "@preact/signals";
+import { type Answer, INTERRUPTED, isLoggedOut, SAFE, stream } from "../../api";
 import { Bytes } from "../../parts/amounts";
 import { Failure, sentence } from "../../parts/failure";
 import { progressText } from "../../parts/row-history";
+import { Clock } from "../../parts/time";
 import type { MeasureLine, Measurement } from "../../types";
 import { Incomplete, Sql } from "./parts";
 
@@ -13,30 +14,46 @@ async function request(
   progress: (step: string) => void,
   signal: AbortSignal,
 ): Promise<Answer<Measurement>> {
-  for await (const line of stream<MeasureLine>(path, {}, { signal })) {
+  for await (const line of stream<MeasureLine>(path, {}, { signal, ...SAFE })) {
     if ("problem" in line) return line;
     if ("error" in line) return { problem: { status: 0, ...line.error } };
     if ("measurement" in line) return { value: line.measurement };
     progress(line.progress);
   }
-  return { problem: { status: 0, code: "UNREACHABLE", message: "the response ended early; trying again is safe" } };
+  return { problem: INTERRUPTED };
 }
 
-/** Leaving the screen cancels the measurement. */
-export function Measure({ path }: { path: string }) {
-  const [step, setStep] = useState<string>();
-  const [answer, setAnswer] = useState<Answer<Measurement>>();
-  const running = useRef<AbortController | undefined>(undefined);
-  useEffect(() => () => running.current?.abort(), []);
-  const start = async () => {
-    const abort = new AbortController();
-    running.current = abort;
-    setAnswer(undefined);
-    setStep("starting");
-    const result = await request(path, setStep, abort.signal);
-    setStep(undefined);
-    if (!abort.signal.aborted) setAnswer(result);
+interface Run {
+  abort: AbortController;
+  /** Undefined when it has ended. */
+  step?: string;
+  answer?: Answer<Measurement>;
+  endedAt?: number;
+}
+
+/** The last measurement of each branch, by its path. It continues and is kept while other screens are open. */
+const runs = signal(new Map<string, Run>());
+
+effect(() => {
+  if (!isLoggedOut.value) return;
+  for (const { abort } of runs.peek().values()) abort.abort();
+  runs.value = new Map();
+});
+
+export const hasRecommendation = (path: string) => Boolean(runs.value.get(path)?.answer?.value?.indexes.length);
+
+async function start(path: string): Promise<void> {
+  const abort = new AbortController();
+  const show = (run: Omit<Run, "abort">) => {
+    runs.value = new Map(runs.value).set(path, { ...run, abort });
   };
+  show({ step: "starting" });
+  const answer = await request(path, (step) => show({ step }), abort.signal);
+  show(abort.signal.aborted ? {} : { answer, endedAt: Date.now() });
+}
+
+export function Measure({ path }: { path: string }) {
+  const { abort, step, answer, endedAt } = runs.value.get(path) ?? {};
   return (
     <section class="stack" aria-label="Measured indexes">
       <div class="head">
@@ -49,12 +66,17 @@ export function Measure({ path }: { path: string }) {
         <button
           type="button"
           class={step ? "button" : "button primary"}
-          onClick={step ? () => running.current?.abort() : start}
+          onClick={() => (step ? abort?.abort() : start(path))}
         >
           {step ? "Cancel measurement" : "Measure indexes"}
         </button>
       </div>
       {answer?.problem && <Failure what="The indexes could not be measured" problem={answer.problem} />}
+      {answer?.value && endedAt && (
+        <p class="muted small">
+          Measured: <Clock at={endedAt} />
+        </p>
+      )}
       {answer?.value && <Result {...answer.value} />}
     </section>
   );

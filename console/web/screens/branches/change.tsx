@@ -1,8 +1,8 @@
 import { useState } from "preact/hooks";
 import { patch, url } from "../../api";
 import { refresh } from "../../data";
+import { FormDialog } from "../../parts/dialog";
 import { Field, Select } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { restoreBranch } from "../../parts/restore-branch";
 import { clockTime } from "../../parts/time";
 import { toast } from "../../parts/toast";
@@ -70,7 +70,7 @@ export function Reset({ project, branch, parent, close }: AboutBranch) {
         value={fate}
         options={[
           { value: "keep", name: "Keep it as a branch" },
-          { value: "drop", name: "Delete it permanently" },
+          { value: "drop", name: "Keep it as a deleted branch, until that is purged" },
         ]}
         onChange={setFate}
       />

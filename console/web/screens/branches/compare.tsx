@@ -24,7 +24,7 @@ export function Compare({ project, branch, parent, close }: AboutBranch) {
       <ApplyDialog
         place={{ project, branch: branch.id, database: merged }}
         title={`Merge ${branch.name} into ${parent?.name}?`}
-        done={({ target, xid }) => toast(`Merged into ${target} as transaction ${xid}.`)}
+        done={({ xid }, target) => toast(`Merged into ${target} as transaction ${xid}.`)}
         close={close}
       />
     );

@@ -1,9 +1,9 @@
 import { useState } from "preact/hooks";
 import { post, url } from "../../api";
 import { refresh } from "../../data";
+import { FormDialog } from "../../parts/dialog";
 import { useEarlier } from "../../parts/earlier";
 import { Field, Select } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { TimeField } from "../../parts/time-field";
 import { toast } from "../../parts/toast";
 import { hasOnlyOwnBranches, may } from "../../permissions";
@@ -28,8 +28,9 @@ const MOMENTS: { value: Moment; name: string }[] = [
 ];
 
 const PASSWORDS = [
-  { value: "inherit", name: "Inherit, unless the parent has its own" },
+  { value: "new", name: "Generate its own" },
   { value: "own", name: "Generate its own, and remove stored credentials" },
+  { value: "inherit", name: "Keep the parent's: they open both branches" },
 ];
 
 export function CreateBranch({ project, branch, branches, close }: CreateBranchProps) {
@@ -41,12 +42,12 @@ export function CreateBranch({ project, branch, branches, close }: CreateBranchP
   const time = chosen ?? earlier();
   const [lsn, setLsn] = useState("");
   const [end, setEnd] = useState<number>();
-  const [passwords, setPasswords] = useState(may("write") ? "inherit" : "own");
+  const [passwords, setPasswords] = useState(may("write") ? "new" : "own");
   const create = async () => {
     const wanted = {
       name: name.trim() || undefined,
       parent_id: parent,
-      own_passwords: passwords === "own" || undefined,
+      own_passwords: passwords === "new" ? undefined : passwords === "own",
       parent_timestamp: moment === "time" ? new Date(time).toISOString() : undefined,
       parent_lsn: moment === "lsn" ? lsn.trim() : undefined,
       expires_at: end === undefined ? undefined : new Date(end).toISOString(),

@@ -1,7 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { type Answer, patch, post, url } from "../../api";
+import { type Answer, consequence, patch, post, url } from "../../api";
 import { refresh } from "../../data";
+import { AddCompute } from "../../parts/add-compute";
 import { Bytes } from "../../parts/amounts";
 import { mainCompute } from "../../parts/compute";
 import { Icon } from "../../parts/icon";
@@ -24,13 +25,15 @@ interface DetailsProps {
   branch: StoredBranch;
   branches: StoredBranch[];
   hasOwnPasswords: boolean;
+  /** A key without the level `write` may connect to it. */
+  isIsolated: boolean;
   close: () => void;
 }
 
 const DIALOGS = { create: CreateBranch, rename: Rename, expire: Expire, reset: Reset, compare: Compare, delete: Delete, takeState: TakeState };
 
 /** All of one branch, and what can be done with it. */
-export function Details({ project, branch, branches, hasOwnPasswords, close }: DetailsProps) {
+export function Details({ project, branch, branches, hasOwnPasswords, isIsolated, close }: DetailsProps) {
   const [asked, setAsked] = useState<keyof typeof DIALOGS>();
   const isLocal = useIsLocal(project);
   const isChangeable = !branch.is_default || isLocal === false;
@@ -39,7 +42,7 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
   const of = url`/api/v2/projects/${project}/branches/${branch.id}`;
   const change = async (asked: Promise<Answer<unknown>>, done: string) => {
     const { problem } = await asked;
-    if (problem) toast(`${branch.name} was not changed: ${problem.message}`, "problem");
+    if (problem) toast(`${consequence(problem, `${branch.name} was not changed`)}: ${problem.message}`, "problem");
     else toast(done);
     refresh(url`/ogel/v1/projects/${project}/branches`);
   };
@@ -49,10 +52,6 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
     return change(patch(of, { branch: { protected: isProtected } }), done);
   };
   const makeDefault = () => change(post(`${of}/set_as_default`), `${branch.name} is the default branch now`);
-  const addCompute = () => {
-    const endpoint = { branch_id: branch.id, type: "read_write" };
-    return change(post(url`/api/v2/projects/${project}/endpoints`, { endpoint }, { limitMs: 120_000 }), `${branch.name} can be connected to now`);
-  };
   const permits = (dialog: keyof typeof DIALOGS) => {
     if (dialog === "create") return may("branches");
     return dialog === "compare" ? mayRead(branch) : mayChange(branch) && mayChange(owner ?? branch);
@@ -83,11 +82,9 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
       <div class="branches-deeds">
         {owner && !owner.is_protected && opens("takeState", <span class="cut">Reset <bdi>{owner.name}</bdi> to this state</span>, "branches-whole")}
         {branch.endpoints.length > 0 ? (
-          link("connect", "Connect", may("write") || (hasOwnPasswords && mayChange(branch)))
+          link("connect", "Connect", may("write") || (isIsolated && mayChange(branch)))
         ) : (
-          <button class="button" onClick={addCompute} {...onlyIf(may("write"))}>
-            Add compute
-          </button>
+          <AddCompute project={project} branch={branch} />
         )}
         {link("restore", "Restore", mayRead(branch))}
         {link("upgrade", "Upgrade", !hasOnlyOwnBranches())}
@@ -102,7 +99,7 @@ export function Details({ project, branch, branches, hasOwnPasswords, close }: D
             Make default
           </button>
         )}
-        {parent && opens("compare", "Compare and merge", "branches-whole")}
+        {parent && !owner && opens("compare", "Compare and merge", "branches-whole")}
         {parent && !owner && !branch.is_protected && opens("reset", "Reset to parent")}
         {!branch.is_default && !branch.is_protected && opens("delete", "Delete branch", "danger")}
       </div>

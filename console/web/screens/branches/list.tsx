@@ -16,7 +16,7 @@ const DEEPEST = 6;
 interface ListProps {
   branches: readonly StoredBranch[];
   /** The IDs of the branches that have their own passwords. */
-  ownPasswords: ReadonlySet<string>;
+  ownPasswords: ReadonlyMap<string, boolean>;
   /** Only names and ids with this. */
   text: string;
   /** Id of the one whose details are shown. */

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { stampedName } from "../../parts/branch-names";
+import { FormDialog } from "../../parts/dialog";
 import { Field } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { restoreBranch } from "../../parts/restore-branch";
 import { toast } from "../../parts/toast";
 import type { AboutBranch } from "./dialogs";

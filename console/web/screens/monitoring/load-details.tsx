@@ -29,8 +29,8 @@ export function LoadDetails({ report, select }: { report: ActivityReport; select
     <>
       {findings.length > 0 ? (
         <ol class="load-findings" aria-label="Findings">
-          {findings.map((finding) => (
-            <OneFinding key={finding.cause} finding={finding} select={select} />
+          {findings.map((finding, position) => (
+            <OneFinding key={position} finding={finding} select={select} />
           ))}
         </ol>
       ) : (

@@ -1,20 +1,20 @@
 import { useState } from "preact/hooks";
-import { type Answer, get, post, remove, url } from "../../api";
+import { post } from "../../api";
 import { refresh, useGet } from "../../data";
-import { Confirm } from "../../parts/dialog";
+import { FormDialog } from "../../parts/dialog";
 import { Empty } from "../../parts/empty";
 import { Loaded } from "../../parts/failure";
 import { Field, Select } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { Icon } from "../../parts/icon";
 import { kindOf } from "../../parts/key-kind";
 import { RowActions } from "../../parts/row-actions";
 import { Secret } from "../../parts/secret";
 import { type Column, Table } from "../../parts/table";
 import { Ago, Clock } from "../../parts/time";
-import { toast } from "../../parts/toast";
-import type { ListedKey, NewKey, OverviewPage } from "../../types";
+import type { ListedKey, NewKey } from "../../types";
 import { End } from "../branches/end";
+import { idsOf } from "./project-ids";
+import { Revoke } from "./revoke";
 
 const PATH = "/api/v2/api_keys";
 const SCOPES = [
@@ -60,12 +60,6 @@ export function Keys() {
       ),
     },
   ];
-  const run = async () => {
-    const { problem } = await remove(`${PATH}${url`/${revoked!.id}`}`);
-    refresh(PATH);
-    if (!problem) toast(`Key ${revoked!.name} is revoked`);
-    return problem;
-  };
   return (
     <section class="stack operator-part" aria-label="API keys">
       <div class="head">
@@ -89,13 +83,7 @@ export function Keys() {
           <p>Copy the key now and keep it secret. It is never shown again.</p>
         </Secret>
       )}
-      {revoked && (
-        <Confirm title="Revoke key?" action="Revoke key" run={run} close={() => revoke(undefined)}>
-          <p>
-            Programs that use <strong><bdi>{revoked.name}</bdi></strong> are refused at once, and its console sessions end. This cannot be undone.
-          </p>
-        </Confirm>
-      )}
+      {revoked && <Revoke path={PATH} revoked={revoked} close={() => revoke(undefined)} />}
     </section>
   );
 }
@@ -103,20 +91,6 @@ export function Keys() {
 function Expires({ expires_at }: ListedKey) {
   if (!expires_at) return "never";
   return Date.parse(expires_at) > Date.now() ? <Clock at={expires_at} /> : "expired";
-}
-
-/** The ids of the projects that a text names; none for an empty one. */
-async function idsOf(text: string): Promise<Answer<string[] | undefined>> {
-  if (text.trim() === "") return { value: undefined };
-  const ids: string[] = [];
-  for (const named of text.split(",").map((part) => part.trim()).filter(Boolean)) {
-    const { value, problem } = await get<OverviewPage>(url`/ogel/v1/overview?project=${named}`);
-    if (problem) return { problem };
-    const [one, second] = value.projects;
-    if (!one || second) return { problem: { status: 0, code: "", message: `${one ? "several projects are" : "no project is"} named ${named}: take the id from its address` } };
-    ids.push(one.id);
-  }
-  return { value: ids };
 }
 
 function Create({ show, close }: { show: (made: NewKey) => void; close: () => void }) {

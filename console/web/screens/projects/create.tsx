@@ -1,9 +1,8 @@
 import { useState } from "preact/hooks";
-import { type Problem, post, url } from "../../api";
+import { post, url } from "../../api";
 import { refresh } from "../../data";
 import { Code, cover } from "../../parts/connection";
-import { Dialog } from "../../parts/dialog";
-import { Failure } from "../../parts/failure";
+import { Dialog, FormDialog } from "../../parts/dialog";
 import { Field, Select } from "../../parts/field";
 import type { Created, OverviewPage } from "../../types";
 
@@ -20,55 +19,39 @@ export function CreateProject({ overview, close }: CreateProps) {
   const [name, setName] = useState("");
   const [version, setVersion] = useState<number>();
   const versions = overview?.pg_versions ?? [];
-  const [isRunning, setIsRunning] = useState(false);
-  const [problem, setProblem] = useState<Problem>();
   const [made, setMade] = useState<Created>();
-  const submit = async (event: Event) => {
-    event.preventDefault();
-    setIsRunning(true);
+  const create = async () => {
     const answer = await post<Created>(
       "/api/v2/projects",
       { project: { name: name.trim(), pg_version: version } },
       { limitMs: LIMIT_MS },
     );
-    setIsRunning(false);
-    setProblem(answer.problem);
     setMade(answer.value);
     refresh("/ogel/v1/overview");
+    return answer.problem;
   };
   if (made) return <Ready made={made} close={close} />;
   return (
-    <Dialog title="Create project" close={close}>
-      <form onSubmit={submit}>
-        <Field label="Name" hint="Its first database and its owner get the same name.">
-          <input
-            value={name}
-            onInput={(event) => setName(event.currentTarget.value)}
-            autocomplete="off"
-            spellcheck={false}
-            required
-            autofocus
-          />
-        </Field>
-        {versions.length > 1 && (
-          <Select
-            label="PostgreSQL"
-            value={String(version ?? overview?.default_pg_version)}
-            options={versions.map(String).reverse()}
-            onChange={(chosen) => setVersion(Number(chosen))}
-          />
-        )}
-        {problem && <Failure what="The project was not created" problem={problem} />}
-        <footer>
-          <button type="button" class="button" onClick={close}>
-            Cancel
-          </button>
-          <button type="submit" class="button primary" disabled={isRunning}>
-            {isRunning ? "Creating…" : "Create"}
-          </button>
-        </footer>
-      </form>
-    </Dialog>
+    <FormDialog title="Create project" action="Create" failure="The project was not created" run={create} close={close}>
+      <Field label="Name" hint="Its first database and its owner get the same name.">
+        <input
+          value={name}
+          onInput={(event) => setName(event.currentTarget.value)}
+          autocomplete="off"
+          spellcheck={false}
+          required
+          autofocus
+        />
+      </Field>
+      {versions.length > 1 && (
+        <Select
+          label="PostgreSQL"
+          value={String(version ?? overview?.default_pg_version)}
+          options={versions.map(String).reverse()}
+          onChange={(chosen) => setVersion(Number(chosen))}
+        />
+      )}
+    </FormDialog>
   );
 }
 

@@ -11,7 +11,7 @@ export function MissingExtension({ database, made }: { database: Database; made:
   const [problem, setProblem] = useState<Problem>();
   const create = async () => {
     setIsRunning(true);
-    const answer = await database.ask(SQL);
+    const answer = await database.change(SQL);
     setProblem(answer.problem);
     if (!answer.problem) await made();
     setIsRunning(false);

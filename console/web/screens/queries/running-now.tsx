@@ -1,19 +1,42 @@
 import { useState } from "preact/hooks";
-import { consequence, post, url } from "../../api";
+import { post, url } from "../../api";
 import { useGet } from "../../data";
+import { useBranches } from "../../parts/branches";
+import { Confirm } from "../../parts/dialog";
 import { Loaded } from "../../parts/failure";
+import { Select } from "../../parts/field";
 import { duration } from "../../parts/time";
 import { toast } from "../../parts/toast";
+import { place, setQuery } from "../../router";
 import type { Backend, Backends } from "../../types";
 
 const EVERY_S = 5;
 const MOST_SHOWN = 200;
 const DEFAULT_BRANCH = "-";
 
+type Verb = "cancel" | "terminate";
+
+/** The list changes every few seconds, so a request is for the session as it was when its button was pressed. */
+interface Target {
+  session: Backend;
+  verb: Verb;
+  path: string;
+}
+
 /** The sessions of a branch. This needs no SQL connection, so it works while all are in use, and wakes no compute. */
 export function RunningNow({ project, branch = DEFAULT_BRANCH }: { project: string; branch?: string }) {
   const path = url`/ogel/v1/projects/${project}/branches/${branch}/sessions`;
-  const got = useGet<Backends>(path, EVERY_S);
+  const replica = place.value.query.get("compute") ?? "";
+  const query = replica && url`?endpoint_id=${replica}`;
+  const got = useGet<Backends>(path + query, EVERY_S);
+  const shownBranch = useBranches(project).branches.find(({ id, name, is_default }) =>
+    branch === DEFAULT_BRANCH ? is_default : id === branch || name === branch,
+  );
+  const replicas = shownBranch?.endpoints.filter((one) => one.is_read_only) ?? [];
+  const computes = [{ value: "", name: "Primary" }, ...replicas.map(({ id }) => ({ value: id, name: `Replica ${id}` }))];
+  const [target, setTarget] = useState<Target>();
+  const ask = (session: Backend, verb: Verb) =>
+    setTarget({ session, verb, path: path + url`/${session.id}/${verb}` + query });
   const [showsIdle, setShowsIdle] = useState(false);
   const all = got.value?.sessions ?? [];
   const working = all.filter((one) => one.state !== "idle" || one.blocks > 0);
@@ -25,6 +48,11 @@ export function RunningNow({ project, branch = DEFAULT_BRANCH }: { project: stri
         <button type="button" class="button quiet" onClick={got.reload}>
           Refresh
         </button>
+        {(replicas.length > 0 || replica) && (
+          <div class="choices">
+            <Select label="Compute" value={replica} options={computes} onChange={(id) => setQuery("compute", id)} />
+          </div>
+        )}
         {all.length > working.length && (
           <label class="row">
             <input type="checkbox" checked={showsIdle} onChange={() => setShowsIdle(!showsIdle)} />
@@ -39,7 +67,7 @@ export function RunningNow({ project, branch = DEFAULT_BRANCH }: { project: stri
           ) : (
             <ul class="running">
               {shown.slice(0, MOST_SHOWN).map((one) => (
-                <One key={one.id} one={one} path={path} reload={got.reload} />
+                <One key={one.id} one={one} ask={(verb) => ask(one, verb)} />
               ))}
             </ul>
           )
@@ -50,6 +78,7 @@ export function RunningNow({ project, branch = DEFAULT_BRANCH }: { project: stri
           {shown.length - MOST_SHOWN} more are omitted. <code>ogel session list</code> shows all.
         </p>
       )}
+      {target && <Signal {...target} reload={got.reload} close={() => setTarget(undefined)} />}
     </section>
   );
 }
@@ -71,16 +100,24 @@ function waitOf({ wait, blocked_by }: Backend): string | undefined {
   return names.length > 0 ? names.slice(0, 3).join(", ") + rest : wait;
 }
 
-function One({ one, path, reload }: { one: Backend; path: string; reload: () => Promise<void> }) {
-  const [isSending, setIsSending] = useState(false);
-  const send = async (verb: "cancel" | "terminate") => {
-    setIsSending(true);
-    const { problem } = await post(path + url`/${one.id}/${verb}`);
-    if (problem?.status === 404) toast("The session or its transaction had already ended");
-    else if (problem) toast(`${consequence(problem, "It still runs")}: ${problem.message}`, "problem");
+function Signal({ session, verb, path, reload, close }: Target & { reload: () => Promise<void>; close: () => void }) {
+  const run = async () => {
+    const { problem } = await post(path);
     await reload();
-    setIsSending(false);
+    if (problem?.status !== 404) return problem;
+    toast("The session or its transaction had already ended");
   };
+  const action = verb === "cancel" ? "Cancel statement" : "Terminate session";
+  return (
+    <Confirm title={`${action}?`} action={action} run={run} close={close}>
+      {session.statement && <code class="running-text">{session.statement}</code>}
+      <p>{summary(session)}.</p>
+      <p>{verb === "cancel" ? "The statement fails" : "The client is disconnected"}, and its transaction is aborted.</p>
+    </Confirm>
+  );
+}
+
+function One({ one, ask }: { one: Backend; ask: (verb: Verb) => void }) {
   const wait = waitOf(one);
   return (
     <li>
@@ -97,11 +134,11 @@ function One({ one, path, reload }: { one: Backend; path: string; reload: () => 
       ) : (
         <>
           {one.state === "active" && (
-            <button type="button" class="button" disabled={isSending} onClick={() => send("cancel")}>
+            <button type="button" class="button" onClick={() => ask("cancel")}>
               Cancel
             </button>
           )}
-          <button type="button" class="button danger" disabled={isSending} onClick={() => send("terminate")}>
+          <button type="button" class="button danger" onClick={() => ask("terminate")}>
             Terminate session
           </button>
         </>

@@ -1,11 +1,10 @@
 import { useEffect, useState } from "preact/hooks";
-import { type Answer, post, remove, url } from "../../api";
+import { type Answer, post, remove, SAFE, url } from "../../api";
 import { refresh, useGet } from "../../data";
 import { Code, cover } from "../../parts/connection";
-import { Confirm, Dialog } from "../../parts/dialog";
+import { Confirm, Dialog, FormDialog } from "../../parts/dialog";
 import { Failure, Loaded } from "../../parts/failure";
 import { Select } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { useIsLocal } from "../../parts/local";
 import { toast } from "../../parts/toast";
 import type { Replica, StoredBranch } from "../../types";
@@ -87,7 +86,7 @@ export function Create({ project, made, close }: Props & { made: (id: string) =>
 export function Connect({ project, id, close }: Props & { id: string }) {
   const [answer, setAnswer] = useState<Answer<{ branch: string; connection_string: string }>>();
   const ask = async () =>
-    setAnswer(await post(url`/ogel/v1/projects/${project}/replicas/${id}/reach`, undefined, CHANGE));
+    setAnswer(await post(url`/ogel/v1/projects/${project}/replicas/${id}/reach`, undefined, { ...CHANGE, ...SAFE }));
   useEffect(() => void ask(), [project, id]);
   const reached = answer?.value;
   return (

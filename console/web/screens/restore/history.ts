@@ -18,13 +18,15 @@ export const SECOND = 1000;
 const POINTS = 90;
 /** Of a search, which needs a few rounds. */
 const PARTS = 24;
+/** A restore to before a change must keep an earlier one of the same second. */
+const CHANGE_PRECISION_MS = 10;
 
 const ms = (time: string) => new Date(time).getTime();
 const iso = (time: number) => new Date(time).toISOString();
 
 export function walPath(project: string, branch: string, { from, to }: Partial<Span>, points = POINTS): string {
   const of = url`/ogel/v1/projects/${project}/branches/${branch}/wal?points=${points}`;
-  return of + (from === undefined ? "" : url`&from=${iso(from)}`) + (to === undefined ? "" : url`&to=${iso(to)}`);
+  return of + (from === undefined ? "" : url`&from=${iso(from)}`) + (to === undefined || to === Infinity ? "" : url`&to=${iso(to)}`);
 }
 
 /** How long a point of it stands for. */
@@ -39,7 +41,7 @@ export async function loadHistory(project: string, branch: string, since: number
   if (isWhole) return { value: { from: ms(first.value.from), to, wal: first.value } };
   const gone = ms(first.value.kept_from!);
   const bound = { from: gone, to: Math.min(to, gone + stepOf(first.value, POINTS)) };
-  const found = await narrow(project, branch, bound, ({ kept_from }) => (kept_from ? { at: kept_from, isBegin: true } : undefined));
+  const found = await narrow(project, branch, bound, SECOND, ({ kept_from }) => (kept_from ? { at: kept_from, isBegin: true } : undefined));
   if (found.problem) return found;
   const from = Math.min(found.value?.to ?? bound.to, to - SECOND);
   const whole = await get<Wal>(walPath(project, branch, { from, to }));
@@ -55,9 +57,9 @@ const CHOICES: Record<Wanted, (points: Wal["points"]) => Wal["points"][number] |
   largest: (points) => points.filter(isWritten).sort((a, b) => b.bytes - a.bytes)[0],
 };
 
-/** The second in which the branch was written to first, last or most in a time; undefined when it was not. */
+/** When the branch was written to first, last or most in a time; undefined when it was not. `Infinity` is the server's present. */
 export function findChange(project: string, branch: string, span: Span, wanted: Wanted): Promise<Answer<Span | undefined>> {
-  return narrow(project, branch, span, ({ points }) => {
+  return narrow(project, branch, span, CHANGE_PRECISION_MS, ({ points }) => {
     const found = CHOICES[wanted](points);
     return found && { at: found.at, isBegin: false };
   });
@@ -84,8 +86,8 @@ export function whereLost({ at, text }: Loss, { from, to }: Span): Span & { want
 
 type Choose = (wal: Wal) => { at: string; isBegin: boolean } | undefined;
 
-/** Looks into ever smaller parts of a time until one is a second long. `choose` names a part by its begin or its end. */
-async function narrow(project: string, branch: string, span: Span, choose: Choose, options?: Options): Promise<Answer<Span | undefined>> {
+/** Looks into ever smaller parts of a time until one is `precision` ms long. `choose` names a part by its begin or its end. */
+async function narrow(project: string, branch: string, span: Span, precision: number, choose: Choose, options?: Options): Promise<Answer<Span | undefined>> {
   let found: Span | undefined;
   for (let next = span; ; ) {
     const { value, problem } = await get<Wal>(walPath(project, branch, next, PARTS), options);
@@ -94,8 +96,9 @@ async function narrow(project: string, branch: string, span: Span, choose: Choos
     if (!chosen) return { value: found };
     const step = stepOf(value, PARTS);
     const from = chosen.isBegin ? ms(chosen.at) : ms(chosen.at) - step;
-    found = { from, to: from + step };
-    if (step <= SECOND) return { value: found };
+    // The server's times have microseconds, so the part is rounded outwards.
+    found = { from: Math.max(next.from, Math.floor(from)), to: Math.min(next.to, Math.ceil(from + step) + 1) };
+    if (step <= precision) return { value: found };
     next = found;
   }
 }

@@ -6,6 +6,7 @@ import { Failure } from "../../parts/failure";
 import { Segments } from "../../parts/segments";
 import { clockTime, duration, exactTime } from "../../parts/time";
 import { TimeField } from "../../parts/time-field";
+import { Validity, useValidity } from "../../parts/validity";
 import { place, setQuery } from "../../router";
 import type { Loss, StoredBranch, Wal } from "../../types";
 import { type History, SECOND, type Span, type Wanted, findChange, walPath, whereLost } from "./history";
@@ -53,7 +54,8 @@ function first({ from, to }: Span): number {
 export function Moment({ project, branch, history, loadedAt, reload }: MomentProps) {
   const [at, setAt] = useState(() => first(history));
   const [span, setSpan] = useState<Span>(history);
-  const [found, setFound] = useState<{ text?: string; problem?: Problem }>();
+  const [found, setFound] = useState<{ text?: string; problem?: Problem; end?: number }>();
+  const { isValid, report } = useValidity();
   const [isSearching, setIsSearching] = useState(false);
   /** How often the branch was given another state here: what was compared before that is no longer so. */
   const [restores, setRestores] = useState(0);
@@ -86,11 +88,11 @@ export function Moment({ project, branch, history, loadedAt, reload }: MomentPro
   /** Goes to the moment right before a change. */
   const goBefore = async (where: Span, wanted: Wanted, nothing: string) => {
     setIsSearching(true);
-    const { value, problem } = where.to - where.from < SECOND ? {} : await findChange(project, branch.id, where, wanted);
+    const { value, problem } = Math.min(where.to, now()) <= where.from ? {} : await findChange(project, branch.id, where, wanted);
     setIsSearching(false);
     if (!value) return setFound(problem ? { problem } : { text: nothing });
     move(Math.max(value.from, history.from));
-    setFound({ text: `Just before the ${wanted === "largest" ? "largest change of that minute, at" : "change of"} ${toSecond(value.to)}.` });
+    setFound({ text: `Just before the ${wanted === "largest" ? "largest change of that minute, at" : "change of"} ${toSecond(value.to)}.`, end: value.to });
   };
   const goToLoss = (loss: Loss) => {
     const { wanted, ...where } = whereLost(loss, history);
@@ -98,6 +100,8 @@ export function Moment({ project, branch, history, loadedAt, reload }: MomentPro
   };
   // A moment that is surely there already.
   const now = () => history.to + Math.max(0, Date.now() - loadedAt - SECOND);
+  // Until a time is selected, the last change may be later than the loaded history.
+  const selected = place.value.query.has("at") ? at : Infinity;
   const length = span.to - span.from;
   const ranges = RANGES.filter(({ value }) => value === Infinity || value < history.to - history.from);
   const shown = ranges.find(({ value }) => (value === Infinity ? span === history : Math.abs(value - length) < SECOND));
@@ -130,20 +134,22 @@ export function Moment({ project, branch, history, loadedAt, reload }: MomentPro
         </p>
         {got.problem && <Failure what="Could not load the write activity" problem={got.problem} retry={got.reload} />}
         <div class="moment-foot">
-          <TimeField
-            label="Exact time"
-            value={at}
-            onChange={move}
-            min={history.from}
-            max={now()}
-            beforeMin={`the history is kept from ${clockTime(history.from)} on`}
-            afterMax={`it is ${clockTime(now())} now`}
-          />
+          <Validity.Provider value={report}>
+            <TimeField
+              label="Exact time"
+              value={at}
+              onChange={move}
+              min={history.from}
+              max={now()}
+              beforeMin={`the history is kept from ${clockTime(history.from)} on`}
+              afterMax={`it is ${clockTime(now())} now`}
+            />
+          </Validity.Provider>
           <div class="row">
-            <button class="button" disabled={isSearching} onClick={() => goBefore({ from: history.from, to: at }, "last", "The retained history has no earlier write.")}>
+            <button class="button" disabled={isSearching} onClick={() => goBefore({ from: history.from, to: selected }, "last", "The retained history has no earlier write.")}>
               ← Before the last change
             </button>
-            <button class="button" disabled={isSearching} onClick={() => goBefore({ from: at + SECOND, to: history.to }, "first", "Nothing was written after it.")}>
+            <button class="button" disabled={isSearching} onClick={() => goBefore({ from: found?.end ?? at, to: Infinity }, "first", "Nothing was written after it.")}>
               Next change →
             </button>
           </div>
@@ -153,8 +159,10 @@ export function Moment({ project, branch, history, loadedAt, reload }: MomentPro
         </div>
         {found?.problem && <Failure what="The change was not found" problem={found.problem} />}
       </section>
-      <Look key={restores} project={project} branch={branch} at={at} now={now} />
-      <Take project={project} branch={branch} at={at} restored={() => setRestores((count) => count + 1)} />
+      <fieldset class="stack moment-actions" disabled={!isValid}>
+        <Look key={restores} project={project} branch={branch} at={at} now={now} />
+        <Take project={project} branch={branch} at={at} restored={() => setRestores((count) => count + 1)} />
+      </fieldset>
     </>
   );
 }

@@ -2,8 +2,8 @@ import { useState } from "preact/hooks";
 import { post, url } from "../../api";
 import { refresh } from "../../data";
 import { stampedName } from "../../parts/branch-names";
+import { FormDialog } from "../../parts/dialog";
 import { Field } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { addressesAndPasswords, useIsLocal } from "../../parts/local";
 import { restoreBranch } from "../../parts/restore-branch";
 import { Restored } from "../../parts/restored";
@@ -80,7 +80,6 @@ interface FormProps extends TakeProps {
 
 function NewBranch({ project, branch, at, finish, close }: FormProps) {
   const [name, setName] = useState(stampedName(branch.name, "", at));
-  const isLocal = useIsLocal(project);
   const create = async () => {
     const wanted = { name: name.trim(), parent_id: branch.id, parent_timestamp: new Date(at).toISOString() };
     const body = { branch: wanted, endpoints: [{ type: "read_write" }] };
@@ -91,7 +90,7 @@ function NewBranch({ project, branch, at, finish, close }: FormProps) {
   return (
     <FormDialog title="Restore to a new branch" action="Create branch" failure="The branch was not created" run={create} close={close}>
       <p>
-        It has all data of {exactTime(at)}, with {isLocal ? "the roles of that time" : "the same roles and passwords"}, and is suspended when idle.
+        It has all data of {exactTime(at)}, with the roles of that time, and is suspended when idle.
       </p>
       <NameField label="Name" name={name} setName={setName} />
     </FormDialog>

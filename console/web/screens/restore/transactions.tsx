@@ -10,15 +10,15 @@ import { RowDiff } from "../../parts/row-diff";
 import { countsText, shortName } from "../../parts/row-history";
 import { Segments } from "../../parts/segments";
 import { type Column, Table } from "../../parts/table";
-import { exactTime } from "../../parts/time";
+import { Clock, exactTime } from "../../parts/time";
 import { may, onlyIf } from "../../permissions";
 import type { CommittedTransaction, TransactionPage } from "../../types";
 
 const PAGE_SIZE = 10;
 /** On a busy database, an accident is not among the latest small transactions. */
 const SIZES = [
-  { name: "100 rows or more", value: 100 },
   { name: "All", value: 0 },
+  { name: "100 rows or more", value: 100 },
 ];
 
 function changesText({ tables, changes_schema }: CommittedTransaction): string {
@@ -32,9 +32,9 @@ function changesText({ tables, changes_schema }: CommittedTransaction): string {
 /** Lists the committed transactions of a branch, and undoes one. The list wakes no compute. */
 export function Transactions({ project, branch }: { project: string; branch: string }) {
   const [database, setDatabase] = useState<string>();
-  const [minRows, setMinRows] = useState(100);
+  const [minRows, setMinRows] = useState(0);
   const [until, setUntil] = useState<string>();
-  const [opened, setOpened] = useState<{ xid: number; isUndo: boolean }>();
+  const [opened, setOpened] = useState<CommittedTransaction & { isUndo: boolean }>();
   const [undone, setUndone] = useState<string>();
   const path =
     url`/ogel/v1/projects/${project}/branches/${branch}/transactions?limit=${PAGE_SIZE}&min_rows=${minRows}` +
@@ -45,13 +45,13 @@ export function Transactions({ project, branch }: { project: string; branch: str
     setUntil(undefined);
     set(value);
   };
-  const action = (xid: number, name: string) => (
+  const action = (one: CommittedTransaction, name: string) => (
     <button
       type="button"
       {...onlyIf(name !== "Undo" || may("write"))}
       class="button small"
-      aria-label={`${name} transaction ${xid}`}
-      onClick={() => setOpened({ xid, isUndo: name === "Undo" })}
+      aria-label={`${name} transaction ${one.xid}`}
+      onClick={() => setOpened({ ...one, isUndo: name === "Undo" })}
     >
       {name}
     </button>
@@ -59,14 +59,24 @@ export function Transactions({ project, branch }: { project: string; branch: str
   const columns: Column<CommittedTransaction>[] = [
     { name: "ID", width: "100px", isWide: true, cell: ({ xid }) => xid },
     { name: "Committed", width: "260px", isWide: true, cell: ({ committed_at }) => exactTime(committed_at) },
-    { name: "Changes", cell: (one) => <bdi title={changesText(one)}>{changesText(one)}</bdi> },
+    {
+      name: "Changes",
+      cell: (one) => (
+        <>
+          <bdi title={changesText(one)}>{changesText(one)}</bdi>
+          <span class="narrow small muted">
+            <Clock at={one.committed_at} />
+          </span>
+        </>
+      ),
+    },
     {
       name: "Actions",
       width: "150px",
-      cell: ({ xid }) => (
+      cell: (one) => (
         <RowActions>
-          {action(xid, "Show")}
-          {action(xid, "Undo")}
+          {action(one, "Show")}
+          {action(one, "Undo")}
         </RowActions>
       ),
     },
@@ -113,7 +123,7 @@ export function Transactions({ project, branch }: { project: string; branch: str
       {opened?.isUndo && (
         <ApplyDialog
           place={place}
-          xid={opened.xid}
+          transaction={{ xid: opened.xid, known_at: opened.committed_at, source_lsn: opened.lsn }}
           title={`Undo transaction ${opened.xid}?`}
           done={({ xid }) => {
             setUndone(`Transaction ${opened.xid} was undone by transaction ${xid}.`);

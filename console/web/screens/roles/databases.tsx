@@ -1,9 +1,8 @@
 import { useState } from "preact/hooks";
-import { patch, post, remove, url } from "../../api";
-import { Confirm } from "../../parts/dialog";
+import { named, patch, post, remove } from "../../api";
+import { Confirm, FormDialog } from "../../parts/dialog";
 import { Empty } from "../../parts/empty";
 import { Field, Select } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { Icon } from "../../parts/icon";
 import { POSTGRES } from "../../parts/local";
 import { RowActions } from "../../parts/row-actions";
@@ -95,7 +94,7 @@ function Edit({ at, roles, database, close }: { at: string; roles: Role[]; datab
     const changes = { name: name === database?.name ? undefined : name, owner_name: owner === database?.owner_name ? undefined : owner };
     if (database && !changes.name && !changes.owner_name) return void close();
     const { problem } = database
-      ? await patch(`${at}/databases/${encodeURIComponent(database.name)}`, { database: changes }, CHANGE)
+      ? await patch(named(`${at}/databases`, database.name), { database: changes }, CHANGE)
       : await post(`${at}/databases`, { database: changes }, CHANGE);
     changed(at);
     if (problem) return problem;
@@ -120,7 +119,7 @@ function Edit({ at, roles, database, close }: { at: string; roles: Role[]; datab
 
 function Delete({ at, database, close }: { at: string; database: Database; close: () => void }) {
   const run = async () => {
-    const { problem } = await remove(at + url`/databases/${database.name}`, CHANGE);
+    const { problem } = await remove(named(`${at}/databases`, database.name), CHANGE);
     changed(at);
     if (!problem) toast(`Database ${database.name} was deleted`);
     return problem;

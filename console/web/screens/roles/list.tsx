@@ -1,10 +1,9 @@
 import { useState } from "preact/hooks";
-import { post, remove, url } from "../../api";
+import { named, post, remove, url } from "../../api";
 import { refresh } from "../../data";
-import { Confirm, Dialog } from "../../parts/dialog";
+import { Confirm, Dialog, FormDialog } from "../../parts/dialog";
 import { Empty } from "../../parts/empty";
 import { Field } from "../../parts/field";
-import { FormDialog } from "../../parts/form-dialog";
 import { Icon } from "../../parts/icon";
 import { POSTGRES } from "../../parts/local";
 import { RowActions } from "../../parts/row-actions";
@@ -21,6 +20,8 @@ interface Props {
   /** The branch, as a path of the API. */
   at: string;
   project: string;
+  /** Its ID. */
+  branch: string;
   databases: Database[];
   roles: Role[];
   isLocal: boolean;
@@ -28,7 +29,7 @@ interface Props {
 
 type Open = { deed: "create" } | { deed: "password" | "delete"; role: Role } | { deed: "show"; role: Role };
 
-export function Roles({ at, project, databases, roles, isLocal }: Props) {
+export function Roles({ at, project, branch, databases, roles, isLocal }: Props) {
   const [open, setOpen] = useState<Open>();
   const close = () => setOpen(undefined);
   const owned = (role: Role) => databases.filter((database) => database.owner_name === role.name).map((database) => database.name);
@@ -83,7 +84,7 @@ export function Roles({ at, project, databases, roles, isLocal }: Props) {
       {open?.deed === "show" && (
         <Secret title={`Password of ${open.role.name}`} name="Password" text={open.role.password ?? ""} close={close}>
           <p>
-            Copy it now: it is not shown here again. <a href={url`/projects/${project}/connect` + (isLocal ? "?pooled=1" : "")}>Connect</a> has it in its{" "}
+            Copy it now: it is not shown here again. <a href={url`/projects/${project}/connect?branch=${branch}&role=${open.role.name}` + (isLocal ? "&pooled=1" : "")}>Connect</a> has it in its{" "}
             {isLocal && "pooled "}connection strings.
           </p>
         </Secret>
@@ -118,7 +119,7 @@ function Create({ at, show, close }: WithPassword) {
 
 function NewPassword({ at, role, isLocal, show, close }: WithPassword & { role: Role; isLocal: boolean }) {
   const run = async () => {
-    const { value, problem } = await post<{ role: Role }>(at + url`/roles/${role.name}/reset_password`, undefined, CHANGE);
+    const { value, problem } = await post<{ role: Role }>(`${named(`${at}/roles`, role.name)}/reset_password`, undefined, CHANGE);
     if (value) show(value);
     return problem;
   };
@@ -135,7 +136,7 @@ function NewPassword({ at, role, isLocal, show, close }: WithPassword & { role: 
 function Delete({ at, role, owned, close }: { at: string; role: Role; owned: string[]; close: () => void }) {
   if (owned.length > 0) return <StandsInTheWay role={role} owned={owned} close={close} />;
   const run = async () => {
-    const { problem } = await remove(at + url`/roles/${role.name}`, CHANGE);
+    const { problem } = await remove(named(`${at}/roles`, role.name), CHANGE);
     changed(at);
     if (!problem) toast(`Role ${role.name} was deleted`);
     return problem;

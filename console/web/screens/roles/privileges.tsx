@@ -5,7 +5,7 @@ const ACCESS = [
   {
     value: "owner",
     name: "Owner",
-    hint: "Reads and writes all data, bypasses row-level security, and creates databases and roles.",
+    hint: "Reads and writes all data, subject to row-level security, and creates databases and roles.",
   },
   { value: "read_only", name: "Read-only", hint: "Reads all tables, subject to row-level security." },
   { value: "unprivileged", name: "Unprivileged", hint: "Has no privileges until you grant them with SQL." },

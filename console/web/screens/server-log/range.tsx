@@ -46,7 +46,7 @@ export function ChooseRange({ range }: { range?: Range }) {
   );
 }
 
-export function DownloadLog({ path, name }: { path: string; name: string }) {
+export function DownloadLog({ path, name, disabled }: { path: string; name: string; disabled: boolean }) {
   const [isBusy, setIsBusy] = useState(false);
   const save = async () => {
     setIsBusy(true);
@@ -56,7 +56,13 @@ export function DownloadLog({ path, name }: { path: string; name: string }) {
     else saveFile(value, name);
   };
   return (
-    <button type="button" class="button" title="All matching messages, for pgBadger" disabled={isBusy} onClick={save}>
+    <button
+      type="button"
+      class="button"
+      title="All matching messages, for pgBadger"
+      disabled={isBusy || disabled}
+      onClick={save}
+    >
       Download log
     </button>
   );

@@ -52,6 +52,8 @@ export function Part({ title, about, isChanged, save, drop, keep, aside, childre
   const [isSaving, setIsSaving] = useState(false);
   const [problem, setProblem] = useState<Problem>();
   const submit = async (event: Event) => {
+    // The form of a dialog in `aside` is submitted within this one.
+    if (event.target !== event.currentTarget) return;
     event.preventDefault();
     setIsSaving(true);
     const found = await save();

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { type Problem, patch, post, url } from "../../api";
 import { refresh } from "../../data";
 import { Confirm } from "../../parts/dialog";
-import { Failure } from "../../parts/failure";
+import { Failure, sentence } from "../../parts/failure";
 import { Icon } from "../../parts/icon";
 import { isLocal } from "../../parts/local";
 import { toast } from "../../parts/toast";
@@ -123,20 +123,24 @@ async function write(at: string, changes: Changes): Promise<Problem | undefined>
 /** Starts the compute with what was set. When it does not start, it can have back what it had. */
 function Restart({ at, endpoint, hasOwnPort }: { at: string; endpoint: Endpoint; hasOwnPort: boolean }) {
   const [isAsking, setIsAsking] = useState(false);
+  const [isAccepting, setIsAccepting] = useState(false);
   const [refused, setRefused] = useState<Problem>();
   const [isGoingBack, setIsGoingBack] = useState(false);
   const isAwake = endpoint.current_state === "active";
   const clients = hasOwnPort ? "Direct connections are closed; new connections wait." : "Clients stay connected and wait a moment.";
   const known = before.get(endpoint.id);
-  const restart = async () => {
-    const { problem } = await post(`${at}/restart`, undefined, { limitMs: LIMIT_MS });
+  const restart = async (query = "") => {
+    const { value, problem } = await post<{ endpoint: Endpoint; warning?: string }>(`${at}/restart${query}`, undefined, { limitMs: LIMIT_MS });
     refresh(at.replace(/\/endpoints\/[^/]*$/, ""));
     refresh("/ogel/v1/projects/");
     setRefused(problem);
     if (problem) return problem;
     before.delete(endpoint.id);
-    toast("The compute has started with its settings");
+    if (value.warning) toast(sentence(value.warning), "problem");
+    if (value.endpoint.ignored_settings?.length) toast("The compute has started, but ignores some of its settings", "problem");
+    else toast("The compute has started with its settings");
   };
+  const isAtRisk = refused?.code === "UNLOGGED_ROWS_AT_RISK";
   const goBack = async () => {
     setIsGoingBack(true);
     const problem = (await write(at, known!)) ?? (await restart());
@@ -145,22 +149,34 @@ function Restart({ at, endpoint, hasOwnPort }: { at: string; endpoint: Endpoint;
   };
   return (
     <>
-      {known && !refused && (
-        <p role="status">{isAwake ? "The compute still uses the previous settings." : "The settings apply at the next start."}</p>
-      )}
+      {isAwake && endpoint.restart_pending && <p role="status">The compute still uses the previous settings.</p>}
+      {!isAwake && known && !refused && <p role="status">The settings apply at the next start.</p>}
+      {endpoint.ignored_settings?.map(({ name, reason }) => (
+        <Failure key={name} what={`The compute ignores ${name}`} problem={{ status: 0, code: "", message: reason }} />
+      ))}
       {refused && <Failure what="The compute was not restarted" problem={refused} />}
       <div class="row">
         <button type="button" class="button" onClick={() => setIsAsking(true)}>
           Restart compute
         </button>
-        {refused && known && (
+        {isAtRisk && (
+          <button type="button" class="button danger" onClick={() => setIsAccepting(true)}>
+            Restart and lose unlogged rows
+          </button>
+        )}
+        {refused && known && !isAtRisk && (
           <button type="button" class="button" disabled={isGoingBack} onClick={goBack}>
             {isGoingBack ? "Working…" : "Revert settings and restart"}
           </button>
         )}
       </div>
+      {isAccepting && (
+        <Confirm title="Lose the unlogged rows?" action="Restart and lose them" run={() => restart("?accept_loss=true")} close={() => setIsAccepting(false)}>
+          <p>The rows of unlogged tables cannot be saved now, so these tables are empty after the restart. This cannot be undone.</p>
+        </Confirm>
+      )}
       {isAsking && (
-        <Confirm title="Restart compute?" action="Restart compute" run={restart} close={() => setIsAsking(false)}>
+        <Confirm title="Restart compute?" action="Restart compute" run={() => restart()} close={() => setIsAsking(false)}>
           <p>
             {isAwake ? `${clients} Active transactions are aborted and must be retried.` : "The compute is not running, and will be started."}
           </p>

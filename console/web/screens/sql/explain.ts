@@ -5,7 +5,7 @@ import { type Ended, type Item, type Running, asItem, change, workOf } from "./w
 const UNDEFINED_PARAMETER = "42P02";
 const GENERIC = { severity: "NOTICE", message: "The statement has parameters, so it was not run. This is its generic plan" };
 
-/** Shows how PostgreSQL carries a statement out. When that is measured it runs, and what it changes is taken back. */
+/** Shows how PostgreSQL carries one statement out. When that is measured it runs, and what it changes is taken back. */
 export async function explain(tab: string, running: Running, isMeasured: boolean): Promise<Ended> {
   const ended = await explainWith(tab, running, isMeasured ? "EXPLAIN (ANALYZE, BUFFERS)\n" : "EXPLAIN\n", []);
   if (ended.error?.code !== UNDEFINED_PARAMETER) return ended;
@@ -17,7 +17,7 @@ async function explainWith(tab: string, running: Running, prefix: string, items:
   const lines: string[] = [];
   const ended: Ended = { ms: 0 };
   const work = workOf(tab);
-  change(work, { items, more: 0 });
+  change(work, { items, more: 0, origin: undefined });
   for await (const line of aside(tab, { ...running, sql: prefix + running.sql }, { isReadOnly: false })) {
     if ("rows" in line) lines.push(...line.rows.map(([cell]) => (typeof cell === "string" ? cell : `${cell?.cut}…`)));
     else if ("notice" in line) items.push({ kind: "notice", notice: line.notice });
@@ -31,6 +31,6 @@ async function explainWith(tab: string, running: Running, prefix: string, items:
   }
   const plan = ended.error || ended.problem ? undefined : readPlan(lines);
   if (plan) items.unshift({ kind: "plan", plan });
-  change(work, { items: [...items] });
+  change(work, { items: [...items], origin: work.value.session });
   return { ...ended, ms: performance.now() - began };
 }

@@ -24,13 +24,16 @@ export const isQuery = (sql: string) => /^(\s|--[^\n]*\n|\/\*[^]*?\*\/)*(\(|(sel
 
 const asTable = (sql: string, columns: readonly unknown[]) => `(${sql}\n) AS result (${columns.map((_, at) => quoteName(`c${at}`)).join(", ")})`;
 
+/** A column as PostgreSQL sends it to a client. A cast to `text` differs for some types, such as `boolean` and `inet`. */
+const asOutput = (column: number) => `CASE WHEN pg_catalog.num_nulls(c${column}) = 0 THEN pg_catalog.format('%s', c${column}) COLLATE "C" END`;
+
 /** One value of a query's result. */
 export const wholeCell = (sql: string, columns: readonly unknown[], [row, column]: readonly [number, number]) =>
-  inPieces(`SELECT ${quoteName(`c${column}`)}::text FROM ${asTable(sql, columns)} OFFSET ${row} LIMIT 1`);
+  inPieces(`SELECT ${asOutput(column)} FROM ${asTable(sql, columns)} OFFSET ${row} LIMIT 1`);
 
 /** All rows of a query, each a list of texts as JSON. */
 export const wholeRows = (sql: string, columns: readonly unknown[]) =>
-  inPieces(`SELECT to_json(ARRAY[${columns.map((_, at) => `${quoteName(`c${at}`)}::text`).join(", ")}])::text FROM ${asTable(sql, columns)}`);
+  inPieces(`SELECT to_json(ARRAY[${columns.map((_, at) => asOutput(at)).join(", ")}])::text FROM ${asTable(sql, columns)}`);
 
 /** Puts the answer to `wholeRows` into a file. */
 export function writeRows(lines: Parameters<typeof joinPieces>[0], file: FileWriter): Promise<Problem | undefined> {

@@ -22,9 +22,11 @@ export function readHistory(project: string): Entry[] {
   }
 }
 
+/** The word `password`, or a URL that contains one. The browser must not store such a text. */
+export const hasSecret = (text: string) => /\b(pg|ssl)?password\b|:\/\/[^\s/:]*:[^\s/@]*@/i.test(text);
+
 export function remember(project: string, entry: Entry): void {
-  // Secrets are not to be found here later.
-  if (/\bpassword\b/i.test(entry.sql) || entry.sql.length > MOST_CHARS || entry.sql.trim() === "") return;
+  if (hasSecret(entry.sql) || entry.sql.length > MOST_CHARS || entry.sql.trim() === "") return;
   const others = readHistory(project).filter((one) => one.sql !== entry.sql);
   for (let most = MOST; most >= 1; most = Math.floor(most / 2)) {
     try {

@@ -5,17 +5,15 @@ import { Failure, sentence } from "../../parts/failure";
 import { type At, Grid } from "../../parts/grid";
 import { Icon } from "../../parts/icon";
 import { joinPieces } from "../../parts/pieces";
-import { TakenBack } from "../../parts/take-back";
-import { duration } from "../../parts/time";
+import { duration, exactTime } from "../../parts/time";
 import { toast } from "../../parts/toast";
 import type { Notice, SqlError } from "../../sql";
 import { aside } from "./aside";
 import { isCut, isQuery, isWhole, save, wholeCell, wholeRows, writeRows } from "./export";
 import { FileWriter, type Format } from "./file";
-import { hasLost } from "./losses";
 import { PlanTree } from "./plan-tree";
 import { TakeBackRun } from "./take-back";
-import { type Item, type Result, change, workOf } from "./work";
+import { type Item, type Result, workOf } from "./work";
 
 interface OutputProps {
   tab: string;
@@ -26,16 +24,22 @@ interface OutputProps {
 
 /** All that came of the last run, in its order. */
 export function Output({ tab, project, locate }: OutputProps) {
-  const { items, more, taken } = workOf(tab).value;
+  const { items, more, origin } = workOf(tab).value;
   const results = items.filter((item) => item.kind === "result");
   return (
     <section class="sql-output" aria-label="Results">
+      {origin && items.length > 0 && (
+        <p class="muted small">
+          From the branch <bdi>{origin.branch}</bdi>, database <bdi>{origin.database}</bdi>, as <bdi>{origin.role}</bdi>
+          {origin.at && `, as of ${exactTime(origin.at)}`}
+        </p>
+      )}
       {items.map((item, at) => (
         <One key={at} item={item} tab={tab} project={project} locate={locate} isAlone={results.length === 1} />
       ))}
-      {results.length > 1 && <Together results={results} tab={tab} project={project} />}
+      {results.length > 1 && <Together results={results} />}
       {more > 0 && <p class="muted">{more.toLocaleString("en")} more results and notices are not shown.</p>}
-      {taken && <TakenBack project={project} taken={taken} change={(taken) => change(workOf(tab), { taken })} />}
+      <TakeBackRun tab={tab} project={project} />
     </section>
   );
 }
@@ -103,7 +107,6 @@ function ResultView({ result, tab, project, isAlone }: { result: Result; isAlone
         <span class="muted" role="status">
           {summary(result, isAlone)}
         </span>
-        {isAlone && hasLost(complete?.tag ?? "") && <TakeBackRun tab={tab} project={project} />}
         {columns.length > 0 && complete && <Download tab={tab} project={project} result={result} canAsk={canAsk} disabled={isRunning} />}
       </header>
       {columns.length > 0 && <Grid label="Result" columns={columns} rows={rows} count={rows.length} open={setOpened} />}
@@ -115,15 +118,12 @@ function ResultView({ result, tab, project, isAlone }: { result: Result; isAlone
 }
 
 /** PostgreSQL sends the answers to short statements together: how long each has taken, nobody can tell. */
-function Together({ results, tab, project }: OutputProps & { results: Result[] }) {
+function Together({ results }: { results: Result[] }) {
   const ms = results.reduce((sum, { complete }) => sum + (complete?.ms ?? 0), 0);
   return (
-    <div class="row">
-      <span class="muted">
-        {number(results.length)} statements, {duration(ms)} together
-      </span>
-      {results.some(({ complete }) => hasLost(complete?.tag ?? "")) && <TakeBackRun tab={tab} project={project} />}
-    </div>
+    <p class="muted">
+      {number(results.length)} statements, {duration(ms)} together
+    </p>
   );
 }
 

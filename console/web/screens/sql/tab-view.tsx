@@ -6,22 +6,25 @@ import { useEarlier } from "../../parts/earlier";
 import { TimeField } from "../../parts/time-field";
 import { Clock, duration } from "../../parts/time";
 import { toast } from "../../parts/toast";
+import { Validity, useValidity } from "../../parts/validity";
 import { setQuery } from "../../router";
 import { useBranchSelection } from "../../selector";
 import type { Choice } from "./choice";
 import { type Editor, SqlEditor } from "./editor";
 import { explain } from "./explain";
-import { remember } from "./history";
+import { hasSecret, remember } from "./history";
+import { changesAll } from "./losses";
 import { loadNames, namesOf } from "./names";
 import { Output } from "./output";
 import { Schema } from "./schema";
-import { type Span, changesAll, offsetOf, statementAt, statements } from "./statements";
+import { type Part, type Span, offsetOf, statementAt, statements } from "./statements";
 import { type Tab, changeTab, keepText } from "./tabs";
 import { type Ended, type Running, change, execute, stop, workOf } from "./work";
 
 /** A pause in typing after which the text is kept. */
 const PAUSE_MS = 300;
 const CHANGES_NAMES = /^(CREATE|ALTER|DROP)/;
+const NO_END = "the end of the statement cannot be found: look for an unterminated string or comment, or a backslash, or select the text and run it";
 
 type Deed = "run" | "run all" | "explain" | "estimate";
 
@@ -40,7 +43,9 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
   const timer = useRef<ReturnType<typeof setTimeout> | undefined>(undefined);
   const [fault, setFault] = useState<{ at: number; text: string }>();
   /** It changes all rows of a table: that may be a mistake. */
-  const [asked, setAsked] = useState<Start>();
+  const [asked, setAsked] = useState<Start & { part: Part }>();
+  const isSplitting = useRef(false);
+  const { isValid, report } = useValidity();
   const earlier = useEarlier(project);
   const work = workOf(tab.id).value;
   const { branch, database, role, at } = tab;
@@ -83,18 +88,31 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
     if (isReady) void loadNames(project, choice);
   };
 
+  const refuse = (message: string) => change(workOf(tab.id), { items: [{ kind: "problem", what: "Nothing was run", problem: { status: 0, code: "", message } }], more: 0, origin: undefined });
   const start = async (deed: Deed) => {
-    if (work.running !== undefined || !editor.current) return;
+    if (work.running !== undefined || isSplitting.current || !isValid || !editor.current) return;
     keep();
     const text = editor.current.text();
-    const span = deed === "run all" ? { from: 0, to: text.length } : chosen(text, editor.current.selection());
-    if (!span) return toast("The text is too long to find the statement at the cursor: select the text to run", "problem");
-    const sql = text.slice(span.from, span.to);
-    if (sql.trim() === "") return;
-    const parts = statements(sql).map(({ from, to }) => sql.slice(from, to));
-    const wanted: Start = { deed, running: { project, choice, sql, parts }, text, span };
-    const isCommitted = (deed === "run" || deed === "run all") && work.state === "idle";
-    if (isCommitted && changesAll(parts)) setAsked(wanted);
+    const { from, to } = editor.current.selection();
+    const isAtCursor = deed !== "run all" && from === to;
+    let span = isAtCursor || deed === "run all" ? { from: 0, to: text.length } : { from, to };
+    isSplitting.current = true;
+    const { value, problem } = await statements(project, text.slice(span.from, span.to));
+    isSplitting.current = false;
+    if (problem) return refuse(problem.message);
+    if (value.length === 0 || workOf(tab.id).value.running !== undefined) return;
+    const isRun = deed === "run" || deed === "run all";
+    if (!isRun && !isAtCursor && value.length > 1) return refuse("a plan is shown for one statement, and the selection has several");
+    let parts = value;
+    if (isAtCursor || !isRun) {
+      const part = statementAt(value, from)!;
+      if (part.outline === undefined) return refuse(NO_END);
+      span = { from: span.from + part.from, to: span.from + part.to };
+      parts = [{ ...part, from: 0, to: part.sql.length }];
+    }
+    const wanted: Start = { deed, running: { project, choice, sql: text.slice(span.from, span.to), parts }, text, span };
+    const part = isRun && !at && changesAll(parts, workOf(tab.id).value.state !== "idle");
+    if (part) setAsked({ ...wanted, part });
     else await begin(wanted);
   };
   const begin = async ({ deed, running, text, span }: Start) => {
@@ -118,7 +136,7 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
     if (editor.current?.text() === text) editor.current.underline(place);
   };
   const locate = fault && (() => (editor.current?.text() === fault.text && editor.current.underline(fault.at), editor.current?.focus()));
-  const settle = (sql: string) => execute(tab.id, { project, choice, sql });
+  const settle = (sql: string) => execute(tab.id, { project, choice, sql, parts: [{ from: 0, to: sql.length, sql, outline: sql }] });
 
   const names = namesOf(project, choice);
   const isOpen = work.state !== "idle";
@@ -152,25 +170,28 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
           </>
         ) : (
           <>
-            <button class="button primary" title="Ctrl+Enter: the selection, or the statement at the cursor" onClick={() => start("run")}>
+            <button class="button primary" title="Ctrl+Enter: the selection, or the statement at the cursor" disabled={!isValid} onClick={() => start("run")}>
               Run
             </button>
-            <button class="button" title="Ctrl+Shift+Enter" onClick={() => start("run all")}>
+            <button class="button" title="Ctrl+Shift+Enter" disabled={!isValid} onClick={() => start("run all")}>
               Run all
             </button>
-            <button class="button" title="Runs the statement, measures each step, and rolls back its changes" onClick={() => start("explain")}>
+            <button class="button" title="Runs the statement, measures each step, and rolls back its changes" disabled={!isValid} onClick={() => start("explain")}>
               Explain
             </button>
-            <button class="button quiet" title="Shows the plan without running the statement" onClick={() => start("estimate")}>
+            <button class="button quiet" title="Shows the plan without running the statement" disabled={!isValid} onClick={() => start("estimate")}>
               Estimate
             </button>
           </>
         )}
         <div class="sql-choice">
           <ChooseDatabase project={project} place={choice} onChange={(place) => changeTab(project, tab.id, place)} hasRole disabled={isOpen || isRunning} />
-          <AsOf at={at} earlier={earlier} onChange={(at) => changeTab(project, tab.id, { at })} disabled={isOpen || isRunning} />
+          <Validity.Provider value={report}>
+            <AsOf at={at} earlier={earlier} onChange={(at) => changeTab(project, tab.id, { at })} disabled={isOpen || isRunning} />
+          </Validity.Provider>
         </div>
       </div>
+      {hasSecret(tab.text) && <p class="muted small">The browser does not store this tab, because its text may contain a password.</p>}
       {isOpen && !isRunning && (
         <section class="sql-transaction" aria-label="Open transaction">
           <p>
@@ -196,7 +217,7 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
           close={() => setAsked(undefined)}
         >
           <p>This has no WHERE, so it changes or deletes all rows of its table, and is committed at once:</p>
-          <pre class="sql-asked">{changesAll(asked.running.parts!)}</pre>
+          <pre class="sql-asked">{asked.part.sql}</pre>
           <p>
             Run <code>BEGIN;</code> first to review the result before you commit. After the commit, <em>Revert</em> can undo the transaction.
           </p>
@@ -204,11 +225,6 @@ export function TabView({ project, tab }: { project: string; tab: Tab }) {
       )}
     </div>
   );
-}
-
-/** The selection, or the statement at the cursor. */
-function chosen(text: string, selection: Span): Span | undefined {
-  return selection.from < selection.to ? { from: selection.from, to: selection.to } : statementAt(text, selection.from);
 }
 
 function tell(problem: { message: string } | undefined) {

@@ -2,6 +2,7 @@
 // new tab instead.
 import { type Signal, signal } from "@preact/signals";
 import type { Choice } from "./choice";
+import { hasSecret } from "./history";
 import { hasTransaction } from "./work";
 
 export interface Tab extends Choice {
@@ -12,6 +13,10 @@ export interface Tab extends Choice {
 /** The number is that of the format: another one begins anew, and leaves this. */
 const PREFIX = "ogel-sql/1/";
 const open = new Map<string, Signal<Tab[]>>();
+
+const NOT_STORED = "-- The text of this tab was not stored, because it may have contained a secret.";
+/** A part of a text could be a statement with another effect, so none of it is stored. */
+const storable = (text: string) => (hasSecret(text) ? NOT_STORED : text);
 
 const keyOf = (project: string, id: string) => `${PREFIX}${project}/${id}`;
 
@@ -34,6 +39,8 @@ function readAll(project: string): Tab[] {
     const tab = read(key);
     if (tab) tabs.push(tab);
     else localStorage.removeItem(key);
+    // An earlier release stored every text.
+    if (tab && hasSecret(tab.text)) store(project, tab);
   }
   return tabs.sort((a, b) => (a.id < b.id ? -1 : 1));
 }
@@ -67,7 +74,7 @@ export function changeTab(project: string, id: string, choice: Choice): void {
 export function keepText(project: string, { id, ...choice }: Tab, text: string, before: string): { tab: Tab; isKept: boolean } {
   const tabs = tabsOf(project);
   const stored = read(keyOf(project, id));
-  if (stored && stored.text !== before && stored.text !== text) {
+  if (stored && stored.text !== storable(before) && stored.text !== storable(text)) {
     tabs.value = tabs.value.map((tab) => (tab.id === id ? stored : tab));
     return { tab: addTab(project, text, choice), isKept: true };
   }
@@ -84,7 +91,7 @@ export function dropTab(project: string, id: string): void {
 
 function store(project: string, { id, ...tab }: Tab): boolean {
   try {
-    localStorage.setItem(keyOf(project, id), JSON.stringify(tab));
+    localStorage.setItem(keyOf(project, id), JSON.stringify({ ...tab, text: storable(tab.text) }));
     return true;
   } catch {
     // The browser gives a site about 5 MB.
@@ -96,7 +103,8 @@ function store(project: string, { id, ...tab }: Tab): boolean {
 addEventListener("storage", ({ key }) => {
   for (const [project, tabs] of open) {
     if (key !== null && !key.startsWith(keyOf(project, ""))) continue;
-    const stored = readAll(project);
+    const ownText = ({ id, text }: Tab) => tabs.value.find((own) => own.id === id && storable(own.text) === text)?.text ?? text;
+    const stored = readAll(project).map((tab) => ({ ...tab, text: ownText(tab) }));
     // What could not be stored is here only; and what was closed there may have a transaction open here.
     const isHere = (id: string) => hasTransaction(id) || (key !== null && key !== keyOf(project, id));
     const ownOnly = tabs.value.filter(({ id }) => isHere(id) && !stored.some((one) => one.id === id));

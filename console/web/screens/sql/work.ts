@@ -1,13 +1,15 @@
 // What runs in a tab, and what came of it. It lives as long as the page: results and open transactions survive a look at another screen.
 import { type Signal, effect, signal } from "@preact/signals";
-import { type Problem, isLoggedOut } from "../../api";
+import { INTERRUPTED, type Problem, isLoggedOut, unsure } from "../../api";
 import { NEW_CONNECTION, leave, needsNewSession, openSession, runThere } from "../../parts/database";
-import { ASK_MARK, MARK, type Mark, readMark } from "../../parts/mark";
+import { MARK, type Mark, readMark } from "../../parts/mark";
 import type { Place, Taken } from "../../parts/take-back";
 import { type Cell, type Line, type Notice, type SqlError, type SqlSession, cancel, close, run } from "../../sql";
 import type { Choice } from "./choice";
-import { canBeMarked, setsSomething } from "./losses";
+import { markPoints, setsSomething } from "./losses";
+import { withMarks } from "./marks";
 import type { Plan } from "./plan";
+import type { Part } from "./statements";
 
 /** Rows of a result that are held; the rest is counted. */
 export const MOST_ROWS = 10_000;
@@ -15,6 +17,7 @@ export const MOST_ROWS = 10_000;
 const MOST_CHARS = 100_000_000;
 /** Each has its own place on the screen. */
 const MOST_ITEMS = 500;
+const MOST_REVERTS = 20;
 const DRAW_MS = 60;
 
 export interface Result {
@@ -31,8 +34,21 @@ export interface Result {
 
 export type Item = Result | { kind: "plan"; plan: Plan } | { kind: "notice"; notice: Notice } | { kind: "error"; error: SqlError } | { kind: "problem"; what: string; problem: Problem } | { kind: "cancelled"; ms: number };
 
+/** A committed transaction that may have lost something. */
+export interface Revertible {
+  mark: Mark;
+  place: Place;
+  /** The name of the branch. */
+  branch: string;
+  /** Its first destructive statement, if that is known. */
+  sql?: string;
+  taken?: Taken;
+}
+
 export interface Work {
   items: Item[];
+  /** The session that has returned the items. Another branch may be selected by now. */
+  origin?: SqlSession;
   /** What is not listed any more. */
   more: number;
   state: "idle" | "transaction" | "failed";
@@ -45,9 +61,8 @@ export interface Work {
   key?: string;
   /** What was run relies on it: a search path, a role, a temporary table. It is there as long as the session's connection. */
   hasSet?: boolean;
-  /** Right before what is shown was committed, and where that was. */
-  marked?: { mark: Mark; place: Place };
-  taken?: Taken;
+  /** Those of the last run that had any. */
+  revertible?: Revertible[];
 }
 
 const all = new Map<string, Signal<Work>>();
@@ -101,7 +116,9 @@ export interface Running {
   choice: Choice;
   sql: string;
   /** Its statements, in their order. */
-  parts?: string[];
+  parts?: Part[];
+  /** It may commit a change. */
+  commits?: boolean;
 }
 
 export interface Ended {
@@ -111,7 +128,7 @@ export interface Ended {
 }
 
 /** The lines of what is run in a tab. A session that had ended while it was idle is opened again. */
-export async function* linesOf(tab: string, { project, choice, sql }: Running, mostRows = MOST_ROWS): AsyncGenerator<Line> {
+export async function* linesOf(tab: string, { project, choice, sql, commits }: Running, mostRows = MOST_ROWS): AsyncGenerator<Line> {
   const work = workOf(tab);
   stopped.delete(tab);
   change(work, { running: Date.now() });
@@ -120,7 +137,7 @@ export async function* linesOf(tab: string, { project, choice, sql }: Running, m
       const session = await sessionOf(tab, project, choice);
       if ("status" in session) return yield { problem: session };
       if (stopped.has(tab)) return yield { problem: { status: 0, code: "CANCELLED", message: "it was cancelled before the database was ready" } };
-      const isGone = yield* follow(tab, (work.value.hasSet ? runThere : run)(session.session, sql, mostRows));
+      const isGone = yield* follow(tab, (work.value.hasSet ? runThere : run)(session.session, sql, mostRows, { isSafe: !commits }), commits);
       if (!isGone) return;
       if (isAgain) return yield { problem: { status: 0, code: "LOST", message: "the session ended as soon as it was opened: try again" } };
     }
@@ -130,7 +147,7 @@ export async function* linesOf(tab: string, { project, choice, sql }: Running, m
 }
 
 /** Passes an answer on, and keeps by it what is known of the session. Returns whether that had gone before, so that nothing was run. */
-async function* follow(tab: string, lines: AsyncGenerator<Line>): AsyncGenerator<Line, boolean> {
+async function* follow(tab: string, lines: AsyncGenerator<Line>, commits?: boolean): AsyncGenerator<Line, boolean> {
   const work = workOf(tab);
   for await (const line of lines) {
     if ("ready" in line) {
@@ -140,7 +157,7 @@ async function* follow(tab: string, lines: AsyncGenerator<Line>): AsyncGenerator
     else if ("problem" in line) {
       const wasIdle = work.value.state === "idle";
       const isGone = needsNewSession(line.problem);
-      if (isGone || line.problem.status === 0) letGo(tab, !isGone);
+      if (isGone || line.problem.status === 0 || line.problem.isUnsure) letGo(tab, !isGone);
       if (isGone && wasIdle) return true;
       if (line.problem.code === NEW_CONNECTION) return yield* refused(SET_IS_GONE);
       if (isGone) return yield* lost("the session has ended meanwhile, and its open transaction was rolled back");
@@ -149,7 +166,7 @@ async function* follow(tab: string, lines: AsyncGenerator<Line>): AsyncGenerator
     if ("ready" in line || "lost" in line || "problem" in line) return false;
   }
   letGo(tab);
-  return yield* lost("the response was interrupted: what was running is cancelled, and what was not committed is rolled back");
+  return yield* refused(commits ? unsure(INTERRUPTED) : INTERRUPTED);
 }
 
 async function* refused(problem: Problem): AsyncGenerator<Line, boolean> {
@@ -168,17 +185,23 @@ export function asItem(tab: string, began: number, item: Item): Item {
   return stopped.has(tab) && (code === "57014" || code === "CANCELLED") ? { kind: "cancelled", ms: performance.now() - began } : item;
 }
 
-const BEHIND = `\n;${ASK_MARK}`;
-const COMMIT = /^\s*(COMMIT|END)\s*;?\s*$/i;
-
 /** Runs something, and shows what comes of it in place of what was there. */
 export async function execute(tab: string, running: Running): Promise<Ended> {
   const work = workOf(tab);
-  const isMarked = work.value.state === "idle" && !running.choice.at && canBeMarked(running.parts ?? []);
-  const isCommit = work.value.state === "transaction" && COMMIT.test(running.sql);
-  const sql = isMarked ? running.sql + BEHIND : isCommit ? `${ASK_MARK};\n${running.sql}` : running.sql;
-  const { choice } = running;
+  const { choice, parts = [] } = running;
+  const { state } = work.value;
+  const points = choice.at || state === "failed" ? [] : markPoints(parts, state === "transaction");
+  const { sent, originalPosition } = withMarks(running.sql, points);
+  const revertible: Revertible[] = [];
+  let origin: SqlSession | undefined;
+  let markCount = 0;
+  /** Its transaction is about to be committed. */
   let mark: Mark | undefined;
+  const confirmMark = () => {
+    const { branch = origin!.branch, database, role } = choice;
+    if (mark) revertible.push({ mark, place: { branch, database, role }, branch: origin!.branch, sql: points[markCount - 1]?.sql });
+    mark = undefined;
+  };
   let isInMark = false;
   const began = performance.now();
   const items: Item[] = [];
@@ -188,19 +211,19 @@ export async function execute(tab: string, running: Running): Promise<Ended> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   const draw = () => {
     timer = undefined;
-    change(work, { items: [...items], more });
+    change(work, { items: [...items], more, origin });
   };
-  change(work, { marked: undefined, taken: undefined });
   const add = (item: Item) => {
     if (items.length < MOST_ITEMS || item.kind === "error" || item.kind === "problem") items.push(asItem(tab, began, item));
     else more += 1;
   };
   draw();
-  for await (const line of linesOf(tab, { ...running, sql })) {
-    if ("columns" in line && line.columns[0]?.name === MARK) isInMark = true;
+  for await (const line of linesOf(tab, { ...running, sql: sent, commits: true })) {
+    origin ??= work.value.session;
+    if ("columns" in line && line.columns[0]?.name === MARK) [isInMark, markCount] = [true, markCount + 1];
     else if (isInMark && "rows" in line) mark = readMark(line.rows[0]!);
     else if (isInMark && "complete" in line) isInMark = false;
-    else if ("columns" in line) add((result = { kind: "result", columns: line.columns, rows: [], sql: running.parts?.[index], choice }));
+    else if ("columns" in line) add((result = { kind: "result", columns: line.columns, rows: [], sql: parts[index]?.sql, choice }));
     else if ("rows" in line && result) {
       for (const row of line.rows) {
         chars += row.reduce((sum, cell) => sum + (cell === null ? 1 : typeof cell === "string" ? cell.length : cell.cut.length), 0);
@@ -208,15 +231,16 @@ export async function execute(tab: string, running: Running): Promise<Ended> {
         result.rows.push(row);
       }
     } else if ("complete" in line) {
-      if (!result) add((result = { kind: "result", columns: [], rows: [], sql: running.parts?.[index], choice }));
+      if (!result) add((result = { kind: "result", columns: [], rows: [], sql: parts[index]?.sql, choice }));
       result.complete = line.complete;
+      if (line.complete.tag === "COMMIT") confirmMark();
       result = undefined;
       index += 1;
     } else if ("notice" in line) add({ kind: "notice", notice: line.notice });
     else if ("error" in line) {
-      ended.error = isMarked ? { ...line.error, message: line.error.message.replace(BEHIND, "") } : line.error;
+      ended.error = { ...line.error, position: line.error.position && originalPosition(line.error.position) };
       // What a single statement has done is said before its commit fails.
-      if (isMarked && running.parts!.length === 1) items.splice(0, Infinity, ...items.filter(({ kind }) => kind !== "result"));
+      if (points.length > 0 && parts.length === 1) items.splice(0, Infinity, ...items.filter(({ kind }) => kind !== "result"));
       add({ kind: "error", error: ended.error });
     }
     else if ("lost" in line) add({ kind: "problem", what: "The session has ended", problem: (ended.problem = { status: 0, code: "LOST", message: line.lost }) });
@@ -227,12 +251,9 @@ export async function execute(tab: string, running: Running): Promise<Ended> {
   // One that was cut off before its first row says nothing.
   if (result && result.rows.length === 0) items.splice(items.indexOf(result), 1);
   draw();
-  const { session } = work.value;
-  if (mark && session && !ended.error && !ended.problem) {
-    const { branch = session.branch, database, role } = choice;
-    change(work, { marked: { mark, place: { branch, database, role } } });
-  }
-  if (index > 0 && setsSomething(running.sql)) change(work, { hasSet: true });
+  if (mark && !ended.error && !ended.problem) confirmMark();
+  if (revertible.length > 0) change(work, { revertible: revertible.slice(-MOST_REVERTS) });
+  if (index > 0 && setsSomething(parts)) change(work, { hasSet: true });
   return { ...ended, ms: performance.now() - began };
 }
 

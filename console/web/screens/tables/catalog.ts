@@ -1,4 +1,5 @@
 // What PostgreSQL's catalog says of tables.
+import type { Problem } from "../../api";
 import type { Result } from "../../parts/database";
 import { SELECT, quoteName, quoteValue } from "../../parts/quote";
 
@@ -57,6 +58,8 @@ export interface Index {
 }
 
 export interface Structure {
+  /** Differs after the table was replaced, or its columns or keys were changed. */
+  version: string;
   relation: Relation;
   columns: Column[];
   indexes: Index[];
@@ -67,9 +70,25 @@ export interface Structure {
   sorted: Set<string>;
 }
 
+const asRegclass = (schema: string, name: string) => `${quoteValue(quoteName(schema, name))}::regclass`;
+
+/** The query for a table's `version`. After a statement on the table, in the same transaction, it describes what that statement saw. */
+export function versionOf({ schema, name }: Pick<Relation, "schema" | "name">): string {
+  const table = asRegclass(schema, name);
+  return `${SELECT} md5(concat(${table}::oid,
+    ARRAY(SELECT ROW(attnum, attname, atttypid, atttypmod, attnotnull)::text FROM pg_attribute WHERE attrelid = ${table} AND attnum > 0 ORDER BY attnum),
+    ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = ${table} AND indisunique AND indisvalid ORDER BY 1)))`;
+}
+
+const TABLE_CHANGED: Problem = { status: 0, code: "TABLE_CHANGED", message: "the table was altered or replaced after it was opened: discard your changes to load it again" };
+
+/** Checks results whose last is that of `versionOf`. */
+export const checkVersion = ({ version }: Structure, results: Result[]) => (results.at(-1)?.rows[0]?.[0] === version ? undefined : TABLE_CHANGED);
+
 export function structureOf(schema: string, name: string): string {
-  const table = `${quoteValue(quoteName(schema, name))}::regclass`;
-  return `${SELECT} ${RELATION} WHERE c.oid = ${table};
+  const table = asRegclass(schema, name);
+  return `${versionOf({ schema, name })};
+${SELECT} ${RELATION} WHERE c.oid = ${table};
 ${SELECT} a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, pg_get_expr(d.adbin, d.adrelid), a.attidentity, a.attgenerated,
     a.attlen = -1 AND a.atttypid NOT IN ('bpchar'::regtype, 'numeric'::regtype), col_description(a.attrelid, a.attnum)
   FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
@@ -86,11 +105,12 @@ ${SELECT} conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conrelid =
 
 const isTrue = (cell: unknown) => cell === "t" || cell === "true";
 
-export function readStructure([relation, columns, indexes, keys, constraints]: Result[]): Structure {
+export function readStructure([version, relation, columns, indexes, keys, constraints]: Result[]): Structure {
   const byIndex = Map.groupBy(keys!.rows, ([index]) => index as string);
   const isKey = (rows: Result["rows"]) => rows.every(([, name, isUnique, isRequired]) => name !== null && isTrue(isUnique) && isTrue(isRequired));
   const all = [...byIndex.values()];
   return {
+    version: text(version!.rows[0]![0])!,
     relation: readRelation(relation!.rows[0]!),
     columns: columns!.rows.map(([name, type, isRequired, value, identity, generated, isLong, comment]) => ({
       name: text(name)!,

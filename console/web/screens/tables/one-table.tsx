@@ -21,7 +21,7 @@ const VIEWS = [
 ] as const;
 
 export function OneTable({ database, schema, name }: OneTableProps) {
-  const got = useQuery(database, structureOf(schema, name), readStructure);
+  const got = useQuery(database, structureOf(schema, name), readStructure, { isKept: false });
   const shown = place.value.query.get("view") === "structure" ? "structure" : "rows";
   return (
     <section class="one-table">
@@ -40,7 +40,7 @@ export function OneTable({ database, schema, name }: OneTableProps) {
       <Loaded got={got} what="The table">
         {(structure) => (
           <Tabs label="View" tabs={VIEWS} shown={shown} show={(view) => setQuery("view", view === "rows" ? "" : view)}>
-            {shown === "rows" ? <Rows database={database} structure={structure} /> : <StructureView {...structure} />}
+            {shown === "rows" ? <Rows key={structure.version} database={database} structure={structure} reloadStructure={got.reload} /> : <StructureView {...structure} />}
           </Tabs>
         )}
       </Loaded>

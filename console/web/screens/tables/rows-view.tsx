@@ -10,7 +10,7 @@ import { quoteName } from "../../parts/quote";
 import { toast } from "../../parts/toast";
 import { may, mayWriteData, onlyIf } from "../../permissions";
 import type { Cell } from "../../sql";
-import type { Structure } from "./catalog";
+import { type Structure, checkVersion, versionOf } from "./catalog";
 import { type Changes, noChanges, statementsFor } from "./changes";
 import { EditCell } from "./edit-cell";
 import { Filters } from "./filters";
@@ -26,6 +26,8 @@ const MANY_ROWS = 100_000;
 interface RowsProps {
   database: Database;
   structure: Structure;
+  /** If the structure has changed, this component is replaced. */
+  reloadStructure: () => Promise<void>;
 }
 
 interface State extends Page {
@@ -36,17 +38,27 @@ interface State extends Page {
 }
 
 /** Changes that are not saved survive a look at another screen. */
-const drafts = new Map<string, State>();
+const drafts = new Map<string, State & { version: string }>();
 const count = ({ changed, deleted, added }: Changes) => new Set([...changed.keys(), ...deleted]).size + added.length;
 
 addEventListener("beforeunload", (event) => {
   if ([...drafts.values()].some(({ changes }) => count(changes) > 0)) event.preventDefault();
 });
 
-export function Rows({ database, structure }: RowsProps) {
+/** Changes that were made for another structure would hit other columns or rows. */
+function draftOf(key: string, { version }: Structure): State | undefined {
+  const draft = drafts.get(key);
+  if (!draft || draft.version === version) return draft;
+  drafts.delete(key);
+  toast("The table was altered or replaced, so your unsaved changes of it were discarded", "problem");
+}
+
+export function Rows({ database, structure, reloadStructure }: RowsProps) {
   const { relation, columns } = structure;
   const key = keyOfTable(database, relation);
-  const [state, setState] = useState<State>(() => drafts.get(key) ?? { view: { filters: [] }, rows: [], changes: noChanges(), isByPlace: false });
+  const [state, setState] = useState<State>(() => draftOf(key, structure) ?? { view: { filters: [] }, rows: [], changes: noChanges(), isByPlace: false });
+  const latest = useRef(state);
+  const [added, setAdded] = useState<At>();
   const [problem, setProblem] = useState<Problem>();
   const [isReading, setIsReading] = useState(false);
   const isCancelled = useRef(false);
@@ -61,9 +73,9 @@ export function Rows({ database, structure }: RowsProps) {
   const changed = count(changes);
 
   const change = (values: Partial<State>) => {
-    const now = { ...state, ...values };
+    const now = (latest.current = { ...latest.current, ...values });
     setState(now);
-    if (count(now.changes) > 0) drafts.set(key, now);
+    if (count(now.changes) > 0) drafts.set(key, { ...now, version: structure.version });
     else drafts.delete(key);
   };
   /** Reads on, or from the start; rows without a value in the sorted column are a part of their own. */
@@ -76,13 +88,14 @@ export function Rows({ database, structure }: RowsProps) {
     let problem: Problem | undefined;
     do {
       const asked = pageQuery(structure, view, cursor!, isByPlace, most);
-      const answer = await database.ask(asked.sql);
-      problem = answer.problem;
+      const answer = await database.ask(`${asked.sql};\n${versionOf(relation)}`);
+      problem = answer.problem ?? checkVersion(structure, answer.value);
       if (problem) break;
       const page = readPage(structure, view, asked, answer.value!.find((result) => result.columns.length > 0)!.rows, most);
       found.push(...page.rows);
       cursor = page.next;
     } while (cursor && found.length < before.length + most);
+    if (problem && !isCancelled.current) await reloadStructure();
     setIsReading(false);
     setProblem(problem);
     if (!problem) change({ view, rows: found, next: cursor, changes: noChanges(), isByPlace });
@@ -134,6 +147,14 @@ export function Rows({ database, structure }: RowsProps) {
     const isBack = own.length > 0 && own.every((row) => deleted.has(row));
     for (const row of own) isBack ? deleted.delete(row) : deleted.add(row);
     change({ changes: { ...changes, deleted, added: changes.added.filter((_, at) => at + rows.length < first || at + rows.length > last) } });
+  };
+  const add = () => {
+    setAdded([cells.length, 0]);
+    change({ changes: { ...changes, added: [...changes.added, new Map()] } });
+  };
+  const discard = () => {
+    change({ changes: noChanges() });
+    void read(START, view, [], isByPlace, Math.max(PAGE, rows.length));
   };
   const load = async ([row, column]: At): Promise<Answer<string>> => {
     const query = `SELECT ${quoteName(columns[column]!.name)}::text FROM ${asRow(structure)} WHERE ${whereIs(structure, rows[row]!, false)}`;
@@ -211,6 +232,7 @@ export function Rows({ database, structure }: RowsProps) {
         open={setOpened}
         choose={(first, last) => setChosen([first, last])}
         mark={mark}
+        target={added}
       />
       <footer class="row">
         <span class="muted" role="status">
@@ -231,7 +253,7 @@ export function Rows({ database, structure }: RowsProps) {
         <span class="rows-actions">
           {canChange && (
             <>
-              <button class="button" onClick={() => change({ changes: { ...changes, added: [...changes.added, new Map()] } })}>
+              <button class="button" onClick={add}>
                 <Icon name="plus" /> Add row
               </button>
               {changed === 0 && (
@@ -246,7 +268,7 @@ export function Rows({ database, structure }: RowsProps) {
           )}
           {changed > 0 && (
             <>
-              <button class="button" onClick={() => change({ changes: noChanges() })}>
+              <button class="button" onClick={discard}>
                 Discard
               </button>
               <button class="button primary" onClick={() => setIsSaving(true)} {...onlyIf(mayWriteData())}>
@@ -276,6 +298,7 @@ export function Rows({ database, structure }: RowsProps) {
       {isSaving && (
         <Save
           database={database}
+          structure={structure}
           statements={statementsFor(structure, changes)}
           close={() => setIsSaving(false)}
           done={(saved) => {

@@ -49,7 +49,7 @@ export interface Page {
 }
 
 export interface Row {
-  /** `ctid`, and `xmin` or what is in the row as a hash. */
+  /** `ctid`, and a hash of what is in the row. */
   place: string;
   version: string;
   cells: Cell[];
@@ -91,6 +91,11 @@ export function slowReason({ filters, sort }: View, { sorted, key, relation }: S
 
 export const tableOf = ({ relation: { schema, name } }: Structure) => quoteName(schema, name);
 
+const shownColumns = ({ columns }: Structure) => columns.map(({ name, isLong }) => (isLong ? `left(${quoteName(name)}::text, ${MOST_CHARS})` : quoteName(name)));
+
+/** A restore reuses transaction IDs, so `xmin` alone does not prove that a row is the one that was shown. */
+const keyedVersion = (structure: Structure) => `md5(ROW(xmin, ${shownColumns(structure).join(", ")})::text)`;
+
 /** What finds a row and nothing else. With its version, only as long as nobody has changed it. */
 export function whereIs(structure: Structure, row: Row, isSame: boolean): string {
   if (findingOf(structure) === "place") {
@@ -102,7 +107,7 @@ export function whereIs(structure: Structure, row: Row, isSame: boolean): string
     // A key is never long: no index takes it.
     return `${quoteName(name)} = ${quoteValue(typeof cell === "string" ? cell : (cell?.cut ?? null))}`;
   });
-  return [...key, ...(isSame ? [`xmin = ${quoteValue(row.version)}`] : [])].join(" AND ");
+  return [...key, ...(isSame ? [`${keyedVersion(structure)} = ${quoteValue(row.version)}`] : [])].join(" AND ");
 }
 
 export const asRow = (structure: Structure) => `${tableOf(structure)} AS ${ROW}`;
@@ -116,9 +121,9 @@ interface Asked {
 export function pageQuery(structure: Structure, view: View, { after, isAmongNulls }: Cursor, isEditing: boolean, most = PAGE): Asked {
   const finding = findingOf(structure);
   const { columns, key } = structure;
-  const version = finding === "key" ? "xmin" : isEditing ? `md5(${ROW}::text)` : "''";
+  const version = finding === "key" ? keyedVersion(structure) : isEditing ? `md5(${ROW}::text)` : "''";
   const hidden = finding === "none" ? ["''", "''"] : ["ctid", version];
-  const shown = columns.map(({ name, isLong }) => (isLong ? `left(${quoteName(name)}::text, ${MOST_CHARS})` : quoteName(name)));
+  const shown = shownColumns(structure);
   const conditions = view.filters.map(condition);
   const { sort } = view;
   const isNullable = sort && !columns.find(({ name }) => name === sort.column)!.isRequired;

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import type { Problem } from "../../api";
-import { FormDialog } from "../../parts/form-dialog";
+import { FormDialog } from "../../parts/dialog";
 import { duration } from "../../parts/time";
 import type { StoredBranch, Upgrade } from "../../types";
 

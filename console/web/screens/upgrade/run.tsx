@@ -1,5 +1,5 @@
 import { useEffect } from "preact/hooks";
-import { post, url } from "../../api";
+import { consequence, post, url } from "../../api";
 import { refresh, useGet } from "../../data";
 import { Code } from "../../parts/connection";
 import { Failure } from "../../parts/failure";
@@ -34,7 +34,7 @@ export function Run({ listed }: { listed: Upgrade }) {
   }, [isAheadOfList, project]);
   const cancel = async () => {
     const { problem } = await post(`${path}/cancel`);
-    if (problem) toast(`It goes on: ${problem.message}`, "problem");
+    if (problem) toast(`${consequence(problem, "It goes on")}: ${problem.message}`, "problem");
     await got.reload();
   };
   const canCancel = upgrade.state === "running" && !upgrade.steps.some(({ step }) => step === "switch");
@@ -67,10 +67,10 @@ export function Run({ listed }: { listed: Upgrade }) {
 
 function Outcome({ upgrade }: { upgrade: Upgrade }) {
   const { state, rehearsal, problem, pause_ms, kept_as, tried_as, tried_until, from } = upgrade;
-  const consequence = state === "done" ? "The new version does not run yet" : `The branch stays on PostgreSQL ${from}`;
+  const result = state === "done" ? "The new version does not run yet" : `The branch stays on PostgreSQL ${from}`;
   return (
     <>
-      {problem && <Failure what={consequence} problem={{ status: 0, code: "", message: problem }} />}
+      {problem && <Failure what={result} problem={{ status: 0, code: "", message: problem }} />}
       {state === "done" && pause_ms !== undefined && (
         <p>
           Clients {rehearsal ? "would wait" : "have waited"} <strong>{duration(pause_ms)}</strong>.

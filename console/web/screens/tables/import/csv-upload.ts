@@ -1,12 +1,11 @@
 // A CSV file in an SQL session of the control plane, which inspects and loads it as it does for `ogel import`.
-import { type Answer, type Problem, put, stream, UNSURE, url } from "../../../api";
-import { type Database, gather, leave, openSession, runThere, type Saved } from "../../../parts/database";
+import { type Answer, type Problem, put, SAFE, stream, url } from "../../../api";
+import { type Database, gather, leave, openSession, runThere, type Saved, unheard } from "../../../parts/database";
 import { ASK_MARK, readMark } from "../../../parts/mark";
 import type { CsvEvent, CsvLoaded, CsvReport, CsvRequest, SqlSession } from "../../../types";
 
 const PART_BYTES = 4 << 20;
 const PART_TIMEOUT_MS = 600_000;
-const SQLSTATE = /^[0-9A-Z]{5}$/;
 
 export interface CsvProgress {
   step: string;
@@ -72,9 +71,7 @@ export class CsvUpload {
     const { value, problem } = await gather(runThere(session, `${ASK_MARK}; COMMIT`, 1));
     this.close();
     if (!problem) return { value: { branch, mark: readMark(value.at(-2)?.rows[0] ?? []) } };
-    // Only an error of PostgreSQL proves that nothing was committed.
-    if (SQLSTATE.test(problem.code)) return { problem };
-    return failure(`${problem.message}. Check the table before you try again`, UNSURE);
+    return { problem: unheard(problem) ?? problem };
   }
 
   async #request(
@@ -90,7 +87,10 @@ export class CsvUpload {
       this.close();
       return { problem };
     }
-    for await (const event of stream<CsvEvent>(url`/ogel/v1/sql/${session.session}/csv/import`, request, { signal })) {
+    for await (const event of stream<CsvEvent>(url`/ogel/v1/sql/${session.session}/csv/import`, request, {
+      signal,
+      ...SAFE,
+    })) {
       if ("progress" in event) onProgress({ step: "Reading the file", part: event.progress });
       else if ("failed" in event) return failure(event.failed, "FAILED");
       else if (!("problem" in event)) return { value: { ...event, session } };
@@ -121,7 +121,7 @@ export class CsvUpload {
         .catch(() => undefined);
       if (!part) return failure("the browser can no longer read the file: choose it again");
       const path = url`/ogel/v1/sql/${session}/csv?offset=${offset}&size=${size}`;
-      const { problem } = await put(path, part, { signal, limitMs: PART_TIMEOUT_MS });
+      const { problem } = await put(path, part, { signal, limitMs: PART_TIMEOUT_MS, ...SAFE });
       if (problem) return { problem };
     }
     return opened;

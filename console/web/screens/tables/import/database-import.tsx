@@ -1,6 +1,6 @@
 // Imports a dump or a running server into a new branch. The cluster does the work, as it does for `ogel import`.
 import { useEffect, useState } from "preact/hooks";
-import { type Answer, consequence, type Problem, post, put, url } from "../../../api";
+import { type Answer, type Problem, post, put, url } from "../../../api";
 import { refresh, useGet } from "../../../data";
 import type { Database } from "../../../parts/database";
 import { Dialog } from "../../../parts/dialog";
@@ -87,10 +87,10 @@ export function DatabaseImport({ database: { project, wanted }, file, applied, c
     if (!(await run(post(path, { from: branch_id, keep: true }, SLOW))).problem) applied();
   };
 
-  const failure = problem && <Failure what={consequence(problem, "The request failed")} problem={problem} />;
+  const failure = problem && <Failure what="The request failed" problem={problem} />;
   if (!file && !id) {
     return (
-      <Dialog title="Import from a server" close={close}>
+      <Dialog title="Import from a server" close={close} isBusy={isBusy}>
         <ServerForm isBusy={isBusy} create={create} close={close}>
           {failure}
         </ServerForm>
@@ -110,7 +110,7 @@ export function DatabaseImport({ database: { project, wanted }, file, applied, c
     await run(act(id!, "cutover", { source_stopped, way_back: target?.value?.connection_string }));
   };
   return (
-    <Dialog title="Import" close={close}>
+    <Dialog title="Import" close={close} isBusy={isBusy}>
       <div class="import stack">
         {current && <ImportReport shown={current} fileBytes={file?.size} />}
         {!current && !problem && <p class="loading">Creating a branch…</p>}
@@ -176,7 +176,7 @@ function ServerForm({ isBusy, create, close, children }: ServerFormProps) {
       </Field>
       {children}
       <footer>
-        <button type="button" class="button" onClick={close}>
+        <button type="button" class="button" disabled={isBusy} onClick={close}>
           Cancel
         </button>
         <button type="button" class="button" disabled={isBusy || source === ""} onClick={() => start(true)}>

@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Problem, consequence } from "../../../api";
+import type { Problem } from "../../../api";
 import { refresh } from "../../../data";
 import type { Database } from "../../../parts/database";
 import { Dialog } from "../../../parts/dialog";
@@ -74,10 +74,6 @@ export function Import({ database, structure, relations = [], done, close }: Imp
     refresh(JSON.stringify(["sql", database.project]).slice(0, -1));
     done(table, last);
   };
-  const leave = () => {
-    working.current?.abort();
-    close();
-  };
   const isTaken = !structure && !chosen && !isSql && relations.some((one) => one.schema === "public" && one.name === name.trim());
   const isReady = file !== undefined && !isTaken && (isSql ? !structure : csv.isReady);
   const wrong = csv.problem?.message ?? (isSql && structure ? "it is SQL, which is imported from the list of tables" : undefined);
@@ -85,7 +81,7 @@ export function Import({ database, structure, relations = [], done, close }: Imp
     return <DatabaseImport database={database} file={databaseFrom === "file" ? file : undefined} applied={() => finish()} close={close} />;
   }
   return (
-    <Dialog title={structure ? "Import CSV" : "Import"} close={leave}>
+    <Dialog title={structure ? "Import CSV" : "Import"} close={close} isBusy={progress !== undefined}>
       <form class="import" onSubmit={submit}>
         <fieldset hidden={progress !== undefined}>
           <Field label="File" hint={structure ? "CSV, optionally compressed with gzip. An empty value is NULL, unless it has quotes." : "CSV for a table, or a dump (.sql, .dump or .tar); optionally compressed with gzip."} error={wrong && sentence(wrong)}>
@@ -108,7 +104,7 @@ export function Import({ database, structure, relations = [], done, close }: Imp
           {isSql && !structure && <p class="muted">The dump is imported into a new branch, with its roles and privileges. You can then reset this branch to it.</p>}
         </fieldset>
         {progress && <Bar part={progress.part}>Importing</Bar>}
-        {problem && <Failure what={problem === STOPPED ? "Cancelled: nothing was imported" : consequence(problem, "Nothing was imported")} problem={problem} />}
+        {problem && <Failure what={problem === STOPPED ? "Cancelled: nothing was imported" : "Nothing was imported"} problem={problem} />}
         <footer ref={foot}>
           {!structure && !file && (
             <button type="button" class="button" onClick={() => setDatabaseFrom("server")}>

@@ -1,1 +1,0 @@
-import{A as e,C as r}from"./chunk-JVTREML7.js";function s({label:a,placeholder:l,value:n,onInput:t}){return e("label",{class:"search",children:[e(r,{name:"search"}),e("input",{type:"search","aria-label":a,placeholder:l,value:n,onInput:c=>t(c.currentTarget.value)})]})}export{s as a};

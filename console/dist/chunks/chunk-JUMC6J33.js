@@ -1,1 +1,0 @@
-import{t as n,w as o,x as r,z as i}from"./chunk-JVTREML7.js";var p=6e4;function g(e,t,s){return n(r`/ogel/v1/projects/${e}/sql`,{use_reserved:!1,...t},{limitMs:p,...s})}function c(e,t,s,l){return i(r`/ogel/v1/sql/${e}/run`,{sql:t,max_rows:s},l)}var m=e=>n(r`/ogel/v1/sql/${e}/cancel`),u=e=>o(r`/ogel/v1/sql/${e}`);export{g as a,c as b,m as c,u as d};
