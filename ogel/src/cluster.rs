@@ -6,6 +6,7 @@ pub mod listen;
 pub mod recovery;
 pub mod settings;
 pub mod stored;
+pub mod variables;
 
 use std::{
     fs::{self, File},

@@ -297,8 +297,14 @@ fn export_operator_key(layout: &layout::Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run(cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
+fn run(mut cli: Cli, repository: Option<&str>) -> anyhow::Result<ExitCode> {
     let layout = local_layout(&cli)?;
+    if matches!(cli.command, Command::Up(_) | Command::Restart(_)) {
+        // SAFETY: no other thread has been started yet.
+        unsafe { cluster::variables::load(&layout) }?;
+        // Some options have variables too.
+        cli = Cli::read().unwrap_or_else(|error| command_line::exit_with(error)).0;
+    }
     if matches!(cli.command, Command::Takeover(_)) {
         export_operator_key(&layout)?;
     }

@@ -8,9 +8,12 @@ use std::{
 };
 
 use anyhow::Context;
+use axum::Json;
+use ogel_api::proxy::ProxyCertificate;
 use ogel_service::{
     durable_file,
     health::{Job, credentials::Credential},
+    http::described::{Routes, get},
 };
 pub use ogel_tls::POSTGRESQL;
 use ogel_tls::{
@@ -25,6 +28,12 @@ use tokio_rustls::TlsAcceptor;
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 pub const RELOAD: Job = Job::routine("certificates", "could not load the renewed TLS certificate");
+
+/// `GET /v1/certificate`, for `ogel doctor`.
+pub fn route(generated: bool) -> Routes {
+    let show = move || async move { Json(ProxyCertificate { generated }) };
+    Routes::default().at("/v1/certificate", get("Get the origin of the TLS certificate that clients see.", show))
+}
 
 /// The certificate of two PEM files, also after they have been replaced.
 pub struct Certificates {

@@ -115,7 +115,7 @@ def test_full_disk(make_cluster, monkeypatch, tmp_path: Path):
     cluster.ogel("down")
     assert commit.join(30) == "error"
     assert sorted(said()) == ["1", "2", "3"], "it was tried again for seconds, and said once"
-    monkeypatch.delenv("OGEL_FREE_SPACE_FLOOR_BYTES")
+    monkeypatch.setenv("OGEL_FREE_SPACE_FLOOR_BYTES", "")
     cluster.up()
     cluster.sql("INSERT INTO t VALUES (1)")
 

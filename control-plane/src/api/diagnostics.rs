@@ -90,6 +90,7 @@ async fn diagnose(State(parts): Server) -> Result<Json<Diagnostics>, Problem> {
     found.push(store);
     found.extend(encryption);
     found.extend(backups);
+    found.extend(check_certificates(&parts.config, &anonymous).await);
     // A follower sends no notifications.
     if !parts.config.follows_copies {
         found.extend(checks::of_destinations(&parts.notifications.list().await?));
@@ -134,6 +135,16 @@ async fn check_store(config: &Config) -> DiagnosticCheck {
         Ok::<_, StoreError>(refuses_deletion)
     };
     checks::of_store(url, timeout(MEASURE_TIMEOUT, probe).await.ok())
+}
+
+/// A proxy that does not respond is reported by another check.
+async fn check_certificates(config: &Config, http: &Http) -> Vec<DiagnosticCheck> {
+    let Some(name) = checks::public_name(config.domain.as_deref(), config.proxy.as_deref()) else { return Vec::new() };
+    let found = config.proxy_http.iter().map(|address| async move {
+        let certificate = http.get(address, "/v1/certificate").await.ok()?;
+        Some(checks::of_certificate(address, name, certificate))
+    });
+    join_all(found).await.into_iter().flatten().collect()
 }
 
 async fn check_backups(config: &Config, http: &Http) -> Vec<DiagnosticCheck> {

@@ -65,6 +65,13 @@ pub struct Target {
     pub last_loss: Option<Timestamp>,
 }
 
+/// `GET /v1/certificate` of a proxy
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+pub struct ProxyCertificate {
+    /// No certificate is configured, so the proxy presents a self-signed one that it has generated.
+    pub generated: bool,
+}
+
 /// `POST /ogel/v1/activity`
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct Activity {

@@ -238,6 +238,11 @@ impl Environment {
     }
 }
 
+/// Whether `ogel.json` records this variable.
+pub fn is_kept(name: &str) -> bool {
+    KEPT.iter().any(|variable| variable.name == name)
+}
+
 /// Whether this variable configures a kind of bucket that the store at `url` is not.
 pub fn is_for_another_provider(name: &str, url: &str) -> bool {
     Provider::of_variable(name).is_some_and(|provider| Some(provider) != Provider::of_url(url))

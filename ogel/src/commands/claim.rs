@@ -11,7 +11,10 @@ use std::{
 use anyhow::{Context, bail};
 use ogel_api::endpoint_cache::{self, EndpointCache};
 
-use crate::{cluster::recovery, layout::Layout};
+use crate::{
+    cluster::{recovery, variables},
+    layout::Layout,
+};
 
 /// What a folder may hold before a cluster is made in it: what belongs to disks and to git, and what an `up` that was refused has left.
 const HARMLESS: [&str; 5] = ["lost+found", ".gitignore", ".gitkeep", "daemon.lock", "ogel.json.new"];
@@ -91,6 +94,7 @@ pub fn refuse_strangers_but(layout: &Layout, expected: &[PathBuf]) -> anyhow::Re
                 || name == format!(".{}.partial", endpoint_cache::FILE)
         };
         let is_harmless = HARMLESS.contains(&name.as_str())
+            || [variables::SERVICE_FILE, variables::SAVED_FILE].contains(&name.as_str())
             || is_own_cache()
             || recovery::is_own_file(&name)
             || name == "logs" && is_empty();

@@ -79,7 +79,7 @@ fn delete(layout: &Layout) -> anyhow::Result<Vec<String>> {
             "logs" => delete_files(&path, is_log)?,
             "remote" => delete_objects(&path, &tenants)?,
             "daemon.lock" | "ogel.sock" | "ogel.json.new" | "passwords.key" | crate::encryption::FILE => remove(&path)?,
-            ogel_api::ticket_key::FILE => remove(&path)?,
+            ogel_api::ticket_key::FILE | crate::cluster::variables::SAVED_FILE => remove(&path)?,
             name if crate::cluster::is_branch_file(name) || crate::cluster::recovery::is_own_file(name) => {
                 remove(&path)?
             }

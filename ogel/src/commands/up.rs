@@ -31,7 +31,7 @@ use crate::{
         listen::{self, ListenArgs},
         recovery,
         settings::Settings,
-        stored,
+        stored, variables,
     },
     encryption, extensions,
     install::{self, Install},
@@ -149,7 +149,11 @@ async fn start(layout: &Layout, args: &Args, json: bool, listener: Option<unix::
             answer = client.ask(&request, say) => match answer {
                 // One that others had started was about to end: the next one is this command's own.
                 Err(error) if started.is_none() && error.is::<Ended>() => {}
-                answer => break answer?,
+                answer => {
+                    let up = answer?;
+                    started.iter().try_for_each(|_| variables::save(layout))?;
+                    break up;
+                }
             },
             _ = interrupts.recv() => {
                 // What this command began it also ends; a cluster that was running already stays as it is.

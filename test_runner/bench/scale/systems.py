@@ -99,7 +99,8 @@ class OgelBase:
         before = self.environment
         self.environment = before | {variable: value}
         yield
-        self.environment = before
+        # The cluster saves these variables, until an empty value restores the default.
+        self.environment = {variable: ""} | before if variable.endswith(("_MB", "_WORKERS")) else before
 
     def downloaded_bytes(self) -> float:
         moved = metrics.of(self.cluster.http_port("pageserver"))["pageserver_object_store_moved_bytes_total"]

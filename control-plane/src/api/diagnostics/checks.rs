@@ -1,9 +1,10 @@
 //! Turns the observations of `ogel doctor` into results, with a fix for each problem.
 
-use std::{path::Path, time::Duration};
+use std::{net::IpAddr, path::Path, time::Duration};
 
 use ogel_api::{
     notifications::{Destination, DestinationType},
+    proxy::ProxyCertificate,
     storage::pageserver::EncryptionProgress,
 };
 use ogel_diagnostics::{
@@ -14,7 +15,7 @@ use ogel_diagnostics::{
     },
     measure::{Latency, Measurements},
 };
-use ogel_health::findings::unresponsive;
+use ogel_health::findings::{Kind, unresponsive};
 use ogel_object_store::StoreError;
 use serde::Deserialize;
 
@@ -141,6 +142,22 @@ pub fn of_encryption(
         }
         (_, Some(progress)) => found(&progress.to_string()),
     })
+}
+
+/// The host in connection strings, unless only this machine can reach it. `proxy` is `HOST:PORT`.
+pub fn public_name<'a>(domain: Option<&'a str>, proxy: Option<&'a str>) -> Option<&'a str> {
+    let host = domain.or_else(|| Some(proxy?.rsplit_once(':')?.0))?;
+    let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    (!is_loopback && host.rsplit('.').next() != Some("localhost")).then_some(host)
+}
+
+pub fn of_certificate(proxy: &str, public_name: &str, certificate: ProxyCertificate) -> DiagnosticCheck {
+    let found = |detail: String| passed("tls", &Kind::Proxy.at(proxy), detail);
+    if !certificate.generated {
+        return found("the proxy presents the configured certificate".into());
+    }
+    let detail = format!("clients of {public_name} cannot verify the proxy's self-signed certificate");
+    problem(Warning, found(detail), "set OGEL_TLS_CERT and OGEL_TLS_KEY on the proxy to a certificate for that name")
 }
 
 pub fn without_backups(cause: &str) -> DiagnosticCheck {
