@@ -3,6 +3,7 @@
 pub mod deleted;
 mod place;
 pub mod responses;
+mod retry;
 mod trust;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
@@ -174,7 +175,7 @@ impl Api {
 
     /// Asks at a path below `/api/v2`, or one of `/ogel`, and returns the answer; a refusal is an error with its message.
     pub async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<Value> {
-        let answer = self.send(self.request(method, path, body)).await?;
+        let answer = self.send_with_retries(self.request(method, path, body)).await?;
         self.read(&answer.bytes().await?)
     }
 

@@ -20,6 +20,7 @@ pub mod deleted;
 pub mod find;
 pub mod followed;
 pub mod found;
+pub mod idempotency;
 pub mod imports;
 pub mod lost_role_changes;
 pub mod masking;
@@ -77,7 +78,7 @@ pub use self::records::{
 pub use self::table::Record;
 
 /// What makes the tables. A released one never changes.
-const MIGRATIONS: [&str; 33] = [
+const MIGRATIONS: [&str; 34] = [
     include_str!("migrations/0001.sql"),
     include_str!("migrations/0002.sql"),
     include_str!("migrations/0003.sql"),
@@ -111,6 +112,7 @@ const MIGRATIONS: [&str; 33] = [
     include_str!("migrations/0032.sql"),
     include_str!("migrations/0033.sql"),
     include_str!("migrations/0034.sql"),
+    include_str!("migrations/0036.sql"),
 ];
 /// Fewer free pages, of 4 KiB each, are not worth making the file anew.
 const LEAST_FREE_PAGES: u32 = 4096;
@@ -146,7 +148,8 @@ impl Store {
             // A failure is only logged: making the file anew takes as much room as the catalog, for a while.
             tracing::warn!(error = format!("{error:#}"), "could not compact the catalog; will retry at the next start");
         }
-        followed::install(&connection).context("could not create the catalog's temporary tables")?;
+        let installed = followed::install(&connection).and_then(|()| idempotency::install(&connection));
+        installed.context("could not create the catalog's temporary tables")?;
         let tail = changes.map(|changes| WalTail::open(path, &connection, changes)).transpose()?;
         let (sender, jobs) = mpsc::channel::<Job>();
         let work = move || {
@@ -202,12 +205,13 @@ impl Store {
     /// its own code.
     async fn carry_out(&self, work: Work, upload: Upload) -> Result<(), Problem> {
         let (done, answer) = oneshot::channel();
-        let caller = caller::key();
+        let (caller, request) = (caller::key(), idempotency::current());
         let job = move |connection: &mut Connection| {
             let is_current = |tail: &WalTail| tail.is_current(connection).unwrap_or(false);
             let defers = upload == Upload::Deferred && TAIL.with_borrow(|tail| tail.as_ref().is_some_and(is_current));
             let result = connection.transaction().map_err(Problem::from).and_then(|transaction| {
-                CALLER.sync_scope(caller, || work(&transaction))?;
+                let work = || CALLER.sync_scope(caller, || work(&transaction));
+                idempotency::attribute(&transaction, request.as_deref(), work)?;
                 // A write statement counts even if it matches no row.
                 let is_write = transaction.transaction_state(Some("main"))? == TransactionState::Write;
                 transaction.commit()?;

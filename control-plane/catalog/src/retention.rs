@@ -40,6 +40,7 @@ pub fn forget_old(tx: &Transaction<'_>, now: Timestamp) -> Result<(), Problem> {
         "DELETE FROM operation WHERE ended_at < ?1 AND by IS NULL AND action IN ('start_compute', 'suspend_compute') OR ended_at < ?2",
         params![before(BY_ITSELF_KEPT), before(DONE_KEPT)],
     )?;
+    tx.execute("DELETE FROM idempotent_request WHERE created_at < ?", [before(crate::idempotency::KEPT)])?;
     tx.execute("DELETE FROM gone WHERE since < ?", [before(DONE_KEPT)])?;
     let timelines = "SELECT timeline FROM branch UNION ALL SELECT timeline FROM deleted_branch";
     tx.execute(&format!("DELETE FROM applied_revocation WHERE to_timeline NOT IN ({timelines})"), [])?;

@@ -79,8 +79,17 @@ impl Vault {
             "key file {}, which decrypts role passwords, is corrupt; hint: restore it from a backup",
             path.display()
         );
-        let key = UnboundKey::new(&AES_256_GCM, &bytes).ok().context("invalid password encryption key")?;
-        Ok(Self { cipher: LessSafeKey::new(key), source: hmac::Key::new(hmac::HMAC_SHA256, &bytes) })
+        Ok(Self::of(&bytes))
+    }
+
+    fn of(bytes: &[u8]) -> Self {
+        let key = UnboundKey::new(&AES_256_GCM, bytes).expect("the key has 32 bytes");
+        Self { cipher: LessSafeKey::new(key), source: hmac::Key::new(hmac::HMAC_SHA256, bytes) }
+    }
+
+    /// For a stored response, which can contain an API key. The catalog and this vault do not suffice to read it.
+    pub fn for_response(&self, idempotency_key: &str) -> Self {
+        Self::of(hmac::sign(&self.source, format!("response to {idempotency_key}").as_bytes()).as_ref())
     }
 
     /// What a compute has in common with the proxies, as long as it serves this timeline.

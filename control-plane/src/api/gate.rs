@@ -23,7 +23,7 @@ use ogel_api::{
     v2::{KeyScope, Right},
 };
 
-use super::{Routes, on_call, own_branches};
+use super::{Routes, idempotency, on_call, own_branches};
 use crate::{audit, authentication, console::login, request::FromService};
 
 /// What stands before the routes below one root.
@@ -91,7 +91,7 @@ impl Gate {
     async fn run(&self, mut request: Request, next: Next) -> Response {
         let named = request.extract_parts::<RawPathParams>().await.ok().filter(|_| !request.method().is_safe());
         let project = named.and_then(|named| Some(named.iter().find(|(name, _)| *name == "project")?.1.to_owned()));
-        let response = next.run(request).await;
+        let response = idempotency::run_once(&self.parts, self.root, request, next).await.into_response();
         let Some(project) = project.filter(|_| response.status().is_success()) else { return response };
         self.parts.direct_ports.publish_changes(&project).await.map_or_else(Problem::into_response, |()| response)
     }

@@ -20,6 +20,7 @@ mod extensions;
 mod follower;
 mod gate;
 mod history;
+mod idempotency;
 mod imports;
 mod key_passwords;
 mod keys;
@@ -60,6 +61,7 @@ use axum::{
 };
 use control_plane_catalog::{
     caller::{self, CALLER},
+    idempotency::{REQUEST, current},
     problem::Problem,
 };
 use control_plane_operations::Parts;
@@ -129,7 +131,8 @@ pub fn routes(parts: Arc<Parts>) -> described::Routes {
         });
         routes.nest(at, part)
     });
-    routes.with_state(parts)
+    let is_idempotent = |path: &str| ogel_api::idempotency::created_by(path).is_some();
+    routes.describe_header(idempotency::DESCRIPTION, is_idempotent).with_state(parts)
 }
 
 /// The fields of a query. What is wrong with them is answered like everything else.
@@ -156,7 +159,7 @@ async fn run_to_completion<T: Send + 'static>(
     work: impl Future<Output = Result<T, Problem>> + Send + 'static,
 ) -> Result<T, Problem> {
     // Boxed, so that Tokio's task code is compiled once for each result type, not for each caller.
-    let work = work.boxed();
+    let work = REQUEST.scope(current(), work).boxed();
     ogel_service::task::spawn(CALLER.scope(caller::key(), work))
         .await
         .unwrap_or_else(|error| Err(Problem::internal(error)))

@@ -59,6 +59,9 @@ const MISPLACED: [&str; 23] = [
     "timestamp",
 ];
 
+/// The beginnings of names that select the data of a new object. If one were ignored, the object would be empty.
+const SOURCES: [&str; 8] = ["clone", "copy", "fork", "from", "parent", "seed", "source", "template"];
+
 /// In a name of this length, two wrong letters count as a typing mistake. In a shorter one, only one does.
 const LONG_NAME: usize = 8;
 
@@ -136,7 +139,11 @@ fn refusal<'a>(name: &str, mut missing: impl Iterator<Item = &'a str>) -> Option
     if let Some(meant) = missing.find(|field| resembles(name, field)) {
         return Some(format!("use {meant}"));
     }
-    MISPLACED.contains(&name).then(|| "GET /v1/openapi.json lists the fields of each request".to_owned())
+    if MISPLACED.contains(&name) {
+        return Some("GET /v1/openapi.json lists the fields of each request".to_owned());
+    }
+    let selects_source = SOURCES.iter().any(|start| name.to_ascii_lowercase().starts_with(start));
+    selects_source.then(|| "omit the field; to copy data, create a branch, or use `ogel import`".to_owned())
 }
 
 /// Whether the value requests what happens in any case.

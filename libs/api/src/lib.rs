@@ -22,6 +22,7 @@
 //! - [`postgres`]: whether a server runs the newest release.
 //! - [`proxy`]: what a proxy asks the control plane.
 //! - [`reasons`]: why a compute is running or suspended.
+//! - [`idempotency`]: the requests that are safe to repeat with a key.
 //! - [`replicas`]: endpoints that only read.
 //! - [`roles`]: the privileges of roles.
 //! - [`server_log`]: PostgreSQL's log.
@@ -52,6 +53,7 @@ pub mod endpoint_cache;
 pub mod extensions;
 pub mod history;
 pub mod host;
+pub mod idempotency;
 pub mod ignored_settings;
 pub mod keys;
 pub mod metrics;

@@ -178,6 +178,8 @@ struct Handled {
     method: &'static str,
     says: String,
     needs: Option<Value>,
+    /// The name and description of an optional request header.
+    header: Option<[&'static str; 2]>,
     describe: fn(&mut Operation),
 }
 
@@ -195,7 +197,7 @@ impl<S: Clone + Send + Sync + 'static> Methods<S> {
     }
 
     fn add(mut self, method: &'static str, says: &str, describe: fn(&mut Operation), router: MethodRouter<S>) -> Self {
-        self.handled.push(Handled { method, says: says.to_owned(), needs: None, describe });
+        self.handled.push(Handled { method, says: says.to_owned(), needs: None, header: None, describe });
         Self { router: self.router.merge(router), ..self }
     }
 }
@@ -265,6 +267,13 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         })
     }
 
+    /// Describes an optional header, by name and purpose, for the `POST` of each path that `accepts` it.
+    pub fn describe_header(mut self, header: [&'static str; 2], accepts: fn(&str) -> bool) -> Self {
+        let methods = self.paths.iter_mut().filter(|(path, _)| accepts(path)).flat_map(|(_, handled)| handled);
+        methods.filter(|one| one.method == "post").for_each(|one| one.header = Some(header));
+        self
+    }
+
     /// Puts something before or behind all that there is so far.
     pub fn wrap(self, wrap: impl FnOnce(Router<S>) -> Router<S>) -> Self {
         Self { router: wrap(self.router), ..self }
@@ -311,9 +320,14 @@ fn description(title: &str, paths: &BTreeMap<String, Vec<Handled>>) -> Value {
 /// The types that it refers to are added to `schemas`.
 fn describe_path(path: &str, handled: &[Handled], schemas: &mut BTreeMap<String, Value>) -> Value {
     let mut described = json!({});
-    for Handled { method, says, needs, describe } in handled {
+    for Handled { method, says, needs, header, describe } in handled {
         let mut operation = Operation::default();
         describe(&mut operation);
+        if let Some([name, purpose]) = header {
+            let schema = json!({ "type": "string" });
+            let header = json!({ "name": name, "in": "header", "description": purpose, "schema": schema });
+            operation.parameters.push(header);
+        }
         let one = &mut described[*method];
         *one = json!({ "summary": says, "parameters": operation.parameters, "responses": operation.answers });
         if let Some(body) = operation.body {
