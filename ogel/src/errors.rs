@@ -28,7 +28,7 @@ pub fn print_as_json(json: bool) {
 }
 
 /// The codes of errors that `ogel` detects itself. A refusal of the control plane keeps its own code.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Code {
     Usage,
     NoCluster,
@@ -45,6 +45,11 @@ impl Code {
     /// An error with this code. It can also be the context of another error.
     pub fn error(self, message: impl Into<String>) -> Coded {
         Coded { code: self, message: message.into() }
+    }
+
+    /// Whether an error has this code.
+    pub fn is_in(self, error: &anyhow::Error) -> bool {
+        error.downcast_ref::<Coded>().is_some_and(|coded| coded.code == self)
     }
 
     fn name(self) -> &'static str {

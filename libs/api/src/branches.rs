@@ -26,6 +26,9 @@ pub struct BranchStates {
     /// The project's tenant id in the storage layer.
     #[serde(default)]
     pub tenant: Option<TenantId>,
+    /// Whether the cluster was started with `ogel up`.
+    #[serde(default)]
+    pub local_cluster: bool,
 }
 
 /// A branch, or a state that a reset has kept. The fields are those of `ogel branch list --json`.
@@ -80,6 +83,9 @@ pub struct BranchState {
     pub first_moment: Option<String>,
     /// The newest commit.
     pub newest_commit: Option<String>,
+    /// The last commit before the branch point: the newest one that the branch had when it was created or reset.
+    #[serde(default)]
+    pub start_commit: Option<String>,
 }
 
 /// `DELETE /ogel/v1/projects/ID/branches/BRANCH`

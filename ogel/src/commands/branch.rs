@@ -55,7 +55,7 @@ impl Args {
 
     /// `ogel branch delete`
     pub fn delete(named: Named, name: String, yes: bool) -> Args {
-        let verb = Verb::Delete { name, yes, with_kept: false, for_good: false };
+        let verb = Verb::Delete { name, yes, with_kept: false, for_good: false, if_exists: false };
         Args { named, command: BranchCommand::Manage(verb) }
     }
 }
@@ -86,7 +86,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
         (verb, &mut outcome)
     {
         for name in kept.iter().filter(|_| with_kept) {
-            let state = Verb::Delete { name: name.clone(), yes: true, with_kept: false, for_good };
+            let state = Verb::Delete { name: name.clone(), yes: true, with_kept: false, for_good, if_exists: false };
             let failed = format!("deleted branch {branch}, but could not delete its preserved state {name}");
             if carry_out(layout, &target, &state).await.map_err(|error| error.context(failed))?.is_none() {
                 return Ok(ExitCode::from(130));
@@ -103,7 +103,7 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 }
 
 async fn ask_before_deleting(layout: &Layout, target: &Target, verb: &Verb, place: &str) -> anyhow::Result<()> {
-    let Verb::Delete { name, yes: false, with_kept, for_good } = verb else { return Ok(()) };
+    let Verb::Delete { name, yes: false, with_kept, for_good, .. } = verb else { return Ok(()) };
     let kept = if *with_kept { " and the branches that preserve its states before resets" } else { "" };
     let what = format!("branch {name}{place}{kept}");
     let outlook = match target {
@@ -196,12 +196,9 @@ fn refuse_old_scripts(target: &Target, verb: &Verb) -> anyhow::Result<()> {
     }
 }
 
-/// What tells people how far its history goes.
+/// Describes the last commit that a new or reset branch has inherited, if one is known.
 fn newest(commit: Option<&str>) -> String {
-    match commit {
-        Some(time) => format!(" (last commit at {time})"),
-        None => " (no commits yet)".to_owned(),
-    }
+    commit.map(|time| format!(" (last commit at {time})")).unwrap_or_default()
 }
 
 /// What precedes the connection string of a new branch.
@@ -252,6 +249,7 @@ fn text(verb: &Verb, outcome: &Outcome, place: &str) -> anyhow::Result<String> {
             }
             said
         }
+        Outcome::Absent { .. } => format!("branch {name}{place} does not exist; nothing was deleted"),
         Outcome::WorkersStarted(workers) => match workers.started.join(", ") {
             started if started.is_empty() => format!("branch {name}{place} has no paused background workers"),
             started => format!("started the background workers of {started} on branch {name}{place}"),
@@ -259,11 +257,14 @@ fn text(verb: &Verb, outcome: &Outcome, place: &str) -> anyhow::Result<String> {
         Outcome::Renamed { branch, connection_string, .. } => {
             format!("renamed branch {name}{place} to {branch}: {}", text(connection_string))
         }
-        Outcome::Reset(Reset { from, lsn, kept_as, undo, newest_commit, .. }) => {
+        Outcome::Reset(Reset { from, to, lsn, kept_as, undo, newest_commit, .. }) => {
             let lsn = lsn.map(|lsn| lsn.to_string()).unwrap_or_default();
-            let like = match verb {
-                Verb::Reset { to: Some(_), .. } => format!("was reset to the state of {from} at LSN {lsn}"),
-                _ => format!("was reset to the current state of {from} (LSN {lsn})"),
+            let like = match (verb, to) {
+                (_, None) => format!("was reset to the current state of {from} (LSN {lsn})"),
+                (Verb::Reset { from: Some(source), .. }, Some(to)) => {
+                    format!("was reset to the state of {source} at {to}")
+                }
+                (_, Some(to)) => format!("was reset to {to}"),
             };
             let before = match kept_as {
                 Some(kept) => {

@@ -23,6 +23,11 @@ pub enum Outcome {
         deleted: Vec<Received<Deleted>>,
     },
     Deleted(Deletion),
+    /// `delete --if-exists` has found no branch.
+    Absent {
+        branch: String,
+        exists: bool,
+    },
     Undeleted {
         #[serde(flatten)]
         branch: Received<Undeleted>,
@@ -88,6 +93,8 @@ pub struct Deletion {
 pub struct Reset {
     pub branch: String,
     pub from: String,
+    /// The recovery target, if the command had one.
+    pub to: Option<String>,
     pub timeline: TimelineId,
     pub lsn: Option<Lsn>,
     pub kept_as: Option<String>,

@@ -42,6 +42,9 @@ pub enum Verb {
         /// Delete permanently; also applies to an object that is already soft-deleted
         #[arg(long = "permanent", alias = "for-good")]
         for_good: bool,
+        /// Succeed if the branch does not exist
+        #[arg(long)]
+        if_exists: bool,
     },
     /// Undelete a branch with its data, connection string and passwords
     Undelete {

@@ -67,11 +67,12 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
     let stored = match Target::find(layout, args.named.project.as_deref()).await? {
         Target::Local => of_local(layout, args, at).await?,
         Target::Project(project) => {
-            let stored = of_project(&project, &args.branch, at).await?;
-            if !project.api.is_local {
-                bail!("{}", elsewhere(&stored, args, at));
+            let (stored, is_local_cluster) = of_project(&project, &args.branch, at).await?;
+            match (project.api.is_local, is_local_cluster) {
+                (true, _) => stored,
+                (false, true) => bail!("{}", on_the_server(&project, args, at)),
+                (false, false) => bail!("{}", elsewhere(&stored, args, at)),
             }
-            stored
         }
     };
     drop(Client::connect_running(layout).await?);
@@ -98,8 +99,12 @@ pub async fn run(layout: &Layout, args: &Args, json: bool) -> anyhow::Result<Exi
 
 /// Those of `compute export` that are the same wherever it runs.
 fn options(stored: &Stored, args: &Args, at: Option<Moment>) -> Vec<String> {
-    let mut options = vec![format!("--tenant={}", stored.tenant), format!("--timeline={}", stored.timeline)];
-    options.extend(at.map(|at| format!("--at={at}")));
+    [vec![format!("--tenant={}", stored.tenant), format!("--timeline={}", stored.timeline)], choices(args, at)].concat()
+}
+
+/// The options that `ogel export` and `compute export` share.
+fn choices(args: &Args, at: Option<Moment>) -> Vec<String> {
+    let mut options: Vec<_> = at.iter().map(|at| format!("--at={at}")).collect();
     options.extend(args.follow.then(|| "--follow".to_owned()));
     options.extend(args.jobs.map(|jobs| format!("--jobs={jobs}")));
     options
@@ -137,10 +142,11 @@ async fn of_local(layout: &Layout, args: &Args, at: Option<Moment>) -> anyhow::R
     Ok(Stored { tenant: cluster.tenant, timeline: state.timeline, settings })
 }
 
-async fn of_project(project: &Project, name: &str, at: Option<Moment>) -> anyhow::Result<Stored> {
+/// Also returns whether the project's cluster was started with `ogel up`.
+async fn of_project(project: &Project, name: &str, at: Option<Moment>) -> anyhow::Result<(Stored, bool)> {
     let id = project.branch(Some(name)).await?;
     let states = project.api.get(&format!("/ogel/v1/projects/{}/states", project.id)).await?;
-    let BranchStates { branches, tenant } =
+    let BranchStates { branches, tenant, local_cluster } =
         serde_json::from_value(states).context("could not parse the list of branches")?;
     let tenant = tenant
         .context("the control plane is too old to report where a project is stored; hint: update the control plane")?;
@@ -152,7 +158,7 @@ async fn of_project(project: &Project, name: &str, at: Option<Moment>) -> anyhow
         tell_state(&branch.name, time, &state.name);
         project.warn_if_gone(Some(name), &time.to_string()).await?;
     }
-    Ok(Stored { tenant, timeline: state.timeline, settings: project_settings(project, &id).await? })
+    Ok((Stored { tenant, timeline: state.timeline, settings: project_settings(project, &id).await? }, local_cluster))
 }
 
 /// A reset gives a branch another timeline: its past by the clock runs through the states that it had.
@@ -169,6 +175,21 @@ async fn project_settings(project: &Project, branch: &str) -> anyhow::Result<Vec
     all.extend(primary.into_iter().flat_map(|primary| primary.settings.pg_settings));
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     Ok(all.iter().map(|(name, value)| format!("{name}={}", text(value))).collect())
+}
+
+/// The storage of a cluster of `ogel up` listens only on its server's loopback interface.
+fn on_the_server(project: &Project, args: &Args, at: Option<Moment>) -> String {
+    let mut words = vec![args.branch.clone(), args.folder.display().to_string()];
+    words.extend(args.owner.iter().map(|owner| format!("--owner={owner}")));
+    words.extend(choices(args, at));
+    let words: Vec<_> = words.iter().map(|word| ogel_util::quote::shell(word)).collect();
+    format!(
+        "an export requires direct access to the storage nodes, which are not reachable from here. Run this command \
+         on the server, as the cluster's owner, with the cluster's directory in place of DIRECTORY:\n  ogel --dir \
+         DIRECTORY export -p {} {}",
+        project.id,
+        words.join(" ")
+    )
 }
 
 /// The storage of a cluster elsewhere is open to its own network only.

@@ -17,6 +17,7 @@ use super::{
     paused_jobs, say,
 };
 use crate::{
+    errors::Code,
     moment::Moment,
     platform::{
         Refused,
@@ -38,7 +39,13 @@ pub async fn run(project: &Project, verb: &Verb, at: Option<String>) -> anyhow::
         Verb::Expire { name, when } => update(name, json!({ "expires_at": when.0 })).await?,
         Verb::List { deleted: false } => Outcome::List(json!({ "branches": project.states().await? })),
         Verb::List { deleted: true } => Outcome::DeletedList { deleted: bin(project).await?.deleted },
-        Verb::Delete { name, for_good, .. } => Outcome::Deleted(delete(project, name, *for_good).await?),
+        Verb::Delete { name, for_good, if_exists, .. } => match delete(project, name, *for_good).await {
+            // Looking only after a failure is safe against a concurrent deletion.
+            Err(error) if *if_exists && is_absent(project, name, &error).await? => {
+                Outcome::Absent { branch: name.clone(), exists: false }
+            }
+            deletion => Outcome::Deleted(deletion?),
+        },
         Verb::Undelete { name } => {
             let list = format!("ogel branch list --deleted{}", project.option());
             let back = bin(project).await?.undelete(name, &list).await?;
@@ -67,6 +74,12 @@ pub async fn run(project: &Project, verb: &Verb, at: Option<String>) -> anyhow::
 /// The deleted branches of a project.
 pub async fn bin(project: &Project) -> anyhow::Result<Bin<'_>> {
     Bin::open(&project.api, DeletedKind::Branch, Some(&project.id)).await
+}
+
+/// Whether a command has failed because the branch does not exist.
+async fn is_absent(project: &Project, name: &str, error: &anyhow::Error) -> anyhow::Result<bool> {
+    Ok((Code::NotFound.is_in(error) || Refused::is(error, StatusCode::NOT_FOUND))
+        && !project.api.branches(&project.id).await?.iter().any(|one| one.name == name || one.id == name))
 }
 
 async fn delete(project: &Project, name: &str, for_good: bool) -> anyhow::Result<Deletion> {
@@ -139,7 +152,7 @@ async fn create(
         timeline: state.timeline,
         lsn: state.branched_at,
         ancestor: state.ancestor,
-        newest_commit: state.newest_commit,
+        newest_commit: if outcome.is_new { state.start_commit } else { state.newest_commit },
         connection_string: outcome.url.or(state.connection_string),
         created: outcome.is_new,
         expires_at: state.expires_at,
@@ -193,7 +206,8 @@ async fn reset(project: &Project, name: &str, from: Option<&str>, wanted: &Value
         timeline: state.timeline,
         lsn: state.branched_at,
         kept_as,
-        newest_commit: state.newest_commit,
+        to: wanted["at"].as_str().map(str::to_owned),
+        newest_commit: state.start_commit,
         undo,
         connection_string: state.connection_string,
         paused,

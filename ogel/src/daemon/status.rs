@@ -226,12 +226,12 @@ impl Daemon {
         told.unwrap_or_default()
     }
 
-    /// Whether the control plane has forgotten the key that the proxy shows. A key that it knows does not open this
-    /// page, which is another answer.
+    /// Whether the control plane has forgotten the key that the proxy shows. With a known key, this empty login
+    /// gets status 400, which the audit log does not record.
     async fn proxy_is_unknown(&self, cluster: &Cluster) -> bool {
         let Ok(http) = Http::new(&TokenSource::File(specs::proxy_key(&self.layout))) else { return false };
         let address = local(cluster.platform.control_plane_port);
-        let asked = http.within(ANSWER_TIMEOUT).get::<Value>(&address, "/ogel/v1/hosts").await;
+        let asked = http.within(ANSWER_TIMEOUT).post::<Value>(&address, "/ogel/v1/logins", &json!({})).await;
         asked.is_err_and(|refusal| refusal.status.as_u16() == 401)
     }
 

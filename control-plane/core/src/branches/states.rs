@@ -66,6 +66,7 @@ fn find(tx: &Transaction<'_>, all: &[Branch], branch: &Branch) -> Result<Found, 
         connection_string: None,
         first_moment: None,
         newest_commit: None,
+        start_commit: None,
     };
     Ok(Found { state, endpoint, database })
 }
@@ -92,6 +93,7 @@ impl Branches {
                 let parent = all.iter().find(|branch| branch.timeline == ancestor.timeline);
                 found.state.parent = parent.map(|parent| parent.name.clone()).or(found.state.parent);
             }
+            found.state.start_commit = told.start_commit;
             found.state.last_record_lsn = told.last_record_lsn;
             found.state.logical_size_bytes = told.logical_size_bytes;
             let [first, newest] = ENDS.map(|time| self.commit_time(tenant, timeline, time));

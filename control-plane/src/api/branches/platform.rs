@@ -82,7 +82,7 @@ async fn states(
     });
     let branches = branches.collect();
     let tenant = parts.store.with(move |tx| Ok(find::project(tx, &project)?.tenant)).await?;
-    Ok(Json(BranchStates { branches, tenant: Some(tenant) }))
+    Ok(Json(BranchStates { branches, tenant: Some(tenant), local_cluster: parts.config.local_cluster.is_some() }))
 }
 
 async fn delete_branch(

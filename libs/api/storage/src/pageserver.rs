@@ -79,6 +79,8 @@ pub struct Timeline {
     pub start_lsn: Option<Lsn>,
     /// What it branches from.
     pub ancestor: Option<Ancestor>,
+    /// Time of the last commit before its own WAL begins (RFC 3339).
+    pub start_commit: Option<String>,
     /// Those that branch from it, and where.
     pub branches: BTreeMap<TimelineId, Lsn>,
     /// End of the newest record that it has ingested.

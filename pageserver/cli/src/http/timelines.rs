@@ -137,6 +137,7 @@ async fn show(
             pg_version_num: Some(timeline.pg_version_num),
             start_lsn: Some(timeline.start_lsn),
             ancestor: timeline.made().ancestor,
+            start_commit: timeline.start_state().and_then(|state| state.newest_commit).map(|time| time.to_string()),
             branches: timeline.branches(),
             last_record_lsn: Some(head.lsn),
             disk_consistent_lsn: Some(timeline.disk_consistent_lsn()),

@@ -98,7 +98,7 @@ impl Timeline {
     }
 
     /// The state at which a branch or an upgraded timeline begins.
-    pub(crate) fn start_state(&self) -> Option<RunningState> {
+    pub fn start_state(&self) -> Option<RunningState> {
         self.manifest.lock().start_state.clone()
     }
 
