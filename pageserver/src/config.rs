@@ -72,6 +72,9 @@ pub struct Config {
     /// Memory limit for the unflushed changes of all timelines, MiB
     #[arg(long, env = "OGEL_OPEN_LAYERS_MB", default_value_t = 512, value_parser = clap::value_parser!(u64).range(16..=1_048_576))]
     pub open_layers_mb: u64,
+    /// Memory limit for the large WAL records that all timelines are decoding, MiB; above it, such records wait
+    #[arg(long, env = "OGEL_LARGE_RECORDS_MB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
+    pub large_records_mb: u64,
     /// Cache for reconstructed pages, MiB
     #[arg(long, env = "OGEL_PAGE_CACHE_MB", default_value_t = 128, value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
     pub page_cache_mb: u64,

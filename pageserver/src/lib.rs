@@ -33,3 +33,4 @@ pub mod template;
 pub mod tenant_config;
 pub mod timeline;
 pub mod upgrade;
+pub mod wal_budget;

@@ -91,6 +91,8 @@ pub struct Metrics {
     pub repaired_layers: Counter,
     /// Pages found to be damaged since the start.
     pub damaged_pages: Counter,
+    /// Reservations that waited for the [`WalBudget`](crate::wal_budget::WalBudget).
+    pub wal_memory_waits: Counter,
     /// Timelines whose ingest has stopped for good since the start.
     pub stopped_timelines: Counter,
     /// Tenants claimed on order since the start.
@@ -132,6 +134,7 @@ impl Default for Metrics {
             corrupt_uploads: Counter::default(),
             repaired_layers: Counter::default(),
             damaged_pages: Counter::default(),
+            wal_memory_waits: Counter::default(),
             stopped_timelines: Counter::default(),
             tenants_taken: Counter::default(),
             tenants_let_go: Counter::default(),
@@ -180,6 +183,8 @@ impl Metrics {
         );
         m.register_layer_health(&mut registry);
         registry.register("damaged_pages", "Pages found to be corrupt", m.damaged_pages.clone());
+        let waits = m.wal_memory_waits.clone();
+        registry.register("wal_memory_waits", "Large WAL records and new branches that waited for memory", waits);
         let stopped = m.stopped_timelines.clone();
         registry.register("stopped_timelines", "Timelines whose WAL ingestion has stopped permanently", stopped);
         registry.register("tenants_taken", "Tenants whose ownership was acquired on request", m.tenants_taken.clone());

@@ -229,6 +229,10 @@ impl Pageserver {
                 flush_helper: FlushHelper::default(),
                 merge_demand: MergeDemand::new(config.compaction_workers()),
                 spare_room: Default::default(),
+                wal_budget: crate::wal_budget::WalBudget::new(
+                    mib(config.large_records_mb),
+                    metrics.wal_memory_waits.clone(),
+                ),
                 seen_time: SeenTime::begin(folder.path()),
                 inflow: Inflow::new(Instant::now()),
                 metrics,

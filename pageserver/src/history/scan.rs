@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use wal_decoder::{
     interpret::row_changes::{RowEvent, classify, is_relevant},
     record::ParsedRecord,
-    stream::StreamDecoder,
+    stream::{StreamDecoder, rmid_of},
 };
 
 use super::HistoryError;
@@ -17,6 +17,7 @@ use crate::{
     branch::wal_of,
     nearest,
     timeline::{InUse, Timeline},
+    wal_budget::RecordReader,
 };
 
 /// The next safekeeper is asked if one sends no WAL for this long.
@@ -65,7 +66,9 @@ async fn scan_own(
 ) -> Result<(), HistoryError> {
     let system_id = Some(timeline.system_identifier);
     let decoder = StreamDecoder::new(timeline.pg_version, range.start, timeline.wal_segment_size, system_id);
-    let mut stream = Stream { timeline, decoder: decoder.context("could not decode the WAL")?, end: range.end, visit };
+    let records = timeline.wal_budget().reader(|prefix| is_relevant(rmid_of(prefix)));
+    let mut stream =
+        Stream { timeline, decoder: decoder.context("could not decode the WAL")?, records, end: range.end, visit };
     let mut failures = Vec::new();
     for position in 0..safekeepers.len() {
         match stream.read(safekeepers, position).await? {
@@ -85,6 +88,7 @@ async fn scan_own(
 struct Stream<'a> {
     timeline: &'a Timeline,
     decoder: StreamDecoder,
+    records: RecordReader,
     end: Lsn,
     visit: Visitor<'a>,
 }
@@ -122,7 +126,7 @@ impl Stream<'_> {
             }
             wal.truncate(usize::try_from(self.end.0 - start).unwrap_or(usize::MAX));
             self.decoder.feed(wal);
-            self.decode().context("could not decode the WAL")?;
+            self.decode().await.context("could not decode the WAL")?;
             // Ingest and page requests share this thread.
             tokio::task::yield_now().await;
             deadline = Instant::now() + SILENCE;
@@ -130,8 +134,16 @@ impl Stream<'_> {
         Ok(Ok(()))
     }
 
-    fn decode(&mut self) -> anyhow::Result<()> {
-        while let Some(record) = self.decoder.next_record()? {
+    async fn decode(&mut self) -> anyhow::Result<()> {
+        self.visit_records()?;
+        while self.records.wait_for_memory().await {
+            self.visit_records()?;
+        }
+        Ok(())
+    }
+
+    fn visit_records(&mut self) -> anyhow::Result<()> {
+        while let Some(record) = self.records.next_record(&mut self.decoder)? {
             if is_relevant(record.rmid())
                 && let Some(event) = classify(self.timeline.pg_version, &ParsedRecord::parse(&record.bytes)?)?
             {

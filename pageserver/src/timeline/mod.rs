@@ -114,6 +114,7 @@ pub struct Environment {
     pub flush_helper: FlushHelper,
     pub merge_demand: MergeDemand,
     pub spare_room: SpareRoom,
+    pub wal_budget: crate::wal_budget::WalBudget,
     /// Since the process started.
     pub seen_time: SeenTime,
     /// WAL that comes in, of all timelines.

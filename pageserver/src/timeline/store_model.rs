@@ -275,6 +275,7 @@ impl World {
             flush_helper,
             merge_demand: MergeDemand::new(1),
             spare_room: Default::default(),
+            wal_budget: crate::wal_budget::WalBudget::new(256 << 20, Default::default()),
             seen_time: SeenTime::begin(std::path::Path::new("/nonexistent")),
             inflow: ogel_service::Inflow::new(std::time::Instant::now()),
             metrics,

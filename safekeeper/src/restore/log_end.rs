@@ -117,8 +117,8 @@ impl<'a> Log<'a> {
         decoder.feed(segments[0].slice(known.bytes_since(start) as usize..));
         segments[1..].iter().for_each(|segment| decoder.feed(segment.clone()));
         let mut last = None;
-        while let Some(record) = decoder.next_record().context("the timeline's archived WAL is corrupt")? {
-            last = Some((record.start, record.end));
+        while let Some(record) = decoder.skip_record().context("the timeline's archived WAL is corrupt")? {
+            last = Some(record);
         }
         Ok(last)
     }

@@ -17,6 +17,7 @@ use crate::{
     byte_reader::ByteReader,
     effect::{Effect, EffectSink},
     pg::rmgr,
+    record::ParsedRecord,
 };
 
 /// Prefix of the logical messages that carry auxiliary files.
@@ -33,6 +34,14 @@ pub fn is_aux_path(path: &str) -> bool {
     let usable = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     path.len() <= MAX_AUX_PATH_BYTES
         && path.split('/').all(|part| !part.is_empty() && !part.starts_with('.') && part.chars().all(usable))
+}
+
+/// The record that begins with `prefix`, if it is a logical message that SQL has emitted. Its content has no effect.
+pub(super) fn session_message(prefix: &[u8]) -> Option<ParsedRecord<'_>> {
+    let record = ParsedRecord::parse_prefix(prefix).ok()?;
+    let is_message = record.rmid == rmgr::LOGICALMSG && record.rmgr_info() == rmgr::logicalmsg::MESSAGE;
+    let has_database = ByteReader::new(record.main_data).u32().is_ok_and(|database| database != 0);
+    (is_message && record.blocks().is_empty() && has_database).then_some(record)
 }
 
 pub(super) fn logical_message(context: &Context<'_>, sink: &mut dyn EffectSink) -> Outcome {

@@ -67,8 +67,19 @@ impl Interpreter {
         Self { state, version, scratch }
     }
 
+    /// Whether [`Interpreter::interpret`] needs more of a record than these first bytes.
+    pub fn needs_payload(prefix: &[u8]) -> bool {
+        aux_files::session_message(prefix).is_none()
+    }
+
     /// Delivers the effects of one record.
     pub fn interpret(&mut self, record: &Record, sink: &mut dyn EffectSink) -> Result<(), InterpretError> {
+        if record.bytes.len() < record.length()
+            && let Some(message) = aux_files::session_message(&record.bytes)
+        {
+            self.advance_past_xids(&message);
+            return Ok(());
+        }
         self.interpret_bytes(record.start, record.end, &record.bytes, sink)
     }
 
@@ -88,10 +99,14 @@ impl Interpreter {
         })
     }
 
-    fn dispatch(&mut self, context: &Context<'_>, sink: &mut dyn EffectSink) -> Outcome {
-        let record = context.record;
+    fn advance_past_xids(&mut self, record: &ParsedRecord<'_>) {
         self.state.advance_past_xid(record.xid);
         self.state.advance_past_xid(record.toplevel_xid.unwrap_or(0));
+    }
+
+    fn dispatch(&mut self, context: &Context<'_>, sink: &mut dyn EffectSink) -> Outcome {
+        let record = context.record;
+        self.advance_past_xids(record);
         let info = record.rmgr_info();
         match record.rmid {
             rmgr::HEAP | rmgr::HEAP2 => return self.heap(context, sink),

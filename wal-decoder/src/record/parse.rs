@@ -68,24 +68,36 @@ impl<'a> ParsedRecord<'a> {
         Ok(record)
     }
 
+    /// Parses the headers in the first bytes of a record. Its data is truncated where `prefix` ends.
+    pub(crate) fn parse_prefix(prefix: &'a [u8]) -> Result<Self, RecordError> {
+        let mut record = Self::empty();
+        record.fill_from_prefix(prefix, ByteReader::new(prefix).u32()? as usize)?;
+        Ok(record)
+    }
+
     /// Makes a new, empty record that of `bytes`, where it is: moving one costs as much as parsing it.
     #[inline]
     pub(crate) fn fill(&mut self, bytes: &'a [u8]) -> Result<(), RecordError> {
+        self.fill_from_prefix(bytes, bytes.len())
+    }
+
+    #[inline]
+    fn fill_from_prefix(&mut self, bytes: &'a [u8], length: usize) -> Result<(), RecordError> {
         let mut reader = ByteReader::new(bytes);
         let said = reader.u32()?;
-        if said as usize != bytes.len() || bytes.len() < HEADER_SIZE || said > MAX_RECORD_SIZE {
+        if said as usize != length || !(HEADER_SIZE..=length).contains(&bytes.len()) || said > MAX_RECORD_SIZE {
             return Err(RecordError::Length { said, got: bytes.len() });
         }
         (self.xid, self.prev, self.info, self.rmid) = (reader.u32()?, Lsn(reader.u64()?), reader.u8()?, reader.u8()?);
         reader.skip(6)?;
         self.bytes = bytes;
-        self.parse_parts(reader)
+        self.parse_parts(reader, length - bytes.len())
     }
 
-    fn parse_parts(&mut self, mut reader: ByteReader<'a>) -> Result<(), RecordError> {
+    fn parse_parts(&mut self, mut reader: ByteReader<'a>, missing: usize) -> Result<(), RecordError> {
         let mut announced = 0;
         let mut last_rel = None;
-        while reader.rest().len() > announced {
+        while reader.rest().len() + missing > announced {
             let main_length = match reader.u8()? {
                 ID_MAIN_SHORT => usize::from(reader.u8()?),
                 ID_MAIN_LONG => reader.u32()? as usize,
@@ -109,10 +121,10 @@ impl<'a> ParsedRecord<'a> {
             announced += main_length;
             break; // The main data header is always the last one.
         }
-        if reader.rest().len() != announced {
-            return Err(RecordError::Announced { announced, left: reader.rest().len() });
+        if reader.rest().len() + missing != announced {
+            return Err(RecordError::Announced { announced, left: reader.rest().len() + missing });
         }
-        let mut at = (self.bytes.len() - announced) as u32;
+        let mut at = (self.bytes.len() + missing - announced) as u32;
         for block in self.blocks_mut() {
             if let Some(image) = &mut block.image {
                 image.at = at;

@@ -1,7 +1,7 @@
 //! The stream decoder.
 
 use super::{
-    Record, StreamError, StreamErrorKind, is_valid_segment_size,
+    Record, StreamError, StreamErrorKind, checksum_with_header, is_valid_segment_size,
     page_header::{Expected, FLAG_OVERWRITE_CONTINUATION, PageHeader},
     record_crc,
 };
@@ -16,6 +16,29 @@ use std::collections::VecDeque;
 
 /// No position beyond this is handled, so that no addition to one can overflow.
 const MAX_POSITION: u64 = 1 << 63;
+/// A longer record is *large*: the caller decides whether it is assembled.
+pub const LARGE_RECORD_BYTES: usize = 64 << 10;
+/// The part of a large record that is always assembled. It crosses a page header, which confirms the record's length.
+pub(super) const PREFIX_BYTES: usize = WAL_PAGE_SIZE as usize;
+
+/// What happens to the rest of a large record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Payload {
+    /// Assemble it.
+    Keep,
+    /// Verify it without storing it. The record is returned with its first bytes only.
+    Discard,
+    /// Consume nothing more. The next call asks again.
+    Wait,
+}
+
+/// The part of the current record that was verified but not stored.
+#[derive(Debug, Clone, Copy)]
+struct Discarded {
+    length: usize,
+    /// Of everything after the record's header so far.
+    crc: u32,
+}
 
 #[derive(Debug)]
 enum State {
@@ -27,6 +50,8 @@ enum State {
     Between,
     /// `assembled` holds the first bytes of the record that began at `start`.
     InRecord { start: Lsn },
+    /// `assembled` holds the prefix of a large record, and the caller must choose a [`Payload`].
+    Deciding { start: Lsn },
     /// The record is whole, but bytes up to its end (alignment, or the rest of the segment after a switch) are still to
     /// come.
     Padding { record: Record },
@@ -48,7 +73,7 @@ enum Step {
 /// copied.
 ///
 /// Invariants: `last_good_end ≤ position ≤ fed_until`; `assembled` is empty unless a record is incomplete; it never
-/// holds more than was fed.
+/// holds more than was fed, nor more than [`LARGE_RECORD_BYTES`] without [`Payload::Keep`].
 #[derive(Debug)]
 pub struct StreamDecoder {
     version: Version,
@@ -60,6 +85,7 @@ pub struct StreamDecoder {
     fed_until: Lsn,
     chunks: VecDeque<Bytes>,
     assembled: Vec<u8>,
+    discarded: Option<Discarded>,
     header: [u8; PAGE_HEADER_LONG as usize],
     header_length: usize,
     last_good_end: Lsn,
@@ -93,6 +119,7 @@ impl StreamDecoder {
             fed_until: start,
             chunks: VecDeque::new(),
             assembled: Vec::new(),
+            discarded: None,
             header: [0; PAGE_HEADER_LONG as usize],
             header_length: 0,
             last_good_end: start,
@@ -167,15 +194,28 @@ impl StreamDecoder {
         self.system_id
     }
 
-    /// Consumes all whole records and returns [`StreamDecoder::last_good_end`].
+    /// Verifies all that was fed, as [`StreamDecoder::skip_record`] does, and returns [`StreamDecoder::last_good_end`].
     pub fn skip_to_boundary(&mut self) -> Result<Lsn, StreamError> {
-        while self.next_record()?.is_some() {}
+        while self.skip_record()?.is_some() {}
         Ok(self.last_good_end)
+    }
+
+    /// Verifies the next record, and returns its start and end. The memory needed does not depend on its length.
+    pub fn skip_record(&mut self) -> Result<Option<(Lsn, Lsn)>, StreamError> {
+        Ok(self.next_record_with(&mut |_, _| Payload::Discard)?.map(|record| (record.start, record.end)))
     }
 
     /// The next whole record; `None` when more bytes are needed. After an error every call returns that error.
     pub fn next_record(&mut self) -> Result<Option<Record>, StreamError> {
-        let result = self.advance();
+        self.next_record_with(&mut |_, _| Payload::Keep)
+    }
+
+    /// As [`StreamDecoder::next_record`]. For a large record, `decide` gets the first bytes and the total length.
+    pub fn next_record_with(
+        &mut self,
+        decide: &mut dyn FnMut(&[u8], usize) -> Payload,
+    ) -> Result<Option<Record>, StreamError> {
+        let result = self.advance(decide);
         if let Err(error) = &result {
             self.state = State::Failed(error.clone());
             self.chunks.clear();
@@ -184,7 +224,7 @@ impl StreamDecoder {
         result
     }
 
-    fn advance(&mut self) -> Result<Option<Record>, StreamError> {
+    fn advance(&mut self, decide: &mut dyn FnMut(&[u8], usize) -> Payload) -> Result<Option<Record>, StreamError> {
         loop {
             let step = match std::mem::replace(&mut self.state, State::Between) {
                 State::Failed(error) => return Err(error),
@@ -193,6 +233,7 @@ impl StreamDecoder {
                 State::Between if self.position.page_offset() == 0 => self.begin_page()?,
                 State::Between => self.begin_record()?,
                 State::InRecord { start } => self.assemble(start)?,
+                State::Deciding { start } => self.apply(start, decide(&self.assembled, self.record_length())),
                 State::Padding { record } => self.pad(record),
             };
             match step {
@@ -217,6 +258,16 @@ impl StreamDecoder {
 
     const fn left_on_page(&self) -> u64 {
         WAL_PAGE_SIZE - self.position.page_offset()
+    }
+
+    /// The total length of the record that is being assembled; 0 until it is known.
+    fn record_length(&self) -> usize {
+        self.assembled.first_chunk().map_or(0, |&length| u32::from_le_bytes(length) as usize)
+    }
+
+    /// The bytes of that record that were consumed.
+    fn consumed(&self) -> usize {
+        self.assembled.len() + self.discarded.map_or(0, |discarded| discarded.length)
     }
 
     /// Removes bytes of the first chunk without moving the position.
@@ -312,7 +363,8 @@ impl StreamDecoder {
                 return self.finish(start, bytes);
             }
             // The length is not to be trusted beyond what has come.
-            self.assembled.reserve_exact(chunk.len().min(length as usize));
+            let wanted = if length as usize > LARGE_RECORD_BYTES { PREFIX_BYTES } else { length as usize };
+            self.assembled.reserve_exact(chunk.len().min(wanted));
         }
         self.state = State::InRecord { start };
         Ok(Step::Again)
@@ -324,46 +376,69 @@ impl StreamDecoder {
         if self.position.page_offset() == 0 {
             return self.continue_on_page(start);
         }
-        let wanted = match self.assembled.first_chunk() {
-            None => 4,
-            Some(&length) => u32::from_le_bytes(length) as usize,
+        let (length, consumed) = (self.record_length(), self.consumed());
+        let wanted = match consumed {
+            0..4 => 4,
+            // The header is looked at as soon as it is whole: garbage must not keep a reader waiting for a gigabyte.
+            4..HEADER_SIZE => HEADER_SIZE,
+            HEADER_SIZE..PREFIX_BYTES if length > LARGE_RECORD_BYTES => PREFIX_BYTES,
+            _ => length,
         };
-        // The header is looked at as soon as it is whole: garbage must not keep a reader waiting for a gigabyte.
-        let wanted = if self.assembled.len() < HEADER_SIZE { wanted.min(HEADER_SIZE) } else { wanted };
         let left_on_page = self.left_on_page() as usize;
         let Some(chunk) = self.chunks.front() else { return Ok(Step::Starved) };
-        let step = chunk.len().min(wanted - self.assembled.len()).min(left_on_page);
-        self.assembled.extend_from_slice(&chunk[..step]);
+        let step = chunk.len().min(wanted - consumed).min(left_on_page);
+        match &mut self.discarded {
+            None => self.assembled.extend_from_slice(&chunk[..step]),
+            Some(discarded) => {
+                discarded.length += step;
+                discarded.crc = crc32c::crc32c_append(discarded.crc, &chunk[..step]);
+            }
+        }
         self.drop_front(step);
         self.position.0 += step as u64;
-        if self.assembled.len() < wanted {
+        if consumed + step < wanted {
             return Ok(Step::Again);
         }
-        let length = self.assembled.first_chunk().map_or(0, |&length| u32::from_le_bytes(length));
         if wanted == 4 {
-            check_length(length, start)?;
-        } else if wanted == HEADER_SIZE {
-            self.check_header(start, &self.assembled)?;
-        }
-        if wanted == length as usize {
+            check_length(self.record_length() as u32, start)?;
+        } else if wanted == length {
             let bytes = Bytes::from(std::mem::take(&mut self.assembled));
             return self.finish(start, bytes);
+        } else if wanted == HEADER_SIZE {
+            self.check_header(start, &self.assembled)?;
+        } else {
+            self.state = State::Deciding { start };
         }
         Ok(Step::Again)
+    }
+
+    fn apply(&mut self, start: Lsn, payload: Payload) -> Step {
+        match payload {
+            // A vector that grows by doubling would briefly need up to three times the record's length.
+            Payload::Keep => self.assembled.reserve_exact(self.record_length() - PREFIX_BYTES),
+            Payload::Discard => {
+                self.discarded = Some(Discarded { length: 0, crc: crc32c::crc32c(&self.assembled[HEADER_SIZE..]) });
+            }
+            Payload::Wait => {
+                self.state = State::Deciding { start };
+                return Step::Starved;
+            }
+        }
+        self.state = State::InRecord { start };
+        Step::Again
     }
 
     fn continue_on_page(&mut self, start: Lsn) -> Result<Step, StreamError> {
         let address = self.position;
         let Some(header) = self.page_header()? else { return Ok(Step::Starved) };
         if header.flags & FLAG_OVERWRITE_CONTINUATION != 0 && !header.continues() {
-            self.assembled.clear();
+            (self.assembled, self.discarded) = (Vec::new(), None);
             self.overwritten = Some(start);
             self.state = State::Between;
             return Ok(Step::Again);
         }
         // A record begins at a multiple of 8, so its length is always on its first page.
-        let length = self.assembled.first_chunk().map_or(0, |&length| u32::from_le_bytes(length));
-        let expected = length - self.assembled.len() as u32;
+        let expected = (self.record_length() - self.consumed()) as u32;
         let got = if header.continues() { header.remaining } else { 0 };
         if got != expected {
             return Self::error(address, StreamErrorKind::Continuation { expected, got });
@@ -393,7 +468,11 @@ impl StreamDecoder {
         else {
             return Self::error(start, StreamErrorKind::Length(bytes.len() as u32));
         };
-        let (expected, got) = (u32::from_le_bytes(*stored), record_crc(&bytes));
+        let expected = u32::from_le_bytes(*stored);
+        let got = match self.discarded.take() {
+            None => record_crc(&bytes),
+            Some(discarded) => checksum_with_header(discarded.crc, header),
+        };
         if got != expected {
             return Self::error(start, StreamErrorKind::Checksum { expected, got });
         }
@@ -418,6 +497,14 @@ impl StreamDecoder {
     }
 }
 
+#[cfg(test)]
+impl StreamDecoder {
+    /// The memory that is allocated for the incomplete record.
+    pub(super) const fn allocated_bytes(&self) -> usize {
+        self.assembled.capacity()
+    }
+}
+
 fn previous(header: &[u8; HEADER_SIZE]) -> Lsn {
     header[8..].first_chunk().map_or(Lsn::INVALID, |bytes| Lsn(u64::from_le_bytes(*bytes)))
 }
@@ -436,7 +523,8 @@ fn check_overwrite(record: &Record, overwritten: Lsn) -> Result<(), StreamError>
     let is_overwrite = record.rmid() == rmgr::XLOG && record.info() & 0xf0 == rmgr::xlog::OVERWRITE_CONTRECORD;
     // The main data (overwritten LSN, time) is the record's tail.
     let named = record.bytes.len().checked_sub(16).and_then(|at| record.bytes.get(at..)?.first_chunk());
-    if is_overwrite && named.is_some_and(|bytes| Lsn(u64::from_le_bytes(*bytes)) == overwritten) {
+    let is_small = record.length() <= LARGE_RECORD_BYTES;
+    if is_overwrite && is_small && named.is_some_and(|bytes| Lsn(u64::from_le_bytes(*bytes)) == overwritten) {
         return Ok(());
     }
     Err(StreamError { at: record.start, kind: StreamErrorKind::Overwrite(overwritten) })

@@ -15,7 +15,9 @@ mod page_header;
 use bytes::Bytes;
 use ogel_ids::Lsn;
 
-pub use decoder::StreamDecoder;
+use crate::record::HEADER_SIZE;
+
+pub use decoder::{LARGE_RECORD_BYTES, Payload, StreamDecoder};
 pub use error::{StreamError, StreamErrorKind};
 pub use page_header::{FLAG_CONTINUATION, FLAG_LONG, FLAG_OVERWRITE_CONTINUATION, PageHeader, is_valid_segment_size};
 
@@ -28,11 +30,16 @@ pub struct Record {
     pub end: Lsn,
     /// Start of the previous record, as this one says.
     pub prev: Lsn,
-    /// The record without page headers and alignment.
+    /// The record without page headers and alignment; after [`Payload::Discard`], only its first bytes.
     pub bytes: Bytes,
 }
 
 impl Record {
+    /// `xl_tot_len`.
+    pub fn length(&self) -> usize {
+        self.bytes.first_chunk().map_or(0, |&length| u32::from_le_bytes(length) as usize)
+    }
+
     /// `xl_xid`.
     pub fn xid(&self) -> u32 {
         self.bytes.get(4..8).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes)
@@ -45,15 +52,23 @@ impl Record {
 
     /// Resource manager, see [`crate::pg::rmgr`].
     pub fn rmid(&self) -> u8 {
-        self.bytes.get(17).copied().unwrap_or(0)
+        rmid_of(&self.bytes)
     }
+}
+
+/// The resource manager of the record that begins with these bytes.
+pub fn rmid_of(prefix: &[u8]) -> u8 {
+    prefix.get(17).copied().unwrap_or(0)
 }
 
 /// The checksum of a whole record: over everything behind the header, then over the header up to the checksum itself.
 pub(crate) fn record_crc(record: &[u8]) -> u32 {
-    use crate::record::HEADER_SIZE;
-    let Some((header, body)) = record.split_at_checked(HEADER_SIZE) else { return 0 };
-    crc32c::crc32c_append(crc32c::crc32c(body), &header[..HEADER_SIZE - 4])
+    let Some((header, body)) = record.split_first_chunk() else { return 0 };
+    checksum_with_header(crc32c::crc32c(body), header)
+}
+
+fn checksum_with_header(body_crc: u32, header: &[u8; HEADER_SIZE]) -> u32 {
+    crc32c::crc32c_append(body_crc, &header[..HEADER_SIZE - 4])
 }
 
 #[cfg(test)]

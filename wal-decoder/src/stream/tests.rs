@@ -1,4 +1,4 @@
-use super::*;
+use super::{decoder::PREFIX_BYTES, *};
 use crate::{
     Version::V17,
     pg::rmgr,
@@ -28,6 +28,17 @@ fn wal(start: Lsn, lengths: &[usize]) -> (Vec<u8>, Vec<Appended>) {
 
 /// Feeds `bytes` in pieces of the given sizes, over and over; returns what came out and how it ended.
 fn decode(start: Lsn, bytes: &[u8], pieces: &[usize]) -> (Vec<Record>, Result<Lsn, StreamError>) {
+    decode_with(start, bytes, pieces, &[Payload::Keep])
+}
+
+/// The same with these decisions about large records, repeated as needed.
+fn decode_with(
+    start: Lsn,
+    bytes: &[u8],
+    pieces: &[usize],
+    decisions: &[Payload],
+) -> (Vec<Record>, Result<Lsn, StreamError>) {
+    let mut next_decision = decisions.iter().copied().cycle();
     let mut decoder = StreamDecoder::new(V17, start, SEGMENT, Some(SYSTEM)).expect("a valid start");
     let mut records = Vec::new();
     let mut rest = bytes;
@@ -36,7 +47,14 @@ fn decode(start: Lsn, bytes: &[u8], pieces: &[usize]) -> (Vec<Record>, Result<Ls
         rest = tail;
         decoder.feed_slice(chunk);
         loop {
-            match decoder.next_record() {
+            let mut decided = None;
+            let next = decoder.next_record_with(&mut |prefix, length| {
+                assert!(prefix.len() == PREFIX_BYTES && length > LARGE_RECORD_BYTES);
+                *decided.insert(next_decision.next().expect("a cycle"))
+            });
+            assert!(decisions.contains(&Payload::Keep) || decoder.allocated_bytes() <= 2 * LARGE_RECORD_BYTES);
+            match next {
+                Ok(None) if decided == Some(Payload::Wait) => {}
                 Ok(Some(record)) => {
                     assert_eq!(decoder.last_good_end(), record.end);
                     assert!(record.end <= decoder.fed_until());
@@ -250,7 +268,110 @@ fn a_page_that_continues_a_record_is_no_start() {
     assert_eq!(end.expect_err("mid-record").kind, StreamErrorKind::UnexpectedContinuation);
 }
 
+#[test]
+fn a_large_record_is_verified_without_being_kept() {
+    let start = Lsn(u64::from(SEGMENT));
+    let (mut bytes, appended) = wal(start, &[8, 3 << 20, 8]);
+    let mut decoder = StreamDecoder::new(V17, start, SEGMENT, Some(SYSTEM)).expect("a valid start");
+    for chunk in bytes.chunks(SEGMENT as usize) {
+        decoder.feed_slice(chunk);
+        let boundary = decoder.skip_to_boundary().expect("valid WAL");
+        assert_eq!(boundary, if decoder.fed_until() < appended[2].end { appended[0].end } else { appended[2].end });
+        assert!(decoder.allocated_bytes() <= PREFIX_BYTES);
+    }
+    bytes[(2 << 20) + 100] ^= 1;
+    let (records, end) = decode_with(start, &bytes, &[100_000], &[Payload::Discard]);
+    assert_eq!(records.len(), 1);
+    assert!(matches!(end.expect_err("a changed payload").kind, StreamErrorKind::Checksum { .. }));
+}
+
+#[test]
+fn a_large_record_can_be_overwritten_on_any_page() {
+    let start = Lsn(u64::from(SEGMENT));
+    let (bytes, appended) = wal(start, &[16, 100_000]);
+    let main_data = [appended[1].start.0.to_le_bytes(), [0; 8]].concat();
+    let content =
+        RecordContent { rmid: rmgr::XLOG, info: rmgr::xlog::OVERWRITE_CONTRECORD, xid: 0, main_data: &main_data };
+    for kept in (8192..100_000).step_by(8192) {
+        let (end, prev) = (Lsn(start.0 + kept as u64), appended[0].start);
+        let at = AppendAt { version: V17, end, prev, system_id: SYSTEM, segment_size: SEGMENT, timeline_id: 1 };
+        let mut overwrite = append_record(&at, &content).expect("a valid position");
+        overwrite.bytes[2] |= FLAG_OVERWRITE_CONTINUATION as u8;
+        for payload in [Payload::Keep, Payload::Discard] {
+            let (records, end) = decode_with(start, &[&bytes[..kept], &overwrite.bytes].concat(), &[5000], &[payload]);
+            assert_eq!((records.len(), end), (2, Ok(overwrite.end)));
+        }
+    }
+}
+
+#[test]
+fn only_a_message_of_a_session_is_interpreted_without_its_payload() {
+    use crate::{effect::Effect, interpret::Interpreter};
+    let start = Lsn(u64::from(SEGMENT));
+    let at =
+        AppendAt { version: V17, end: start, prev: Lsn(8), system_id: SYSTEM, segment_size: SEGMENT, timeline_id: 1 };
+    for (rmid, database, is_needed) in
+        [(rmgr::LOGICALMSG, 5, false), (rmgr::LOGICALMSG, 0, true), (rmgr::XACT, 5, true)]
+    {
+        let mut main_data = [database, 2, 100_000].map(u64::to_le_bytes).concat();
+        main_data.resize(24 + 2 + 100_000, 0);
+        let content = RecordContent { rmid, info: 0, xid: 900, main_data: &main_data };
+        let bytes = append_record(&at, &content).expect("a valid position").bytes;
+        let [complete, truncated] = [Payload::Keep, Payload::Discard].map(|payload| {
+            let record = decode_with(start, &bytes, &[usize::MAX], &[payload]).0.remove(0);
+            assert_eq!(Interpreter::needs_payload(&record.bytes[..PREFIX_BYTES]), is_needed);
+            let mut interpreter = Interpreter::new(V17, Default::default());
+            let before = interpreter.state.clone();
+            interpreter.interpret(&record, &mut |_: Effect<'_>| {}).ok().map(|()| {
+                assert_ne!(interpreter.state, before, "the transaction ID counts");
+                interpreter.state
+            })
+        });
+        assert!(complete.is_some() || rmid == rmgr::XACT);
+        assert_eq!(truncated, complete.filter(|_| !is_needed));
+    }
+}
+
 proptest! {
+    #[test]
+    fn decisions_about_large_records_change_no_boundary_and_no_error(
+        lengths in prop::collection::vec(
+            prop_oneof![0usize..9000, LARGE_RECORD_BYTES - 40..LARGE_RECORD_BYTES, LARGE_RECORD_BYTES..100_000],
+            1..5,
+        ),
+        back in 0u64..12_000,
+        pieces in prop::collection::vec(1usize..40_000, 1..20),
+        decisions in prop::collection::vec(
+            prop::sample::select(vec![Payload::Keep, Payload::Discard, Payload::Wait]),
+            0..4,
+        ),
+        damage in prop::option::of((any::<prop::sample::Index>(), 1u8..)),
+        cut in prop::option::of(any::<prop::sample::Index>()),
+    ) {
+        let start = Lsn(2 * u64::from(SEGMENT) - back * 8);
+        prop_assume!(start.page_offset() == 0 || start.page_offset() >= 24);
+        let (mut bytes, appended) = wal(start, &lengths);
+        if let Some((at, value)) = &damage {
+            let at = at.index(bytes.len());
+            bytes[at] ^= value;
+        }
+        if let Some(cut) = &cut {
+            bytes.truncate(cut.index(bytes.len()));
+        }
+        let (complete, end) = decode(start, &bytes, &[usize::MAX]);
+        if damage.is_none() && cut.is_none() {
+            assert_same(&appended, &complete);
+        }
+        let (records, other_end) = decode_with(start, &bytes, &pieces, &[&decisions[..], &[Payload::Discard]].concat());
+        prop_assert_eq!((records.len(), other_end), (complete.len(), end));
+        for (record, complete) in records.iter().zip(&complete) {
+            prop_assert_eq!(complete.bytes.len(), complete.length());
+            let is_discarded = complete.length() > LARGE_RECORD_BYTES && record.bytes.len() == PREFIX_BYTES;
+            let bytes = complete.bytes.slice(..if is_discarded { PREFIX_BYTES } else { complete.length() });
+            prop_assert_eq!(record, &Record { bytes, ..complete.clone() });
+        }
+    }
+
     #[test]
     fn any_chunking_gives_what_one_chunk_gives(
         lengths in prop::collection::vec(0usize..3000, 1..40),

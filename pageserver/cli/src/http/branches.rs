@@ -162,6 +162,8 @@ pub(super) async fn wal_prefix(
     Path((tenant, timeline)): Path<(String, String)>,
 ) -> Result<Raw, ApiError> {
     let timeline = attached(&pageserver, &tenant, &timeline).await?;
+    let length = timeline.start_lsn.segment_offset(timeline.wal_segment_size.into());
+    let _reserved = timeline.wal_budget().reserve(length as usize).await;
     let bytes = branch::wal_prefix(&timeline, pageserver.safekeepers()).await.map_err(|error| {
         ApiError::unavailable(format!("{error:#}"), "check the disk and the safekeepers, then try again")
     })?;

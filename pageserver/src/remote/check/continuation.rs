@@ -40,7 +40,7 @@ async fn discontinuity(store: &ObjectStore, manifest: &Manifest) -> anyhow::Resu
         let Ok(wal) = archive.read(store, position).await else { break };
         position = Lsn(position.0 + wal.len() as u64);
         decoder.feed(wal);
-        match decoder.next_record() {
+        match decoder.skip_record() {
             Ok(None) => {}
             Ok(Some(_)) => break,
             Err(error) => {

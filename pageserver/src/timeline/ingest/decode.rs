@@ -18,6 +18,7 @@ use crate::{
     keyspace::Key,
     layer::memory::WriteBatch,
     timeline::{Head, ReadError, Timeline},
+    wal_budget::{RecordReader, WalBudget},
 };
 
 /// Values collected before the batch is put into the open layer and `last_record_lsn` advances.
@@ -73,10 +74,18 @@ impl IngestError {
     }
 }
 
+impl Timeline {
+    /// The budget that all timelines share for large pieces of WAL.
+    pub fn wal_budget(&self) -> &WalBudget {
+        &self.environment.wal_budget
+    }
+}
+
 /// Decodes one timeline's WAL from a record boundary on.
 pub struct Decoder {
     timeline: Arc<Timeline>,
     stream: StreamDecoder,
+    records: RecordReader,
     interpreter: Interpreter,
     batch: WriteBatch,
     sizes: SizeCache,
@@ -98,6 +107,7 @@ impl Decoder {
             .with_prev(state.prev_record_lsn);
         Ok(Self {
             batch: WriteBatch::within(&timeline.environment.spare_room),
+            records: timeline.wal_budget().reader(Interpreter::needs_payload),
             timeline,
             stream,
             interpreter: Interpreter::new(version, state.checkpoint.clone()),
@@ -134,7 +144,12 @@ impl Decoder {
         }
     }
 
-    /// Ingests all whole records.
+    /// If [`Decoder::decode`] has stopped at a large record, waits for its memory and returns true.
+    pub async fn wait_for_memory(&mut self) -> bool {
+        self.records.wait_for_memory().await
+    }
+
+    /// Ingests all complete records, up to the first one for which there is no memory.
     pub fn decode(&mut self) -> Result<(), IngestError> {
         if self.fed_until.bytes_since(self.fed_at_tick) >= BURST_BYTES {
             self.timeline.pin_layers().open.prepare_slab(&self.batch);
@@ -151,7 +166,7 @@ impl Decoder {
         let outcome = loop {
             let (record, taken) = match self.waiting.take() {
                 Some(waiting) => waiting,
-                None => match self.stream.next_record() {
+                None => match self.records.next_record(&mut self.stream) {
                     Ok(Some(record)) => (record, Taken::default()),
                     Ok(None) => break Ok(false),
                     Err(error) => break Err(error.into()),

@@ -378,7 +378,7 @@ impl<'a> Checker<'a> {
         };
         decoder.feed(wal);
         loop {
-            match decoder.next_record() {
+            match decoder.skip_record() {
                 Ok(Some(_)) => self.report.records += 1,
                 Ok(None) => break,
                 Err(error) => {
