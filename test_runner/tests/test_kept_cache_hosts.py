@@ -47,7 +47,7 @@ PAGES = """
 
 @pytest.fixture
 def servers(make_servers: Callable[..., Servers]) -> Servers:
-    settings = {"OGEL_PG_SETTING": "shared_buffers=1MB;autovacuum=off;ogel.hot_pages=0"}
+    settings = {"OGEL_PG_SETTING": "shared_buffers=1MB;autovacuum=off;ogel.hot_pages=0;ogel.unlogged_save_limit=1MB"}
     servers = make_servers(
         pageservers=1, hosts=2, env={"control-plane": settings, "host": {"OGEL_KEEP_CACHE_S": "999"}}
     )
@@ -165,7 +165,9 @@ def test_a_planned_move_keeps_the_cache_without_the_pages_that_changed(servers: 
             assert session.execute(fetched).fetchall()[0][0] - before < 40
     assert_pages_equal_the_pageservers(servers, url)
 
+    servers.sql("CREATE UNLOGGED TABLE above_the_limit AS SELECT generate_series(1, 60000)", url)
     moved = servers.ogel("compute", "move", "--to", begun["from"])
+    assert servers.sql("SELECT count(*) FROM above_the_limit", url) == [(60000,)]
     assert (moved["state"], computes(servers)) == ("done", {endpoint: begun["from"]})
     assert min(moved["cached_bytes"], moved["source_bytes"]) > 4000 * 8192
     assert servers.run("compute", "move", "--to", begun["from"]).returncode == 1
