@@ -139,7 +139,7 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let routes = base_routes(readiness.clone(), Arc::new(registry))
         .merge(version_route())
         .merge(ogel_diagnostics::release::route())
-        .merge(certificate::route(config.tls_cert.is_none()))
+        .merge(certificate::route(config.has_generated_certificate()?))
         .into_router("OgelBase proxy");
     let served = serve(http, routes, shutdown.clone());
     let server = shutdown.spawn_lasting(Job::continuous("http"), async { served.await.expect("the port is served") });

@@ -10,6 +10,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
 import psycopg
 import pytest
@@ -173,16 +174,21 @@ def test_the_certificate_survives_a_deployment(cli: RailwayCli, tmp_path: Path):
     variables, shown = cli.platform.variables("proxy"), []
     variables |= {"OGEL_CONTROL_PLANE": f"127.0.0.1:{free_port()}"}
     del variables["OGEL_RUN_AS"]
-    for container in ("first", "second"):
-        port = free_port()
-        listen = ["--sql-listen", f"127.0.0.1:{port}", "--http-listen", "127.0.0.1:0"]
+    # The third container has the same certificate as if an operator had provided it.
+    for container, is_generated in (("first", True), ("second", True), ("third", False)):
+        port, http = free_port(), f"127.0.0.1:{free_port()}"
+        if not is_generated:
+            variables["OGEL_TLS_PEM"] = variables["OGEL_TLS_PEM"].partition("\n")[2]
+        listen = ["--sql-listen", f"127.0.0.1:{port}", "--http-listen", http]
         command = [str(RELEASE / "proxy"), "--data-dir", str(tmp_path / container), *listen]
         with subprocess.Popen(command, env=variables, stderr=subprocess.DEVNULL) as proxy:
             try:
                 shown.append(wait_until(partial(served_certificate, port), "the proxy listens").strip())
+                with build_opener(ProxyHandler({})).open(f"http://{http}/v1/certificate") as response:
+                    assert json.load(response) == {"generated": is_generated}
             finally:
                 proxy.kill()
-    assert shown[0] == shown[1] and shown[0] in variables["OGEL_TLS_PEM"]
+    assert len(set(shown)) == 1 and shown[0] in variables["OGEL_TLS_PEM"]
 
 
 def served_certificate(port: int) -> str:

@@ -157,7 +157,11 @@ pub fn of_certificate(proxy: &str, public_name: &str, certificate: ProxyCertific
         return found("the proxy presents the configured certificate".into());
     }
     let detail = format!("clients of {public_name} cannot verify the proxy's self-signed certificate");
-    problem(Warning, found(detail), "set OGEL_TLS_CERT and OGEL_TLS_KEY on the proxy to a certificate for that name")
+    problem(
+        Warning,
+        found(detail),
+        "set OGEL_TLS_CERT and OGEL_TLS_KEY, or OGEL_TLS_PEM, on the proxy to a certificate for that name",
+    )
 }
 
 pub fn without_backups(cause: &str) -> DiagnosticCheck {
