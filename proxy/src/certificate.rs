@@ -18,7 +18,7 @@ use ogel_service::{
 pub use ogel_tls::POSTGRESQL;
 use ogel_tls::{
     Reloaded,
-    x509::{binding, validity},
+    x509::{binding, is_self_issued, validity},
 };
 use ring::digest;
 use tokio::{signal::unix::Signal, time::interval};
@@ -30,9 +30,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 pub const RELOAD: Job = Job::routine("certificates", "could not load the renewed TLS certificate");
 
 /// `GET /v1/certificate`, for `ogel doctor`.
-pub fn route(generated: bool) -> Routes {
-    let show = move || async move { Json(ProxyCertificate { generated }) };
-    Routes::default().at("/v1/certificate", get("Get the origin of the TLS certificate that clients see.", show))
+pub fn route(current: impl Fn() -> Arc<Certificate> + Clone + Send + Sync + 'static) -> Routes {
+    let show = move || std::future::ready(Json(ProxyCertificate { self_signed: current().is_self_signed }));
+    Routes::default().at("/v1/certificate", get("Describe the TLS certificate that clients see.", show))
 }
 
 /// The certificate of two PEM files, also after they have been replaced.
@@ -109,6 +109,7 @@ pub struct Certificate {
     pub binding: Option<Vec<u8>>,
     /// From when until when it is valid, in seconds since 1970.
     validity: Option<(i64, i64)>,
+    is_self_signed: bool,
 }
 
 impl Certificate {
@@ -121,14 +122,14 @@ impl Certificate {
     fn load([chain, key]: &[PathBuf; 2]) -> anyhow::Result<Self> {
         let certificates = ogel_tls::read_chain(chain)?;
         let first = &certificates[0];
-        let (binding, validity) = (binding(first), validity(first));
+        let (binding, validity, is_self_signed) = (binding(first), validity(first), is_self_issued(first));
         // `ogel login` shows the same to whoever has to tell it from another one.
         let hash = digest::digest(&digest::SHA256, first);
         let fingerprint: Vec<_> = hash.as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
         let fingerprint = fingerprint.join(":");
         tracing::info!(file = %chain.display(), fingerprint, "loaded the TLS certificate");
         let config = ogel_tls::server_config(certificates, key)?;
-        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), binding, validity })
+        Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), binding, validity, is_self_signed })
     }
 }
 

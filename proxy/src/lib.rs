@@ -136,10 +136,11 @@ async fn run(config: Config) -> anyhow::Result<()> {
     let mut registry = Registry::default();
     let proxy = Arc::new(Proxy::new(&config, &mut registry)?);
     let readiness = Readiness::starting();
+    let examined = proxy.clone();
     let routes = base_routes(readiness.clone(), Arc::new(registry))
         .merge(version_route())
         .merge(ogel_diagnostics::release::route())
-        .merge(certificate::route(config.tls_cert.is_none()))
+        .merge(certificate::route(move || examined.certificates.current()))
         .into_router("OgelBase proxy");
     let served = serve(http, routes, shutdown.clone());
     let server = shutdown.spawn_lasting(Job::continuous("http"), async { served.await.expect("the port is served") });

@@ -68,8 +68,8 @@ pub struct Target {
 /// `GET /v1/certificate` of a proxy
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 pub struct ProxyCertificate {
-    /// No certificate is configured, so the proxy presents a self-signed one that it has generated.
-    pub generated: bool,
+    /// Whether the certificate that clients see is self-signed.
+    pub self_signed: bool,
 }
 
 /// `POST /ogel/v1/activity`

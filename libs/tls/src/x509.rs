@@ -11,7 +11,7 @@ pub fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
 }
 
 /// Whether the issuer is the subject, as in the certificate of a root CA.
-pub(crate) fn is_self_issued(certificate: &[u8]) -> bool {
+pub fn is_self_issued(certificate: &[u8]) -> bool {
     names_and_validity(certificate).is_some_and(|[issuer, _validity, subject]| issuer == subject)
 }
 

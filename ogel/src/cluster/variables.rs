@@ -16,7 +16,7 @@ use anyhow::{Context, bail};
 use ogel_service::durable_file;
 
 use super::environment;
-use crate::{layout::Layout, progress::say};
+use crate::{layout::{Layout, PROXY}, progress::say};
 
 /// The saved variables, as a JSON object.
 pub const SAVED_FILE: &str = "variables.json";
@@ -41,6 +41,10 @@ const OTHERS: [&str; 13] = [
     "STOP_TIMEOUT",
     "TIME_ZONE",
 ];
+
+/// The certificate and its key as text, and as files. The proxy accepts only one of the two forms.
+const TLS_PEM: &str = "OGEL_TLS_PEM";
+const TLS_FILES: [&str; 2] = ["OGEL_TLS_CERT", "OGEL_TLS_KEY"];
 
 type Variables = BTreeMap<String, String>;
 
@@ -75,6 +79,9 @@ pub unsafe fn load(layout: &Layout) -> anyhow::Result<()> {
     added.retain(|name, _| env::var_os(name).is_none());
     let mut saved = read_saved(layout)?;
     saved.retain(|name, _| is_saved(name) && env::var_os(name).is_none() && !added.contains_key(name));
+    if env::var_os(TLS_PEM).is_some() || added.contains_key(TLS_PEM) {
+        saved.retain(|name, _| !TLS_FILES.contains(&name.as_str()));
+    }
     if let Some((name, path)) = saved.iter().find(|(name, path)| is_path(name) && !Path::new(path).exists()) {
         bail!(
             "could not find {path}, the saved value of {name}; nothing was changed; hint: restore the file, or set \
@@ -100,6 +107,11 @@ pub unsafe fn load(layout: &Layout) -> anyhow::Result<()> {
 /// deleting a line there has an effect.
 pub fn save(layout: &Layout) -> anyhow::Result<()> {
     let (mut variables, in_file) = (of_this_process(), read_service_file(layout).unwrap_or_default());
+    if env::var_os(TLS_PEM).is_some_and(|pem| !pem.is_empty()) && !in_file.contains_key(TLS_PEM) {
+        // The proxy has copied the text to this file.
+        let copy = layout.data(PROXY).join("configured.pem").display().to_string();
+        variables.extend(TLS_FILES.map(|name| (name.to_owned(), copy.clone())));
+    }
     variables.retain(|name, value| !in_file.contains_key(name) && (!is_path(name) || Path::new(value).exists()));
     for (_, value) in variables.iter_mut().filter(|(name, _)| is_path(name)) {
         // Links are not resolved, because a renewal of a certificate can replace them.

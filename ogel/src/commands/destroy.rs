@@ -113,7 +113,7 @@ fn is_data_folder(path: &Path, name: &str, cluster: Option<&Cluster>) -> bool {
         "pageserver" | "safekeeper-1" | "safekeeper-2" | "safekeeper-3" => path.is_dir(),
         HOST => path.join("host.pub").exists(),
         CONTROL_PLANE => path.join("catalog.sqlite").exists(),
-        PROXY => path.join("proxy.crt").exists(),
+        PROXY => ["proxy.crt", "configured.pem"].iter().any(|file| path.join(file).exists()),
         _ => name.starts_with("compute-") && path.is_dir() && (path.join("ogel-compute").exists() || of_a_branch()),
     }
 }

@@ -153,10 +153,10 @@ pub fn public_name<'a>(domain: Option<&'a str>, proxy: Option<&'a str>) -> Optio
 
 pub fn of_certificate(proxy: &str, public_name: &str, certificate: ProxyCertificate) -> DiagnosticCheck {
     let found = |detail: String| passed("tls", &Kind::Proxy.at(proxy), detail);
-    if !certificate.generated {
-        return found("the proxy presents the configured certificate".into());
+    if !certificate.self_signed {
+        return found("a certificate authority has issued the certificate".into());
     }
-    let detail = format!("clients of {public_name} cannot verify the proxy's self-signed certificate");
+    let detail = format!("the certificate is self-signed, so clients of {public_name} need a copy to verify it");
     problem(Warning, found(detail), "set OGEL_TLS_CERT and OGEL_TLS_KEY on the proxy to a certificate for that name")
 }
 
