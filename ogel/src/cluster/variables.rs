@@ -16,7 +16,10 @@ use anyhow::{Context, bail};
 use ogel_service::durable_file;
 
 use super::environment;
-use crate::{layout::{Layout, PROXY}, progress::say};
+use crate::{
+    layout::{Layout, PROXY},
+    progress::say,
+};
 
 /// The saved variables, as a JSON object.
 pub const SAVED_FILE: &str = "variables.json";
