@@ -80,6 +80,7 @@ use crate::{
         run_ingest,
     },
     upgrade::STAGING_FOLDER,
+    wal_budget::WalBudget,
 };
 
 /// How long a stop waits for uploads; what is not uploaded is ingested again.
@@ -230,10 +231,7 @@ impl Pageserver {
                 flush_helper: FlushHelper::default(),
                 merge_demand: MergeDemand::new(config.compaction_workers()),
                 spare_room: Default::default(),
-                wal_budget: crate::wal_budget::WalBudget::new(
-                    mib(config.large_records_mb),
-                    metrics.wal_memory_waits.clone(),
-                ),
+                wal_budget: WalBudget::new(mib(config.large_records_mb), metrics.wal_memory_waits.clone()),
                 seen_time: SeenTime::begin(folder.path()),
                 inflow: Inflow::new(Instant::now()),
                 metrics,
