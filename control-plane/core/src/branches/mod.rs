@@ -148,16 +148,21 @@ pub fn check_name(tx: &Transaction<'_>, project: &str, name: &str) -> Result<(),
     }
 }
 
+fn check_endpoints(wanted: &[NewEndpointOptions]) -> Result<(), Problem> {
+    wanted.iter().try_for_each(check_kind)?;
+    if wanted.iter().filter(|endpoint| endpoint.kind == EndpointType::ReadWrite).count() > 1 {
+        return Err(Problem::bad_request("a branch can have only one read_write endpoint"));
+    }
+    Ok(())
+}
+
 impl Branches {
     /// Makes a branch, at once, whatever its size.
     pub async fn create(&self, project_id: &str, wanted: CreateBranch) -> Result<Made, Problem> {
         let began_at = Timestamp::now();
         let _guard = self.locks.take(project_id).await;
         let CreateBranch { branch: wanted, endpoints: computes } = wanted;
-        computes.iter().try_for_each(check_kind)?;
-        if computes.iter().filter(|endpoint| endpoint.kind == EndpointType::ReadWrite).count() > 1 {
-            return Err(Problem::bad_request("a branch can have only one read_write endpoint"));
-        }
+        check_endpoints(&computes)?;
         let id = new_id(Kind::Branch);
         let name = wanted.name.unwrap_or_else(|| id.trim_start_matches("br-").to_owned());
         let parent_time = wanted.parent_timestamp.as_deref().map(parse_time).transpose()?;
@@ -210,10 +215,7 @@ impl Branches {
         };
         let endpoints: Vec<Endpoint> = computes.iter().map(|options| new_endpoint(&branch.id, options)).collect();
         let ids: Vec<String> = endpoints.iter().map(|one| one.id.clone()).collect();
-        let replacement = match has_own_passwords {
-            true => Replacement::prepare(&self.store, &self.starter.launcher.vault, &parent, &branch).await?,
-            false => Replacement::default(),
-        };
+        let replacement = Replacement::for_child(&self.store, &self.starter.launcher.vault, &parent, &branch).await?;
         let operation = self.enter((&branch, replacement), &parent, endpoints, is_of_the_past).await?;
         drop(pending);
         if let Some(last_id) = applied.filter(|_| !is_of_the_past) {

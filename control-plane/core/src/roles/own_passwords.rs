@@ -77,6 +77,16 @@ impl Replacement {
         Ok(Self(Some(roles.await.map_err(Problem::internal)?)))
     }
 
+    /// For a new `child`, which gets the passwords of its `parent` unless it has its own.
+    pub async fn for_child(
+        store: &Store,
+        vault: &Arc<Vault>,
+        parent: &Branch,
+        child: &Branch,
+    ) -> Result<Self, Problem> {
+        if child.has_own_passwords { Self::prepare(store, vault, parent, child).await } else { Ok(Self(None)) }
+    }
+
     /// For a `copy` that stands for its `source`, such as a restored snapshot, and so keeps its passwords. Those of a
     /// redacted branch are replaced, because a `branches` key can read the copy's even if the source is protected.
     pub async fn for_copy(store: &Store, vault: &Arc<Vault>, source: &Branch, copy: &Branch) -> Result<Self, Problem> {
