@@ -157,7 +157,7 @@ async fn show(
         wal_segment_size: timeline.wal_segment_size,
         layers: timeline.layer_summary(),
         damaged_pages: damaged.named.len() as u64 + damaged.unnamed,
-        damaged: damaged.named,
+        damaged: damaged.named.into_iter().map(|(page, failed)| (page, failed.error)).collect(),
     }))))
 }
 
