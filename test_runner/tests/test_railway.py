@@ -16,6 +16,8 @@ SNAPSHOT = railway_cli.PROJECT / "resources.json"
 SETTINGS = {"image": "example/ogel:v1", "region": "us-west2", "pageservers": 1, "backups": False, "values": {}, "live": []}
 # What the platform itself reads.
 PLATFORM = {"PORT", "RAILWAY_RUN_UID"}
+# The services read these, but have no flag for them.
+ENCRYPTION = {"OGEL_KEY", "OGEL_OLD_KEY", "OGEL_ENCRYPTION"}
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +93,7 @@ def test_our_programs_read_its_variables(configured: list[dict]):
     for service in configured:
         program, *verbs = service["deploy"]["startCommand"].partition(" --")[0].split()
         text = subprocess.run([RELEASE / program, *verbs, "--help"], capture_output=True, text=True).stdout
-        assert set(service["variables"]) - PLATFORM - set(re.findall(r"OGEL_\w+", text)) == set(), service["name"]
+        assert set(service["variables"]) - PLATFORM - ENCRYPTION - set(re.findall(r"OGEL_\w+", text)) == set(), service["name"]
 
 
 def test_the_legacy_file_still_parses():
