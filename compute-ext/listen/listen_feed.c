@@ -361,6 +361,8 @@ authenticated(Port *port, int status)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("\"%s\" must contain a numeric database OID, term and position", FEED)));
 	disable_timeout(STATEMENT_TIMEOUT, false);	/* that of the login */
+	initialize_acl();			/* opens a catalog, so it needs the
+								 * transaction */
 	CommitTransactionCommand();
 	TransactionTimeout = 0;
 	whereToSendOutput = DestNone;
@@ -369,7 +371,6 @@ authenticated(Port *port, int status)
 	CacheRegisterSyscacheCallback(AUTHOID, on_catalog_change, PointerGetDatum(&roles_changed));
 	CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, on_catalog_change, PointerGetDatum(&roles_changed));
 	CacheRegisterSyscacheCallback(DATABASEOID, on_catalog_change, PointerGetDatum(&roles_changed));
-	initialize_acl();
 	sigaction(SIGTERM, &action, NULL);
 	feed(database, term, position);
 }

@@ -73,8 +73,9 @@ def test_a_lockout_reaches_a_client_without_a_backend(project: Project) -> None:
                 assert value(client, "SELECT current_user") == role, "neither change is a lockout"
                 take_backend(client, owner)
                 owner.execute(lockout.format(role=role))
-                with pytest.raises(psycopg.OperationalError, match=error):
+                with pytest.raises(psycopg.Error, match=error):
                     client.execute("SELECT 1")
+                assert client.closed
 
 
 def test_a_lockout_reaches_an_idle_listener(project: Project) -> None:
