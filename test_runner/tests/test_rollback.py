@@ -218,6 +218,7 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
 
     add_rows(shop, 1, "parent")
     shop.ogel("branch", "create", "child", "--from", "parent")
+    child_url = shop.url("child")
     add_rows(shop, 2, "saved")
     shop.ogel("snapshot", "create", "before", "--from", "saved")
     add_rows(shop, 3, "restarted")
@@ -251,6 +252,7 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
     rows = {"main": 114, "parent": 1101, "child": 101, "saved": 102, "restored": 102, "restarted": 103, "archived": 50}
     assert {name: shop.sql(COUNT, branch=name)[0][0] for name in rows} == rows
 
+    assert shop.url("child") == child_url
     assert int(xid) in [one["xid"] for one in shop.ogel("history", "-b", "archived")["transactions"]]
     shop.ogel("undo", xid, "-b", "archived", "--yes")
     assert shop.sql(COUNT, branch="archived") == [(100,)]

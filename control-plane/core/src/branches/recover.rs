@@ -6,7 +6,7 @@
 
 use axum::http::StatusCode;
 use control_plane_catalog::{
-    Branch, Endpoint, Project, Record, Snapshot, Unfinished, find, imports::StoredImport, operation_log,
+    Branch, Endpoint, Project, Record, Snapshot, Unfinished, find, imports::StoredImport, operation_log, passwords,
     problem::Problem, start_failures,
 };
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use ogel_api::{
     recover::{BranchRecovery, ProjectRecovery, RecoverProject},
     storage::continuity::{MISSING_WAL_HINT, Salvage, WalLoss},
 };
-use ogel_ids::{TenantId, TimelineId};
+use ogel_ids::{Lsn, TenantId, TimelineId};
 use rusqlite::Transaction;
 
 use super::{Made, restore::Restorer};
@@ -35,6 +35,8 @@ struct Attempt<'a> {
     report: BranchRecovery,
     /// The ancestor whose WAL ends before the subject begins.
     incomplete_ancestor: Option<TimelineId>,
+    /// Where the subject's own WAL begins.
+    start_lsn: Option<Lsn>,
 }
 
 /// The old timeline stays for as long as the new one reads it.
@@ -78,8 +80,13 @@ impl Restorer {
         let (project, subjects) = found.await?;
         let mut recovery = ProjectRecovery { project: project.name.clone(), intact: 0, branches: Vec::new() };
         for subject in subjects {
-            let mut attempt =
-                Attempt { project: &project, options, report: BranchRecovery::default(), incomplete_ancestor: None };
+            let mut attempt = Attempt {
+                project: &project,
+                options,
+                report: BranchRecovery::default(),
+                incomplete_ancestor: None,
+                start_lsn: None,
+            };
             let error = self.recover_one(subject, &mut attempt).await.err().map(|problem| problem.message);
             match (attempt.report.cause, error) {
                 (None, None) => recovery.intact += 1,
@@ -101,11 +108,12 @@ impl Restorer {
             found => found?,
         };
         // The subject can have been deleted, or reset, only in a history that the catalog has lost.
-        if self.storage.state(attempt.project.tenant, timeline).await?.state == "deleting" {
+        let state = self.storage.state(attempt.project.tenant, timeline).await?;
+        if state.state == "deleting" {
             return Err(replaced_timeline(report));
         }
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
-        attempt.incomplete_ancestor = found.incomplete_ancestor;
+        (attempt.incomplete_ancestor, attempt.start_lsn) = (found.incomplete_ancestor, state.start_lsn);
         match found.loss {
             None if found.has_quorum => {
                 return self.storage.check_ingest(attempt.project.tenant, timeline, found.safekeeper_commit_lsn).await;
@@ -163,10 +171,15 @@ impl Restorer {
         let hold = self.starter.launcher.direct_ports.hold(&old, "its branch is being recovered").await?;
         let pending = self.continue_timeline(old.timeline, attempt).await?;
         let (tenant, timeline, now) = (project.tenant, pending.timeline, Timestamp::now());
+        let has_lost_own_wal = attempt.report.kept_lsn <= attempt.start_lsn;
         let switched = self.store.with(move |tx| {
             let branch = Branch { timeline, updated_at: now, ..find::branch(tx, &old.project, &old.id)? };
             branch.save(tx)?;
             hand_over(tx, tenant, old.timeline, timeline)?;
+            // The first commits of a branch replace the passwords that it has inherited.
+            if has_lost_own_wal {
+                passwords::keep(tx, &branch.id)?;
+            }
             ports::assign(tx, &branch.project)?;
             ids.iter().try_for_each(|endpoint| start_failures::forget(tx, endpoint))?;
             operation_log::note(tx, "create_branch", &branch, None, now)?;
