@@ -377,7 +377,7 @@ export interface components {
             proxy_host: string;
             region_id: string;
             replica_kind?: components["schemas"]["ReplicaKind"];
-            restart_pending: boolean;
+            restart_pending?: boolean;
             settings: components["schemas"]["EndpointSettings"];
             suspend_timeout_seconds: number;
             type: components["schemas"]["EndpointType"];
@@ -441,7 +441,7 @@ export interface components {
             own_branches?: boolean;
             projects?: string[];
             right: components["schemas"]["Right"];
-            scope: components["schemas"]["KeyScope"];
+            scope?: components["schemas"]["KeyScope"];
             server_log?: boolean;
         }[];
         "GET /ogel/v1/projects/{project}/tier": {
