@@ -195,8 +195,12 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     assert {obstacle_of(response.result()) for response in responses} == {None, "disk_space"}
     leave_free(small_disk, 1024)
     assert [project.sql(COUNT) for project in projects] == [[(50_000,)]] * 2
+    leave_free(small_disk, 4)
+    stopped = projects[0].run("compute", "stop", "--accept-loss")
+    assert stopped.returncode == 0 and "warning" in stopped.stderr, stopped.stderr
 
 
+@pytest.mark.slow
 def test_a_stop_needs_no_space_for_a_second_copy(small_disk: Path, make_project: MakeProject) -> None:
     project = make_project(**{"ogel.file_cache_size": "0", "shared_buffers": "16MB"})
     project.sql(UNLOGGED.format(600_000))
@@ -204,9 +208,6 @@ def test_a_stop_needs_no_space_for_a_second_copy(small_disk: Path, make_project:
     assert "warning" not in project.api.ask("POST", f"{project.endpoint_path()}/suspend")
     leave_free(small_disk, 1024)
     assert project.sql(COUNT) == [(600_000,)]
-    leave_free(small_disk, 8)
-    stopped = project.run("compute", "stop", "--accept-loss")
-    assert stopped.returncode == 0 and "warning" in stopped.stderr, stopped.stderr
 
 
 @pytest.mark.slow
