@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from copy import deepcopy
 from dataclasses import dataclass, field
 
@@ -32,6 +33,11 @@ class Contents:
                 role.password = source.contents.roles[name].password
         return copy
 
+    def replace_passwords(self, names: Iterable[str]) -> None:
+        """These roles get generated passwords, which the test does not know, or none."""
+        for name in self.roles.keys() & names:
+            self.roles[name].password = None
+
 
 @dataclass
 class Point:
@@ -58,6 +64,14 @@ class Branch:
     replica: str | None = None
     # The first points of `history` are from before the reset, and so also belong to `kept_from`.
     shared_points: int = 0
+    # Whether it accepts no password that it has inherited from another branch or from its own past.
+    has_own_passwords: bool = False
+
+    def child(self, name: str, contents: Contents | None = None) -> Branch:
+        """The result of `ogel branch create`, from the present state or from these earlier contents."""
+        contents = deepcopy(contents or self.contents)
+        contents.replace_passwords(contents.roles)
+        return Branch(name, contents, sources=[self], has_own_passwords=True)
 
 
 @dataclass
@@ -110,7 +124,7 @@ class Model:
         """Gives a branch a new timeline, as a reset or an upgrade does."""
         if kept_as:
             kept = Branch(kept_as, branch.contents, branch.history, [*branch.sources], branch, deepcopy(branch.slot))
-            kept.shared_points = len(kept.history)
+            kept.shared_points, kept.has_own_passwords = len(kept.history), branch.has_own_passwords
             self.branches.append(kept)
         branch.contents, branch.history = contents, []
 

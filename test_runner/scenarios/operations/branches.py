@@ -23,7 +23,7 @@ def maybe_verify(s: Scenario, branch: Branch, source_roles: set[str]) -> None:
 def create_branch(s: Scenario) -> None:
     parent = s.pick(s.model.branches)
     at, contents = s.pick_state(parent)
-    branch = Branch(s.name("branch"), contents.restored(parent), sources=[parent])
+    branch = parent.child(s.name("branch"), contents)
     s.ogel("branch", "create", branch.name, "--from", parent.name, *at)
     s.model.branches.append(branch)
     maybe_verify(s, branch, set(parent.contents.roles))
@@ -39,7 +39,12 @@ def reset(s: Scenario) -> None:
     answer = s.ogel("branch", "reset", branch.name, *origin, *to, "--keep", s.pick(["yes", "no"]))
     # Roles that the branch already has keep their passwords. Those that only it has stay listed until a compute runs.
     roles |= set(branch.contents.roles)
-    s.model.replace(branch, contents.restored(source).restored(branch), answer["kept_as"])
+    contents = contents.restored(source).restored(branch)
+    if branch.has_own_passwords:
+        contents.replace_passwords(contents.roles.keys() - branch.contents.roles)
+    elif source.has_own_passwords:
+        contents.replace_passwords(source.contents.roles.keys() - branch.contents.roles)
+    s.model.replace(branch, contents, answer["kept_as"])
     branch.sources.append(source)
     branch.slot, branch.ticket = None, 0
     if s.model.subscriber is branch:
@@ -101,8 +106,12 @@ def create_snapshot(s: Scenario) -> None:
 @operation(2, setup=create_snapshot)
 def restore_snapshot(s: Scenario) -> None:
     snapshot = s.pick(s.model.snapshots)
-    source = snapshot.source if snapshot.source in s.model.branches else None
-    branch = Branch(s.name("branch"), snapshot.contents.restored(source), sources=[snapshot.source])
+    source, is_live = snapshot.source, snapshot.source in s.model.branches
+    has_passwords = is_live or (source.has_own_passwords and source in s.model.deleted_branches)
+    branch = Branch(s.name("branch"), snapshot.contents.restored(source if has_passwords else None), sources=[source])
+    if is_live and source.has_own_passwords:
+        branch.has_own_passwords = True
+        branch.contents.replace_passwords(branch.contents.roles.keys() - source.contents.roles)
     s.ogel("snapshot", "restore", snapshot.name, branch.name)
     s.model.branches.append(branch)
     s.verify(branch)

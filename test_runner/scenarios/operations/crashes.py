@@ -39,7 +39,7 @@ def flush(s: Scenario, branch: Branch) -> None:
 
 
 def create_branch(s: Scenario, parent: Branch, oldest: Oldest) -> None:
-    child = Branch(s.name("branch"), parent.contents.restored(parent), sources=[parent])
+    child = parent.child(s.name("branch"))
     s.ogel("branch", "create", child.name, "--from", parent.name)
     s.model.branches.append(child)
     s.mark(child)

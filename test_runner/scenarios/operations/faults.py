@@ -58,7 +58,7 @@ def write_without_safekeeper(s: Scenario) -> None:
 def interrupt_branching(s: Scenario) -> None:
     """Kills a node during `ogel branch create`. The branch must be complete, or absent after an error."""
     parent, deployment, node = s.pick(s.model.branches), s.deployment, pick_node(s, s.pick(SAFEKEEPERS))
-    branch = Branch(s.name("branch"), parent.contents.restored(None), sources=[parent])
+    branch = parent.child(s.name("branch"))
     command = ["branch", "create", branch.name, "--from", parent.name]
     with ThreadPoolExecutor() as pool:
         attempt = pool.submit(s.ogel, *command)

@@ -113,7 +113,7 @@ def roll_back(s: Scenario, removes_wal: bool) -> None:
     write_to(s, branch)
     # A change of the catalog is lost unnoticed with both of its copies.
     if not loses_layers and not {STORE, deployment.control_plane} <= set(names) and s.chance(0.6):
-        child = Branch(s.name("branch"), branch.contents.restored(branch), sources=[branch])
+        child = branch.child(s.name("branch"))
         s.ogel("branch", "create", child.name, "--from", branch.name)
         model.branches.append(child)
         write_to(s, child)
