@@ -9,7 +9,6 @@ from pathlib import Path
 
 from harness.cluster import wait_until
 from scenarios.deployments import SAFEKEEPERS, SingleMachine
-from scenarios.model import Branch
 from scenarios.operations.data import write_to
 from scenarios.registry import operation
 from scenarios.scenario import NotApplicable, Scenario, require
