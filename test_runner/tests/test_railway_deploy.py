@@ -82,7 +82,9 @@ def test_one_command_deploys_each_service_once_with_valid_settings(cli: RailwayC
     assert printed["private connection string"] == private != printed["connection string"]
     for name in SERVICES:
         command = local_command(cli.platform.resources[name]["deploy"]["startCommand"], tmp_path)
-        done = subprocess.run([*command, "--check-config"], env=cli.platform.variables(name), capture_output=True)
+        done = subprocess.run(
+            [*command, "--check-config"], env=cli.platform.variables(name), capture_output=True, text=True
+        )
         assert done.returncode == 0, (name, done.stderr)
 
 
