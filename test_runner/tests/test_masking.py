@@ -309,7 +309,9 @@ def test_m10_functions_do_not_run_as_a_superuser(project: Project, mask: Mask) -
         INSERT INTO t VALUES (1, is_super(1))""")
     assert project.sql("TABLE t") == [(1, True, True)]
     masked = mask(project, 'tables."public.t" = { keep = ["id"], mask.on_source.sql = "is_super(id)" }')
-    assert masked.sql("SELECT *, is_super(1) FROM t") == [(1, False, False, False)]
+    assert masked.sql("TABLE t") == [], "the owner of the masked project obeys row-level security"
+    with masked.connect(options="-c row_security=off") as owner:
+        assert owner.execute("SELECT *, is_super(1) FROM t").fetchall() == [(1, False, False, False)]
     assert not masked.is_marked()
 
 
