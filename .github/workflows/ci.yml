@@ -193,6 +193,11 @@ jobs:
     if: github.event_name == 'workflow_dispatch' && inputs.deploy
     needs: [verify, test]
     runs-on: ubuntu-24.04
+    container:
+      image: rust:1.100-bookworm
+    defaults:
+      run:
+        shell: bash
     environment: production
     timeout-minutes: 60
     env:
@@ -210,6 +215,7 @@ jobs:
         run: |
           : "${RAILWAY_TOKEN:?add the secret RAILWAY_TOKEN, a project token of the environment}"
           : "${DATABASE_URL:?add the secret DATABASE_URL, the connection string that .railway/deploy prints}"
+      - run: apt-get update && apt-get install -y --no-install-recommends postgresql-client
       - run: cargo install railwayapp --version 5.90.6 --locked
       - name: Update each service, and wait for its deployment
         # Standard output contains the password and the API key.
