@@ -56,7 +56,7 @@ def compare_moments(cluster: Cluster, moments: list[str]) -> None:
     for number, moment in enumerate(moments):
         name = f"moment-{number}"
         with export(cluster, name, "--at", moment).running() as copy:
-            cluster.ogel("branch", "create", name, "--at", moment)
+            cluster.ogel("branch", "create", name, "--at", moment, "--parent-passwords")
             lines = assert_same_dump(cluster.url(name), copy.conninfo)
             copy.check()
         print(f"{moment}: {copy.report['size_bytes'] >> 20} MB, {lines} lines of the dump are the same", flush=True)
@@ -107,7 +107,7 @@ def test_stock_follows_the_regression_suite_from_within(make_cluster: Callable[.
         with export(cluster, "follower", "--follow").running() as follower:
             suite.result()
             # Only a branch has its unlogged tables empty and its sequences ahead, as a promoted server has.
-            cluster.ogel("branch", "create", "end")
+            cluster.ogel("branch", "create", "end", "--parent-passwords")
             follower.catch_up(cluster)
             follower.promote()
             lines = assert_same_dump(cluster.url("end"), follower.conninfo)
@@ -235,7 +235,7 @@ def test_a_branch_that_never_ran_is_followed_from_the_checkpoint_of_its_parent(s
     shop.sql("CREATE TABLE before AS SELECT 1 AS a")
     shop.sql("SELECT pg_switch_wal()")
     shop.sql("INSERT INTO before VALUES (2)")
-    shop.ogel("branch", "create", "child")
+    shop.ogel("branch", "create", "child", "--parent-passwords")
     shop.sql("INSERT INTO before VALUES (-1)")
     with export(shop, "child", "--follow", branch="child").running() as follower:
         assert follower.sql("SELECT a FROM before ORDER BY a") == [(1,), (2,)]
