@@ -1,4 +1,4 @@
-// `node test/password.mjs ADDRESS KEY`: Queries on a suspended local project that requires a password.
+// `node test/password.mjs ADDRESS KEY`: Queries on a running local project that requires a password.
 // test_runner/tests/test_console.py starts it.
 import assert from "node:assert/strict";
 import { launch } from "../browser.mjs";
@@ -10,8 +10,8 @@ try {
   await page.goto(address);
   await page.getByLabel("API key").fill(key);
   await page.keyboard.press("Enter");
-  await page.getByRole("button", { name: "Connect and show its queries" }).click();
-  assert.match(await page.getByRole("dialog").textContent({ timeout: 120_000 }), /postgres requires a password/);
+  const outcome = page.getByRole("dialog").or(page.getByRole("alert")).or(page.getByText("Query statistics"));
+  assert.match(await outcome.first().textContent({ timeout: 120_000 }), /postgres requires a password/);
 } finally {
   await browser.close();
 }

@@ -6,11 +6,13 @@ import json
 import os
 import subprocess
 import threading
+from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from harness.cluster import pg_bin
+from harness.api import Api
+from harness.cluster import Cluster, pg_bin
 from harness.console import CONSOLE, MISSING
 from harness.project import MakeProject, Project
 
@@ -40,9 +42,19 @@ def test_the_console_offers_each_key_what_it_may_do(make_cluster, monkeypatch: p
     keys = {kind: shop.ogel("key", "create", kind, *options)["key"] for kind, options in kinds.items()}
     command = ["node", "test/keys.mjs", shop.api.url.removesuffix("/api/v2"), shop.id, json.dumps(keys)]
     subprocess.run(command, cwd=CONSOLE, check=True, timeout=1200)
-    (local,) = shop.api.ask("GET", "/projects?search=main")["projects"]
-    address = f"{shop.api.url.removesuffix('/api/v2')}/projects/{local['id']}/queries"
-    subprocess.run(["node", "test/password.mjs", address, keys["all"]], cwd=CONSOLE, check=True, timeout=240)
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(bool(MISSING), reason=f"not there: {', '.join(MISSING)}")
+def test_a_missing_password_is_not_called_incorrect(
+    make_cluster: Callable[[], Cluster], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("OGEL_AUTH", "scram-sha-256")
+    monkeypatch.setenv("OGEL_PASSWORD", "a test password")
+    api = Api(make_cluster().up())
+    (local,) = api.ask("GET", "/projects")["projects"]
+    address = f"{api.url.removesuffix('/api/v2')}/projects/{local['id']}/queries"
+    subprocess.run(["node", "test/password.mjs", address, api.key], cwd=CONSOLE, check=True, timeout=240)
 
 
 def run_in_browser(project: Project, file: str, **variables: str) -> None:
