@@ -42,6 +42,11 @@ fn is_ordinary(role: &Role) -> bool {
     role.privileges.as_ref().is_some_and(|has| !has.superuser)
 }
 
+/// The password of an ordinary role must not authenticate a superuser of the same name.
+pub fn may_pass_on(role: &Role, namesake: &Role) -> bool {
+    !(is_ordinary(role) && namesake.privileges.as_ref().is_some_and(|has| has.superuser))
+}
+
 /// Puts back the passwords of a branch that has just inherited the roles of another one. `before` is the result of
 /// [`surviving`] before that. If the data `is_current`, it has only the inherited roles.
 pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current: bool) -> Result<(), Problem> {
@@ -52,10 +57,7 @@ pub fn retain(tx: &Transaction<'_>, branch: &str, before: Vec<Role>, is_current:
     let mut remove = tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?;
     for role in before {
         let inherited = Role::one(tx, "SELECT * FROM role WHERE branch = ? AND name = ?", [branch, &role.name])?;
-        // The password of an ordinary role must not authenticate a superuser of the same name.
-        if is_ordinary(&role)
-            && inherited.as_ref().is_some_and(|one| one.privileges.as_ref().is_some_and(|has| has.superuser))
-        {
+        if inherited.as_ref().is_some_and(|inherited| !may_pass_on(&role, inherited)) {
             continue;
         }
         if inherited.is_some() || !is_current || role.name == POSTGRES {

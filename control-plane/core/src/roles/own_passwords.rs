@@ -63,7 +63,7 @@ impl Replacement {
         let mut existing: HashMap<_, _> = existing.into_iter().map(|role| (role.name.clone(), role)).collect();
         let (vault, generates) = (vault.clone(), target.has_own_passwords);
         let replace = move |role: Role| {
-            existing.remove(&role.name).or_else(|| {
+            existing.remove(&role.name).filter(|own| passwords::may_pass_on(own, &role)).or_else(|| {
                 let password = (generates && role.verifier.is_some()).then(secrets::password)?;
                 Some(Role {
                     verifier: Some(secrets::verifier(&password)),
