@@ -306,7 +306,9 @@ def test_a_move_does_not_wait_for_the_upload_of_the_catalog(own_world: World) ->
 def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
     own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
     own_world.servers.kill("safekeeper-1", "safekeeper-2")
-    assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{own_world.endpoint}/suspend")
+    suspend = f"{own_world.endpoint}/suspend"
+    assert "UNLOGGED_ROWS_AT_RISK" in own_world.servers.run("api", "-X", "POST", suspend).stdout
+    assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{suspend}?accept_loss=true")
 
 
 def test_a_starting_replica_gets_a_changed_setting(request: pytest.FixtureRequest) -> None:
