@@ -52,5 +52,7 @@ def test_what_an_earlier_version_left_open_is_closed(used: Cluster):
     harmless = {"ogel.json", "ogel.json.stored", "daemon.lock", "lock", "ogel-compute", "host.pub", "architecture"}
     # It holds only a newline, and exists only if the compute took more than a second to stop.
     harmless.add("stop-progress")
+    # As `ogel.json`, it holds settings but no secrets. No earlier version wrote it.
+    harmless.add("variables.json")
     assert [path for path in open_files(used.dir) if path.name not in harmless] == []
     assert used.sql("SELECT secret FROM t") == [("a secret",)]
