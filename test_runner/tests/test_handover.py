@@ -16,7 +16,7 @@ import psycopg
 import pytest
 
 from harness import steady_load
-from harness.cluster import RELEASE, wait_until
+from harness.cluster import RELEASE, OgelError, wait_until
 from harness.exported import OWNER, Exported, held
 from harness.servers import Servers
 
@@ -307,7 +307,8 @@ def test_a_stop_without_a_quorum_warns_of_its_loss(own_world: World) -> None:
     own_world.servers.sql("CREATE UNLOGGED TABLE t AS SELECT 42", own_world.url)
     own_world.servers.kill("safekeeper-1", "safekeeper-2")
     suspend = f"{own_world.endpoint}/suspend"
-    assert "UNLOGGED_ROWS_AT_RISK" in own_world.servers.run("api", "-X", "POST", suspend).stdout
+    with pytest.raises(OgelError, match="UNLOGGED_ROWS_AT_RISK"):
+        own_world.servers.ogel("api", "-X", "POST", suspend)
     assert "warning" in own_world.servers.ogel("api", "-X", "POST", f"{suspend}?accept_loss=true")
 
 
