@@ -51,6 +51,16 @@ def burn(cluster: Cluster) -> None:
     shutil.rmtree(cluster.dir)
 
 
+def manifest_objects(objects: Path, timeline: str) -> set[Path]:
+    return set(objects.glob(f"tenants/*/timelines/{timeline}/manifest/*"))
+
+
+def remove_later_edits(objects: Path, timeline: str, earlier: set[Path]) -> None:
+    """Undoes the flush that precedes a new branch. Stores and backups of 0.5.0 can have a branch without it."""
+    for path in manifest_objects(objects, timeline) - earlier:
+        path.unlink()
+
+
 def restore_partly(cluster: Cluster, *args: str) -> Any:
     """Runs a restore that must report problems and exit with status 1. Returns its report."""
     done = cluster.run("--json", "restore", *args)
@@ -156,10 +166,13 @@ def test_pages_that_are_ahead_of_the_archived_wal_come_back_with_their_history(
     old.ogel("branch", "create", "early")
     old.sql("DELETE FROM t WHERE a > 10")
     store_pages(old)
+    timeline = old.timeline_path().rpartition("/")[2]
+    stored = manifest_objects(objects, timeline)
     old.sql("INSERT INTO t VALUES (0)")
     old.ogel("branch", "create", "late")
     wait_until(lambda: any(b'"late"' in file.read_bytes() for file in objects.glob("control/*/*.json")), "it is stored")
     burn(old)
+    remove_later_edits(objects, timeline, stored)
     before, new = content(objects), make_cluster()
     assert "overlaps the source" in new.run("restore", f"file://{objects}").stderr
     monkeypatch.delenv("OGEL_REMOTE")

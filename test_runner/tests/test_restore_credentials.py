@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from harness.cluster import Cluster, lsn, row, wait_until
 from harness.project import Project
-from test_restore import restore_partly
+from test_restore import manifest_objects, remove_later_edits, restore_partly
 
 LOST_DELETIONS = ("deleted", "recreated")
 
@@ -78,6 +78,8 @@ def test_revoked_credentials_stay_invalid(
             with project.connect() as connection:
                 store_pages(project, connection)
 
+        timeline = shop.timeline()
+        stored = manifest_objects(tmp_path / "objects", timeline)
         # The object store gets the catalog with these changes, but not their WAL.
         note("new rotated", shop, "password", "rotated", "--new")
         shop.ogel("role", "delete", "deleted")
@@ -98,6 +100,7 @@ def test_revoked_credentials_stay_invalid(
             old.chaos("kill", "control-plane")
             old.ogel("down", "--immediate")
 
+    remove_later_edits(tmp_path / "objects", timeline, stored)
     new = make_cluster()
     # The report lists the child as a loss, because it begins after its parent's last stored commit.
     report = restore_partly(new, f"file://{tmp_path}/objects", "--passwords-key", str(tmp_path / "passwords.key"))
