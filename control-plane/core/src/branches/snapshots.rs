@@ -9,13 +9,17 @@ use control_plane_catalog::{
 use fleet::catalog::{deletions::Manner, ids::Kind, names::check_public_branch};
 use jiff::Timestamp;
 use ogel_api::{deleted::DeletedKind, postgres::PgMajor};
+use rusqlite::Transaction;
 
 use super::{Made, check_name, lineage::state_at, moment, point_in_time::RecoveryTarget};
 use crate::{
     deletion::Deletions,
     direct_ports::ports,
     projects::locks::ProjectLocks,
-    roles::{known_roles::KnownRoles, own_passwords::Replacement},
+    roles::{
+        known_roles::KnownRoles,
+        own_passwords::{self, Replacement},
+    },
     storage::{Source, Storage, pending::PendingTimelines},
 };
 
@@ -27,6 +31,25 @@ pub struct Snapshots {
     pub pending: Arc<PendingTimelines>,
     pub known_roles: Arc<KnownRoles>,
     pub deletions: Arc<Deletions>,
+}
+
+/// The default branch, and the result of [`own_passwords::choose`] for a branch that is restored from a snapshot.
+/// `source` is the snapshot's branch, unless that is deleted. Its permanent deletion has also removed its stored
+/// passwords, so the restored branch then gets new ones.
+fn password_policy(
+    tx: &Transaction<'_>,
+    snapshot: &Snapshot,
+    source: Option<&Branch>,
+) -> Result<(Branch, (bool, bool)), Problem> {
+    let default = find::default_branch(tx, &snapshot.project)?;
+    let can_be_undeleted =
+        tx.prepare_cached("SELECT 1 FROM deleted_branch WHERE id = ?")?.exists([&snapshot.branch])?;
+    let policy = match source {
+        Some(source) => (source.has_own_passwords, source.keeps_credentials),
+        None if can_be_undeleted => (false, false),
+        None => own_passwords::choose(tx, &default, None)?,
+    };
+    Ok((default, policy))
 }
 
 impl Snapshots {
@@ -89,6 +112,9 @@ impl Snapshots {
             // The branch inherits the known passwords, which must include the changes that SQL has made.
             self.known_roles.settle_passwords(project_id, &source.id).await?;
         }
+        let (of, from) = (snapshot.clone(), source.clone());
+        let (default, (has_own_passwords, keeps_credentials)) =
+            self.store.with(move |tx| password_policy(tx, &of, from.as_ref())).await?;
         let pending = self.pending.begin(project.tenant, None).await?;
         let made =
             self.storage.make(project.tenant, pending.timeline, &Source::Branch(snapshot.timeline, None)).await?;
@@ -103,8 +129,8 @@ impl Snapshots {
             parent_time: Some(snapshot.created_at),
             is_default: false,
             is_protected: false,
-            has_own_passwords: source.as_ref().is_some_and(|source| source.has_own_passwords),
-            keeps_credentials: source.as_ref().is_some_and(|source| source.keeps_credentials),
+            has_own_passwords,
+            keeps_credentials,
             created_by_key: caller::key_id(),
             expires_at: None,
             last_reset_at: None,
@@ -113,26 +139,20 @@ impl Snapshots {
         };
         let replacement = match &source {
             Some(source) => Replacement::for_copy(&self.store, &self.vault, source, &branch).await?,
-            None => Replacement::default(),
+            None => Replacement::for_child(&self.store, &self.vault, &default, &branch).await?,
         };
         let entered = branch.clone();
         let operation = self.store.with(move |tx| {
             entered.save(tx)?;
             // Roles and databases are entered as far as they are known: PostgreSQL says what there is when it runs.
-            match source {
-                Some(source) => {
-                    roles::inherit(tx, &source.id, &entered.id)?;
-                    replacement.apply(tx, &entered.id)?;
-                    passwords::keep(tx, &entered.id)?;
-                    tx.execute("INSERT INTO restored_from VALUES (?, ?)", [&entered.id, &source.id])?;
-                }
-                // The snapshot's branch is deleted. The default branch's roles stay known where the data has the same.
-                None => {
-                    roles::inherit(tx, &find::default_branch(tx, &entered.project)?.id, &entered.id)?;
-                    if roles::inherit_deleted(tx, &snapshot.branch, &entered.id)? {
-                        passwords::keep(tx, &entered.id)?;
-                    }
-                }
+            // If the snapshot's branch is deleted, the default branch's roles stay known where the data has the same.
+            roles::inherit(tx, &source.as_ref().unwrap_or(&default).id, &entered.id)?;
+            replacement.apply(tx, &entered.id)?;
+            if source.is_some() || roles::inherit_deleted(tx, &snapshot.branch, &entered.id)? {
+                passwords::keep(tx, &entered.id)?;
+            }
+            if let Some(source) = source {
+                tx.execute("INSERT INTO restored_from VALUES (?, ?)", [&entered.id, &source.id])?;
             }
             ports::assign(tx, &entered.project)?;
             Unfinished::forget(tx, entered.timeline)?;
