@@ -175,7 +175,9 @@ def test_a_follower_serves_each_copy_takes_over_and_gives_back(
         wait_for_transfers(main, due)
         assert asked_again(lambda: rows(shop, "SELECT a FROM orders")) == [(1,)]
     assert ledger(new.url("dev")) and new.url() == main
-    assert layers and all(file.stat().st_ino == inode for file, inode in layers.items()), "nothing is fetched twice"
+    # Compaction may have replaced some of them.
+    kept = [file.stat().st_ino == inode for file, inode in layers.items() if file.exists()]
+    assert kept and all(kept), "nothing is fetched twice"
 
     for node in ["copier", *SAFEKEEPERS]:
         old.chaos("stop", node)

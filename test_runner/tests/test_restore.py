@@ -55,10 +55,13 @@ def manifest_objects(objects: Path, timeline: str) -> set[Path]:
     return set(objects.glob(f"tenants/*/timelines/{timeline}/manifest/*"))
 
 
-def remove_later_edits(objects: Path, timeline: str, earlier: set[Path]) -> None:
+def undo_flush(objects: Path, timeline: str, earlier: set[Path]) -> None:
     """Undoes the flush that precedes a new branch. Stores and backups of 0.5.0 can have a branch without it."""
-    for path in manifest_objects(objects, timeline) - earlier:
+    later = sorted(manifest_objects(objects, timeline) - earlier)
+    (record,) = (edit for edit in map(Path.read_bytes, later) if b"branch_added" in edit)
+    for path in later:
         path.unlink()
+    later[0].write_bytes(record)
 
 
 def restore_partly(cluster: Cluster, *args: str) -> Any:
@@ -172,7 +175,7 @@ def test_pages_that_are_ahead_of_the_archived_wal_come_back_with_their_history(
     old.ogel("branch", "create", "late")
     wait_until(lambda: any(b'"late"' in file.read_bytes() for file in objects.glob("control/*/*.json")), "it is stored")
     burn(old)
-    remove_later_edits(objects, timeline, stored)
+    undo_flush(objects, timeline, stored)
     before, new = content(objects), make_cluster()
     assert "overlaps the source" in new.run("restore", f"file://{objects}").stderr
     monkeypatch.delenv("OGEL_REMOTE")

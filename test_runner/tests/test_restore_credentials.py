@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from harness.cluster import Cluster, lsn, row, wait_until
 from harness.project import Project
-from test_restore import manifest_objects, remove_later_edits, restore_partly
+from test_restore import manifest_objects, restore_partly, undo_flush
 
 LOST_DELETIONS = ("deleted", "recreated")
 
@@ -100,7 +100,7 @@ def test_revoked_credentials_stay_invalid(
             old.chaos("kill", "control-plane")
             old.ogel("down", "--immediate")
 
-    remove_later_edits(tmp_path / "objects", timeline, stored)
+    undo_flush(tmp_path / "objects", timeline, stored)
     new = make_cluster()
     # The report lists the child as a loss, because it begins after its parent's last stored commit.
     report = restore_partly(new, f"file://{tmp_path}/objects", "--passwords-key", str(tmp_path / "passwords.key"))
