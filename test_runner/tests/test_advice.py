@@ -514,7 +514,8 @@ def test_the_indexes_of_real_applications_are_found_again(make_project: MakeProj
             with_listed = [cost(case) for case in CASES]
         for case, *counts in zip(CASES, original, dropped, advised, with_listed, strict=True):
             print(case.index, *counts)
-        assert sum(after <= 2 * before for before, after in zip(original, with_listed, strict=True)) >= 16
+        assert sum(after <= 2 * before for before, after in zip(original, advised, strict=True)) >= 16
+        assert sum(after <= 2 * before for before, after in zip(original, with_listed, strict=True)) >= 18
 
         created = """SELECT indexrelid::regclass::text AS name FROM pg_index
                      WHERE indexrelid >= 16384 AND NOT indisunique ORDER BY indexrelid"""
