@@ -48,6 +48,7 @@
 
 static post_parse_analyze_hook_type next_analyze_hook = NULL;
 static planner_hook_type next_planner_hook = NULL;
+static ExecutorCheckPerms_hook_type next_permissions_hook = NULL;
 static ProcessUtility_hook_type next_utility_hook = NULL;
 
 /* Every table that this backend has marked.  A cached statement can keep its mark indefinitely. */
@@ -154,6 +155,22 @@ plan(Query *query, const char *query_string, int options, ParamListInfo params)
 	return result;
 }
 
+/*
+ * PostgreSQL replans a statement when the current user changes, but not when only the caller of a SECURITY DEFINER
+ * function does.  A cached plan can therefore outlive its exemption, and must then raise the rewriter's error.
+ */
+static bool
+check_permissions(List *range_table, List *tables, bool report)
+{
+	foreach_node(RTEPermissionInfo, table, tables)
+	{
+		if (!row_security && report && !OidIsValid(table->checkAsUser) &&
+			list_member_oid(marked_tables, table->relid) && !needs_exemption(table->relid))
+			(void) check_enable_rls(table->relid, InvalidOid, false);
+	}
+	return next_permissions_hook == NULL || next_permissions_hook(range_table, tables, report);
+}
+
 /* Turns COPY table TO into COPY (query) TO, which passes through parse analysis. */
 static void
 copy_by_query(CopyStmt *copy, Oid table)
@@ -252,6 +269,8 @@ owner_row_security_install(void)
 	post_parse_analyze_hook = analyzed;
 	next_planner_hook = planner_hook ? planner_hook : standard_planner;
 	planner_hook = plan;
+	next_permissions_hook = ExecutorCheckPerms_hook;
+	ExecutorCheckPerms_hook = check_permissions;
 	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = process_utility;
 }

@@ -45,6 +45,17 @@ def test_only_the_owner_can_turn_row_security_off(project: Project) -> None:
                 app.execute(statement)
 
 
+def test_a_cached_plan_does_not_pass_the_exemption_on(project: Project) -> None:
+    project.sql(f"""{SCHEMA}; CREATE ROLE visitor; GRANT visitor TO CURRENT_USER;
+        CREATE FUNCTION tenants() RETURNS text SECURITY DEFINER SET row_security = off LANGUAGE plpgsql
+        AS $$BEGIN RETURN ({TENANTS}); END$$""")
+    with connect(project, project.name) as owner:
+        for _ in range(2):
+            assert row(owner, "SELECT tenants()") == ("ab",)
+            with pytest.raises(InsufficientPrivilege, match="row-level security"):
+                owner.execute("SET LOCAL ROLE visitor; SELECT tenants()")
+
+
 def test_the_exemption_keeps_the_callers_user_mappings(project: Project) -> None:
     project.sql("""CREATE EXTENSION postgres_fdw; CREATE SERVER remote FOREIGN DATA WRAPPER postgres_fdw;
         CREATE TABLE parts (a int) PARTITION BY LIST (a);
