@@ -62,6 +62,8 @@
 
 PGDLLEXPORT void state_keeper_main(Datum arg);
 
+PG_FUNCTION_INFO_V1(ogel_remove_saved_statements);
+
 /* The last record that says that something has happened, as of the last save */
 static XLogRecPtr saved_up_to = InvalidXLogRecPtr;
 
@@ -97,6 +99,18 @@ save_statements(void)
 		return;
 	((void (*) (int, Datum)) *dump) (0, (Datum) 0);
 	save_file(STATEMENTS_FILE);
+}
+
+/* Removes the saved statements, which replicas and a start after a crash would load.  Called by redaction.rs. */
+Datum
+ogel_remove_saved_statements(PG_FUNCTION_ARGS)
+{
+	StringInfoData record;
+
+	aux_files_begin(&record);
+	aux_files_remove(&record, STATEMENTS_FILE);
+	XLogFlush(aux_files_log(&record));
+	PG_RETURN_VOID();
 }
 
 /*

@@ -89,6 +89,36 @@ def test_a_branches_key_can_use_the_branch_that_a_neon_client_creates(project: P
     assert key.send("GET", f"{branches}/staging/roles/{project.name}/reveal_password")[0] == 403
 
 
+def test_the_parents_statements_do_not_return_on_a_replica_or_after_a_crash(project: Project) -> None:
+    store_credentials(project)
+    project.ogel("branch", "create", "dev")
+    dev = project.api.ask("GET", f"/projects/{project.id}/branches/dev")["branch"]["id"]
+    for kind in ("moment", "follow"):
+        wanted = {"endpoint": {"type": "read_only", "replica_kind": kind, "branch_id": dev}}
+        replica = project.api.ask("POST", f"/projects/{project.id}/endpoints", wanted)["endpoint"]["id"]
+        with project.connect("dev", user=f"{project.name}.{replica}") as reader:
+            assert reader.execute(CREDENTIALS).fetchall() == ELSEWHERE, kind
+    project.restart_compute("kill", "dev")
+    assert project.sql(CREDENTIALS, branch="dev") == ELSEWHERE
+
+
+@pytest.mark.parametrize("source", ["branch", "snapshot"])
+def test_a_copy_of_a_branch_that_never_ran_has_no_credentials(project: Project, source: str) -> None:
+    store_credentials(project)
+    key = create_key(project.api, f"{project.name}-ci", "--permission", "branches", "-p", project.name)
+    v2 = f"/api/v2/projects/{project.id}"
+    ci = key.ask("POST", f"{v2}/branches", {"branch": {"name": "ci"}})["branch"]["id"]
+    known = key.ask("GET", f"{v2}/branches/ci/roles/{project.name}/reveal_password")["password"]
+    if source == "branch":
+        key.ask("POST", f"{v2}/branches", {"branch": {"name": "copy", "parent_id": ci, "own_passwords": False}})
+    else:
+        snapshot = key.ask("POST", f"{v2}/branches/ci/snapshot")["snapshot"]["id"]
+        key.ask("DELETE", f"{v2}/branches/ci")
+        key.ask("POST", f"{v2}/snapshots/{snapshot}/restore", {"name": "copy"})
+    key.send("POST", f"/ogel/v1/projects/{project.id}/branches/copy/reach")
+    assert (accepts(project, "copy", known), project.sql(CREDENTIALS, branch="copy")) == (False, [])
+
+
 @pytest.mark.parametrize("kind", ["moment", pytest.param("follow", marks=pytest.mark.slow)])
 def test_a_replica_has_the_passwords_of_a_branch_without_a_primary(project: Project, kind: str) -> None:
     wanted = {"branch": {"name": "reports"}, "endpoints": [{"type": "read_only", "replica_kind": kind}]}

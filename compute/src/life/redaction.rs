@@ -23,6 +23,8 @@ const RESET_STATEMENTS: &str = "DO $$ BEGIN
     IF encode(pg_read_binary_file('pg_stat_tmp/pgss_query_texts.stat', true), 'escape') ~* 'password|postgres(ql)?://' THEN
         CREATE FUNCTION pg_temp.reset(oid, oid, bigint) RETURNS void LANGUAGE c
             AS 'pg_stat_statements', 'pg_stat_statements_reset_1_7';
+        CREATE FUNCTION pg_temp.remove_saved() RETURNS void LANGUAGE c AS 'ogel', 'ogel_remove_saved_statements';
+        PERFORM pg_temp.remove_saved();
         PERFORM pg_temp.reset(0, 0, 0);
     END IF; END $$";
 

@@ -109,7 +109,7 @@ def restore_snapshot(s: Scenario) -> None:
     source, is_live = snapshot.source, snapshot.source in s.model.branches
     has_passwords = is_live or (source.has_own_passwords and source in s.model.deleted_branches)
     branch = Branch(s.name("branch"), snapshot.contents.restored(source if has_passwords else None), sources=[source])
-    if is_live and source.has_own_passwords:
+    if has_passwords and source.has_own_passwords:
         branch.has_own_passwords = True
         branch.contents.replace_passwords(branch.contents.roles.keys() - source.contents.roles)
     s.ogel("snapshot", "restore", snapshot.name, branch.name)

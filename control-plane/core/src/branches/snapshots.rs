@@ -9,7 +9,7 @@ use control_plane_catalog::{
 use fleet::catalog::{deletions::Manner, ids::Kind, names::check_public_branch};
 use jiff::Timestamp;
 use ogel_api::{deleted::DeletedKind, postgres::PgMajor};
-use rusqlite::Transaction;
+use rusqlite::{OptionalExtension, Transaction};
 
 use super::{Made, check_name, lineage::state_at, moment, point_in_time::RecoveryTarget};
 use crate::{
@@ -42,11 +42,10 @@ fn password_policy(
     source: Option<&Branch>,
 ) -> Result<(Branch, (bool, bool)), Problem> {
     let default = find::default_branch(tx, &snapshot.project)?;
-    let can_be_undeleted =
-        tx.prepare_cached("SELECT 1 FROM deleted_branch WHERE id = ?")?.exists([&snapshot.branch])?;
-    let policy = match source {
-        Some(source) => (source.has_own_passwords, source.keeps_credentials),
-        None if can_be_undeleted => (false, false),
+    let query = "SELECT has_own_passwords, keeps_credentials FROM deleted_branch WHERE id = ?";
+    let of_deleted = tx.query_row(query, [&snapshot.branch], |row| Ok((row.get(0)?, row.get(1)?))).optional()?;
+    let policy = match source.map(|source| (source.has_own_passwords, source.keeps_credentials)).or(of_deleted) {
+        Some(policy) => policy,
         None => own_passwords::choose(tx, &default, None)?,
     };
     Ok((default, policy))
@@ -148,7 +147,9 @@ impl Snapshots {
             // If the snapshot's branch is deleted, the default branch's roles stay known where the data has the same.
             roles::inherit(tx, &source.as_ref().unwrap_or(&default).id, &entered.id)?;
             replacement.apply(tx, &entered.id)?;
-            if source.is_some() || roles::inherit_deleted(tx, &snapshot.branch, &entered.id)? {
+            // The copy of a redacted branch always gets new passwords, as in `Replacement::for_copy`.
+            if source.is_some() || !entered.is_redacted() && roles::inherit_deleted(tx, &snapshot.branch, &entered.id)?
+            {
                 passwords::keep(tx, &entered.id)?;
             }
             if let Some(source) = source {

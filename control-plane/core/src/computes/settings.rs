@@ -57,7 +57,7 @@ pub fn derive(
     }
     if let Some(timeline) = timeline {
         all.extend(texts(&rehearsal_settings(tx, timeline)?));
-        all.extend(branch_markers(tx, &endpoint.branch)?);
+        all.extend(branch_markers(tx, endpoint)?);
     }
     if endpoint.follows {
         // PostgreSQL replays WAL only with the primary's limits and libraries (H69).
@@ -123,16 +123,19 @@ fn source_limits(tx: &Transaction<'_>, project: &str) -> Result<Settings, Proble
 }
 
 /// The settings that identify the kind of a branch to its computes.
-fn branch_markers(tx: &Transaction<'_>, branch: &str) -> Result<Settings, Problem> {
-    let mut markers = Settings::new();
+fn branch_markers(tx: &Transaction<'_>, endpoint: &Endpoint) -> Result<Settings, Problem> {
+    let (branch, mut markers) = (endpoint.branch.as_str(), Settings::new());
     if lineage::is_retired(tx, branch)? {
         markers.insert(KEPT_STATE.into(), "on".into());
     }
     if tx.prepare_cached("SELECT 1 FROM branch WHERE id = ? AND NOT is_default")?.exists([branch])? {
         markers.insert(BRANCH_KEY.into(), branch.into());
     }
-    // The parent's saved statements can contain credentials.
-    if own_passwords::is_redacted(tx, branch)? {
+    // The parent's saved statements can contain credentials. A standby can begin its replay before their removal.
+    let has_own_passwords = "SELECT 1 FROM branch WHERE id = ? AND has_own_passwords";
+    if own_passwords::is_redacted(tx, branch)?
+        || endpoint.follows && tx.prepare_cached(has_own_passwords)?.exists([branch])?
+    {
         markers.insert(REDACT_CREDENTIALS.into(), "on".into());
     }
     Ok(markers)

@@ -29,14 +29,17 @@ use crate::{
 /// Decides whether a new child of `parent` has its own passwords, and whether it then keeps the stored credentials.
 /// `wanted` is the request's field `own_passwords`.
 pub fn choose(tx: &Transaction<'_>, parent: &Branch, wanted: Option<bool>) -> Result<(bool, bool), Problem> {
-    if access::has_only_own_branches() {
+    // Until its first start, a branch's data has the inherited credentials. A child that shared its passwords would
+    // keep those credentials, and so reveal them to anyone who knows the passwords.
+    let is_limited = !access::has(Right::Write);
+    if access::has_only_own_branches() || parent.is_redacted() || parent.has_own_passwords && is_limited {
         return Ok((true, false));
     }
     if let Some(own) = wanted {
         return Ok((own, false));
     }
     // A key below `write` could not use the branch otherwise.
-    if parent.is_redacted() || !access::has(Right::Write) {
+    if is_limited {
         return Ok((true, false));
     }
     // Replacing passwords starts a branch with a direct port, which is needless while no role has one.
