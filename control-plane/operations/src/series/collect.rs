@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use control_plane_catalog::{Branch, Endpoint, Record, Store, find, problem::Problem};
+use control_plane_catalog::{Branch, Endpoint, Record, Store, problem::Problem};
 use control_plane_core::{
     computes::{
         runs::{ComputeRuns, Woken},
@@ -149,10 +149,11 @@ impl CollectSeries {
             if is_planned {
                 self.expecting.insert(endpoint.clone());
             }
-            // The charts show only the primary. A temporary compute has no endpoint.
-            let id = branch.clone();
-            if self.store.with(move |tx| find::writer_of(tx, &id)).await?.is_none_or(|primary| primary.id != *endpoint)
-            {
+            // The charts show only the primary. That of a new project starts before its branch is in the catalog.
+            let ids = [branch.clone(), endpoint.clone()];
+            let query = "SELECT * FROM branch WHERE id = ?1
+                         AND NOT EXISTS (SELECT 1 FROM endpoint WHERE id = ?2 AND NOT is_read_only)";
+            if self.store.with(move |tx| Branch::one(tx, query, ids)).await?.is_some() {
                 continue;
             }
             let text = if reason.is_empty() { "Started again".into() } else { format!("Awake: {reason}") };
