@@ -170,9 +170,13 @@ send_and_exit(char kind)
 	proc_exit(0);
 }
 
-/* The OIDs of a shared catalog, if it has changed and nobody has locked it. */
+/*
+ * The OIDs of a shared catalog, if it has changed and nobody has locked it.
+ * A process without a database cannot open a TOAST table, so a caller that
+ * looks the rows up must skip those that have a value there.
+ */
 static List *
-changed_oids(Oid catalog, bool *has_changed)
+changed_oids(Oid catalog, bool *has_changed, bool skip_toasted)
 {
 	List	   *oids = NIL;
 	Relation	relation;
@@ -186,7 +190,10 @@ changed_oids(Oid catalog, bool *has_changed)
 	relation = table_open(catalog, NoLock);
 	scan = systable_beginscan(relation, InvalidOid, false, NULL, 0, NULL);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		oids = lappend_oid(oids, DatumGetObjectId(heap_getattr(tuple, 1, RelationGetDescr(relation), &is_null)));
+	{
+		if (!skip_toasted || !HeapTupleHasExternal(tuple))
+			oids = lappend_oid(oids, DatumGetObjectId(heap_getattr(tuple, 1, RelationGetDescr(relation), &is_null)));
+	}
 	systable_endscan(scan);
 	table_close(relation, AccessShareLock);
 	return oids;
@@ -218,22 +225,31 @@ can_read_privileges(Oid database)
 static void
 put_roles(Oid database)
 {
+	static TimestampTz next_expiry = DT_NOEND;
 	StringInfoData message;
 	List	   *roles;
 
+	/* A password expires without a change of the catalog. */
+	if (next_expiry < GetCurrentTimestamp())
+		roles_changed = true;
 	if (!roles_changed || !ConditionalLockRelationOid(DatabaseRelationId, AccessShareLock) ||
 		!ConditionalLockRelationOid(AuthMemRelationId, AccessShareLock))
 		return;
-	roles = changed_oids(AuthIdRelationId, &roles_changed);
+	roles = changed_oids(AuthIdRelationId, &roles_changed, true);
 	if (roles == NIL)
 		return;
 	if (!can_read_privileges(database))
 		database = InvalidOid;
+	next_expiry = DT_NOEND;
 	pq_beginmessage(&message, 'r');
 	foreach_oid(role, roles)
 	{
-		if (session_login_is_permitted(role, database))
-			pq_sendint32(&message, session_login_id(role));
+		TimestampTz expiry = session_login_expiry(role);
+
+		if (!session_login_is_permitted(role, database))
+			continue;
+		pq_sendint32(&message, session_login_id(role));
+		next_expiry = Min(next_expiry, expiry);
 	}
 	put(&message);
 }
@@ -257,7 +273,7 @@ send_committed(Oid database)
 		pq_beginmessage(&message, 'p');
 		pq_sendint64(&message, listen_queue_position());
 		put(&message);
-		databases = has_more ? NIL : changed_oids(DatabaseRelationId, &databases_changed);
+		databases = has_more ? NIL : changed_oids(DatabaseRelationId, &databases_changed, false);
 		is_gone = databases != NIL && !list_member_oid(databases, database);
 		CommitTransactionCommand();
 		if (is_gone)

@@ -128,6 +128,22 @@ session_login_require(Oid role, Oid database)
 	(void) check_login(role, database, FATAL);
 }
 
+TimestampTz
+session_login_expiry(Oid role)
+{
+	HeapTuple	tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
+	Datum		until;
+	bool		never_expires;
+	TimestampTz expiry;
+
+	if (!HeapTupleIsValid(tuple))
+		return DT_NOEND;
+	until = SysCacheGetAttr(AUTHOID, tuple, Anum_pg_authid_rolvaliduntil, &never_expires);
+	expiry = never_expires ? DT_NOEND : DatumGetTimestampTz(until);
+	ReleaseSysCache(tuple);
+	return expiry;
+}
+
 char *
 session_login_verifier(Oid role)
 {

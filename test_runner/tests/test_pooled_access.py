@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import base64
+import os
 import select
+from contextlib import suppress
 from typing import Any
 
 import psycopg
 import pytest
 
 from harness.api import read_url
-from harness.cluster import wait_until
+from harness.cluster import PG_MAJORS, Cluster, wait_until
 from harness.project import Project
 
 # A statement that ends the access of a role, and the error of its next login.
@@ -95,6 +98,36 @@ def test_a_lockout_reaches_an_idle_listener(project: Project) -> None:
                 list(listener.notifies(timeout=30, stop_after=1))
         with control:
             assert len(list(control.notifies(timeout=30, stop_after=len(LOCKOUTS)))) == len(LOCKOUTS)
+
+
+def listen_without_backend(listener: psycopg.Connection, owner: psycopg.Connection) -> None:
+    pid = value(listener, "SELECT pg_backend_pid()")
+    listener.execute("LISTEN news")
+    wait_for_exit(owner, pid)
+
+
+def test_an_idle_listener_is_disconnected_when_its_password_expires(project: Project) -> None:
+    with connect_directly(project) as owner, project.connect(**create_role(project, owner, "guest")) as listener:
+        listen_without_backend(listener, owner)
+        expiry = value(owner, "SELECT (now() + '2s')::text")
+        owner.execute(f"ALTER ROLE guest VALID UNTIL '{expiry}'; NOTIFY news")
+        owner.execute("SELECT pg_sleep_until(%s)", [expiry])
+        owner.execute("NOTIFY news")
+        with pytest.raises(psycopg.OperationalError):
+            list(listener.notifies(timeout=30, stop_after=2))
+
+
+def test_a_long_verifier_does_not_stop_notifications(shared_cluster: Cluster) -> None:
+    """PostgreSQL 17 stores it in a TOAST table."""
+    project = Project(shared_cluster, "long_verifier", pg_version=PG_MAJORS[-1])
+    with connect_directly(project) as owner, project.connect() as listener:
+        listen_without_backend(listener, owner)
+        salt, key = (base64.b64encode(os.urandom(length)).decode() for length in (9000, 32))
+        with suppress(psycopg.errors.ProgramLimitExceeded):  # in later versions
+            owner.execute(f"CREATE ROLE guest LOGIN PASSWORD 'SCRAM-SHA-256$4096:{salt}${key}:{key}'")
+        owner.execute("NOTIFY news")
+        assert len(list(listener.notifies(timeout=30, stop_after=1))) == 1
+    project.remove()
 
 
 def test_a_used_backend_admits_no_role_that_postgresql_would_refuse(project: Project) -> None:
