@@ -18,6 +18,7 @@
  */
 #include "postgres.h"
 
+#include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
@@ -199,6 +200,23 @@ check_new_relation(Oid oid)
 		PreventCommandIfReadOnly("CREATE");
 }
 
+/*
+ * PostgreSQL permits a logical message in a read-only transaction, and pg_cron
+ * deletes a job without the executor.
+ */
+static void
+check_function(Oid function)
+{
+	char	   *name;
+
+	if (function == F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_TEXT_BOOL ||
+		function == F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_BYTEA_BOOL)
+		PreventCommandIfReadOnly("pg_logical_emit_message()");
+	if (function >= FirstNormalObjectId && (name = get_func_name(function)) != NULL &&
+		strcmp(name, "unschedule") == 0 && get_func_namespace(function) == get_namespace_oid("cron", true))
+		PreventCommandIfReadOnly("cron.unschedule()");
+}
+
 static void
 object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, void *arg)
 {
@@ -208,6 +226,8 @@ object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, voi
 		if (access == OAT_POST_CREATE && classId == RelationRelationId && subId == 0 &&
 			!((ObjectAccessPostCreate *) arg)->is_internal)
 			check_new_relation(objectId);
+		if (access == OAT_FUNCTION_EXECUTE)
+			check_function(objectId);
 	}
 	if (next_access_hook)
 		next_access_hook(access, classId, objectId, subId, arg);

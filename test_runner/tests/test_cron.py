@@ -83,6 +83,16 @@ def test_jobs_have_transactions_and_outlast_other_roles(with_cron: Cluster) -> N
     project.remove()
 
 
+def test_a_static_replica_refuses_to_unschedule_a_job(with_cron: Cluster) -> None:
+    project = Project(with_cron, "copied")
+    enable(project)
+    project.sql("SELECT cron.schedule('yearly', '0 0 1 1 *', %s)", JOB)
+    url = project.ogel("replica", "create", "--static")["connection_string"]
+    with psycopg.connect(url) as replica, pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+        replica.execute("SELECT cron.unschedule('yearly')")
+    project.remove()
+
+
 def test_a_scheduler_that_keeps_exiting_is_reported(with_cron: Cluster) -> None:
     project = Project(with_cron, "looping", {"shared_preload_libraries": "pg_cron", "cron.database_name": "missing"})
 

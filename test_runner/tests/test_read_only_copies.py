@@ -31,6 +31,7 @@ WRITES = [
     "CREATE ROLE other",
     "SELECT nextval('t_id_seq')",
     "SELECT lo_create(0)",
+    "SELECT pg_logical_emit_message(true, 'outbox', 'event')",
     "EXPLAIN ANALYZE CREATE TABLE other AS SELECT 1",
     "CREATE TEMP TABLE mine AS SELECT add_row()",
     "CREATE TEMP TABLE mine AS WITH gone AS (DELETE FROM t RETURNING id) TABLE gone",
