@@ -15,11 +15,13 @@
 
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
+#include "guc.h"
 #include "publish.h"
 #include "replication/slot.h"
 #include "replication/syncrep.h"
 #include "storage/spin.h"
 #include "storage/standby.h"
+#include "unlogged_archive.h"
 #include "utils/guc.h"
 
 static bool owners_publish = false;
@@ -48,6 +50,13 @@ publish_bound_slots(void)
 	XLByteToSeg(own_lsn, own_segment, wal_segment_size);
 	XLByteToSeg(GetXLogWriteRecPtr(), last_segment, wal_segment_size);
 	keep_segments = XLogMBVarToSegs(keep_size_mb, wal_segment_size);
+
+	/*
+	 * The archive of unlogged tables lies just before this server's WAL, and
+	 * does not count.
+	 */
+	if (last_segment <= ogel_start_lsn / wal_segment_size + keep_segments)
+		keep_segments += (unlogged_archive_wal_bytes() + wal_segment_size - 1) / wal_segment_size;
 	if (last_segment > keep_segments)
 		InvalidateObsoleteReplicationSlots(RS_INVAL_WAL_REMOVED,
 										   Min(last_segment - keep_segments, own_segment),

@@ -50,6 +50,9 @@ typedef struct Archive
 	char		compressed[ZSTD_COMPRESSBOUND(PART_BYTES)];
 } Archive;
 
+/* The compressed size of the archive that this server has extracted */
+static uint64 extracted_bytes = 0;
+
 static void
 copy_page(RelFileLocator relation, ForkNumber fork, BlockNumber block, PGAlignedBlock *copy)
 {
@@ -190,6 +193,7 @@ read_part(const char *path, SavedPage *pages)
 	if (!aux_files_read(path, &content) || truncate(path, 0) != 0)
 		fail_extraction(path);
 	size = ZSTD_decompress(pages, PART_BYTES, content.data, content.len);
+	extracted_bytes += content.len;
 	pfree(content.data);
 	errno = EBADMSG;
 	if (ZSTD_isError(size) || size % sizeof(SavedPage) != 0)
@@ -234,4 +238,10 @@ unlogged_archive_extract(uint32 nparts)
 	if (file >= 0 && close(file) != 0)
 		fail_extraction(path);
 	pfree(pages);
+}
+
+uint64
+unlogged_archive_wal_bytes(void)
+{
+	return extracted_bytes + extracted_bytes / 64;
 }

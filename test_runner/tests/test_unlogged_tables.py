@@ -85,6 +85,24 @@ def test_tables_above_the_limit_prevent_an_idle_suspension_and_survive_other_sto
     assert large.sql(CONTENTS) == expected
 
 
+def test_the_saved_tables_do_not_invalidate_a_slot(make_project: MakeProject) -> None:
+    settings = {"wal_level": "logical", "max_slot_wal_keep_size": "16MB", "ogel.state_save_interval": "1"}
+    project = make_project(**settings)
+    project.sql("""
+        CREATE TABLE t (id int); CREATE UNLOGGED TABLE u (body bytea); ALTER TABLE u ALTER body SET STORAGE PLAIN;
+        INSERT INTO u SELECT string_agg(sha512(int4send(i)), '') FROM generate_series(1, 600000) i GROUP BY i / 60""")
+    project.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    project.sql("INSERT INTO t VALUES (1)")
+    project.ogel("compute", "restart")
+    # The state keeper checks the slots, and then logs the statistics.
+    for _ in range(2):
+        ((written,),) = project.sql("INSERT INTO t VALUES (2) RETURNING pg_current_wal_insert_lsn()::text")
+        saved = f"SELECT pg_current_wal_insert_lsn() - '{written}' > 1000"
+        wait_until(lambda saved=saved: project.sql(saved) == [(True,)], "the state is saved")
+    inserts = "SELECT count(*) FROM pg_logical_slot_get_changes('feed', NULL, NULL) WHERE data ~ 'INSERT'"
+    assert project.sql(inserts) == [(3,)]
+
+
 @pytest.mark.slow
 def test_a_table_of_several_segments_survives_a_restart(project: Project) -> None:
     project.sql("""

@@ -15,7 +15,7 @@ pub struct SlotLimit {
     pub end: Lsn,
     /// Of the timeline.
     pub segment_size_bytes: u64,
-    /// `max_slot_wal_keep_size`; `None` is unlimited.
+    /// `max_slot_wal_keep_size` plus the archive of unlogged tables; `None` is unlimited.
     pub keep_bytes: Option<u64>,
     /// Free on the disk of the compute's folder.
     pub free_bytes: u64,

@@ -284,12 +284,10 @@ impl Starter<'_> {
     fn slot_limit(&self, end: Lsn, segment_size_bytes: u64) -> anyhow::Result<SlotLimit> {
         let free_bytes =
             disk_space::free_bytes(&self.life.pgdata).context("could not determine the free disk space")?;
-        Ok(SlotLimit {
-            end,
-            segment_size_bytes,
-            keep_bytes: settings::slot_wal_keep_bytes(&self.config.pg_settings)?,
-            free_bytes,
-        })
+        // A shutdown logs the archive after it has saved the slots, so no slot can be past it.
+        let keep_bytes = settings::slot_wal_keep_bytes(&self.config.pg_settings)?
+            .map(|bytes| bytes.saturating_add(unlogged_archive::wal_bytes(&self.life.pgdata)));
+        Ok(SlotLimit { end, segment_size_bytes, keep_bytes, free_bytes })
     }
 
     /// Connects the proposer to a Postgres that is ready, sets a first password, then opens the gate.

@@ -19,6 +19,12 @@ pub fn extraction_limit(pgdata: &Path) -> Duration {
     TIME_PER_PART * measure(pgdata).0
 }
 
+/// An upper estimate of the WAL that the archive occupies. Must be called before PostgreSQL extracts it.
+pub fn wal_bytes(pgdata: &Path) -> u64 {
+    let (_, bytes) = measure(pgdata);
+    bytes + bytes / 64
+}
+
 /// Tells the host to wait for as long as the archive grows or shrinks.
 pub async fn report_progress(pgdata: &Path, data_dir: &DataDir) -> Infallible {
     let mut last = (0, 0);
