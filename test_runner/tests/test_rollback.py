@@ -304,6 +304,31 @@ def test_h140_a_branch_whose_branch_point_is_lost_is_given_up_only_by_force(shop
     assert shop.sql(COUNT, branch="dev") == [(100,)]
 
 
+def test_h140_archived_wal_that_cannot_be_decoded_is_given_up_only_by_force(
+    make_cluster: Callable[..., Cluster], store: Path, tmp_path: Path
+) -> None:
+    cluster = make_cluster()
+    cluster.environment = {"OGEL_REMOTE": f"file://{store}"}
+    shop = Project(cluster.up("--no-compute"), "shop")
+    shop.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    save_machine(shop, tmp_path / "snapshot")
+    add_rows(shop, 1)
+    shop.sql("SELECT pg_logical_emit_message(true, 'test', 'the corrupt record')")
+    add_rows(shop, 10)
+    wait_for_commits(shop, "safekeeper-1")
+    archive_tail(shop)
+    crash_and_roll_back(shop, tmp_path / "snapshot")
+    # Uncompressed objects, as earlier releases wrote them, have no checksum of their own.
+    for tail in list(store.glob(f"tenants/*/timelines/{shop.timeline()}/tails/*.zst")):
+        wal = subprocess.run(["zstd", "-dc", tail], check=True, capture_output=True).stdout
+        tail.with_suffix("").write_bytes(wal.replace(b"the corrupt", b"THE CORRUPT"))
+        tail.unlink()
+
+    assert not recover(cluster, status=1)["main"]["is_recovered"]
+    assert recover(cluster, "--force")["main"]["discarded_lsn"] is not None
+    assert shop.sql(COUNT) == [(101,)]
+
+
 def test_h140_wal_of_two_histories_is_not_mixed_in_a_store(shop: Project, store: Path, tmp_path: Path) -> None:
     """The store is rolled back too, so nothing proves the first history until its objects return."""
     cluster = shop.cluster

@@ -19,7 +19,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::{FollowError, MAX_CHUNK_BYTES, decode::Decoder, flush};
+use super::{
+    FollowError, MAX_CHUNK_BYTES,
+    decode::{Decoder, IngestError},
+    flush,
+};
 use crate::{
     remote::archived_wal::{ArchivedWal, is_outage},
     timeline::{InUse, Timeline, WaitError},
@@ -157,7 +161,13 @@ async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Resu
             let chunk = wal.split_to(wal.len().min(MAX_CHUNK_BYTES));
             let end = Lsn(position.0 + chunk.len() as u64);
             decoder.feed(std::mem::replace(&mut position, end), chunk)?;
-            super::decode(timeline, &mut decoder).await?;
+            match super::decode(timeline, &mut decoder).await {
+                // Unlike the safekeepers, the archive has no other copy to try.
+                Err(FollowError::Ingest(IngestError::Stream(error))) if !error.is_other_version() => {
+                    return Ok(Some(format!("the archived WAL is corrupt: {error}")));
+                }
+                decoded => decoded?,
+            };
             if timeline.should_freeze(Duration::ZERO) {
                 flush(timeline).await?;
             }
