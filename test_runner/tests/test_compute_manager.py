@@ -94,3 +94,16 @@ def test_the_local_project_can_publish(cluster: Cluster) -> None:
         assert session.execute("SELECT 1").fetchone() == (1,), "a repeated request restarts nothing"
     cluster.ogel("restart")
     assert cluster.sql("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'") == [("feed",)]
+
+
+def test_a_local_branch_with_a_subscription_keeps_running(shared: Cluster) -> None:
+    shared.ogel("branch", "create", "subscriber")
+    subscribe = f"CREATE SUBSCRIPTION s CONNECTION '{shared.url()}' PUBLICATION p WITH (connect = false)"
+    shared.sql(f"{subscribe}; ALTER SUBSCRIPTION s ENABLE", branch="subscriber")
+    shared.ogel("branch", "create", "idle")
+    for _ in range(2):
+        shared.sql("SELECT 1", branch="idle")
+        wait_for_suspension(shared, "idle")
+    assert shared.node("compute-subscriber")["process"]["phase"] == "running"
+    shared.sql("ALTER SUBSCRIPTION s DISABLE", branch="subscriber")
+    wait_for_suspension(shared, "subscriber")

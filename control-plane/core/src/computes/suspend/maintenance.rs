@@ -94,9 +94,11 @@ impl MaintenanceWatch {
         }
     }
 
-    /// Whether a user has set the idle timeout. That of the project `main` comes from the deployment.
+    /// Whether a user has set the idle timeout. Those of the project `main` and of direct ports come from the
+    /// deployment.
     pub fn has_own_timeout(&self, endpoint: &Endpoint) -> bool {
         matches!(rest(endpoint), Rest::After(after) if after != self.default_of_main)
+            && !self.hosts.is_door(&endpoint.id)
     }
 
     /// Picks the idle computes that sleep now, some of them for a reason of their own. The others do something that
