@@ -4,8 +4,8 @@
 
 use axum::http::Method;
 use control_plane_catalog::ApiKey;
-use control_plane_core::{access, computes::settings::cannot_hold_secret};
-use ogel_api::v2::PgSettings;
+use control_plane_core::computes::settings::hide_secret;
+use ogel_api::{ignored_settings::IgnoredSetting, v2::PgSettings};
 
 use super::route_list::{self, RouteList};
 
@@ -41,13 +41,14 @@ const LOG_ROUTES: RouteList = &[
 /// The settings as the caller may see them. An on-call key gets only the name of one that could contain a secret.
 pub fn visible(settings: &PgSettings) -> PgSettings {
     let mut visible = settings.clone();
-    if access::is_on_call() {
-        visible
-            .iter_mut()
-            .filter(|(name, _)| !cannot_hold_secret(name))
-            .for_each(|(_, value)| *value = "(hidden)".into());
-    }
+    visible.iter_mut().for_each(|(name, value)| hide_secret(name, value));
     visible
+}
+
+/// The same for the reasons why settings are ignored, which can quote their values.
+pub fn visible_reasons(mut ignored: Vec<IgnoredSetting>) -> Vec<IgnoredSetting> {
+    ignored.iter_mut().for_each(|setting| hide_secret(&setting.name, &mut setting.reason));
+    ignored
 }
 
 pub fn allows(key: &ApiKey, method: &Method, route: &str) -> bool {

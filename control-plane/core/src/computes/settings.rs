@@ -142,9 +142,16 @@ fn branch_markers(tx: &Transaction<'_>, endpoint: &Endpoint) -> Result<Settings,
 }
 
 /// Whether a parameter is known to hold no secret. A custom parameter, a command or a connection string can hold one.
-pub fn cannot_hold_secret(name: &str) -> bool {
+fn cannot_hold_secret(name: &str) -> bool {
     let name = name.trim().to_ascii_lowercase();
     is_limit(&name) || name == "shared_preload_libraries" || affects_only_its_compute(&name)
+}
+
+/// Replaces a text that can contain the value of the setting `name`, if the caller has an on-call key.
+pub fn hide_secret(name: &str, text: &mut String) {
+    if crate::access::is_on_call() && !cannot_hold_secret(name) {
+        *text = "(hidden)".into();
+    }
 }
 
 fn is_limit(name: &str) -> bool {

@@ -126,7 +126,8 @@ impl StartFailures {
     /// The stored settings that running computes ignore, in the projects that the caller's key can access.
     pub async fn ignored_settings(&self) -> Result<Vec<SettingProblem>, Problem> {
         let mut problems = Vec::new();
-        for (id, setting) in self.hosts.ignored_settings() {
+        for (id, mut setting) in self.hosts.ignored_settings() {
+            super::settings::hide_secret(&setting.name, &mut setting.reason);
             let found = find::endpoint_and_project(&self.store, &id).await?;
             let Some((endpoint, project)) = found.filter(|(one, project)| one.is_awake && access::sees(project)) else {
                 continue;
