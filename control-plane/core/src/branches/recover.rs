@@ -212,8 +212,12 @@ impl Restorer {
     async fn continue_timeline(&self, old: TimelineId, attempt: &mut Attempt<'_>) -> Result<PendingTimeline, Problem> {
         let (tenant, report) = (attempt.project.tenant, &mut attempt.report);
         self.storage.depose(tenant, old).await?;
-        let old = attempt.incomplete_ancestor.unwrap_or(old);
-        let Salvage { stored_lsn, last_commit, error } = self.storage.salvage(tenant, old).await?;
+        let source = attempt.incomplete_ancestor.unwrap_or(old);
+        let Salvage { stored_lsn, last_commit, error } = self.storage.salvage(tenant, source).await?;
+        // If a safekeeper has returned with the missing WAL, the ancestor now ends after the branch point.
+        if source != old && self.storage.continuity(tenant, old).await?.incomplete_ancestor != Some(source) {
+            return Err(Problem::not_now("the WAL up to its branch point has returned; hint: repeat the command"));
+        }
         if let Some(error) = error.as_ref().filter(|_| !attempt.options.force) {
             return Err(Problem::not_now(format!(
                 "could not ingest the committed WAL after {stored_lsn}: {error}; hint: repair the cause, or give up \
@@ -225,7 +229,7 @@ impl Restorer {
         report.discarded_lsn = report.discarded_lsn.max(unreadable).filter(|end| *end > stored_lsn);
         (report.kept_lsn, report.last_commit) = (Some(stored_lsn), last_commit);
         let pending = self.pending.begin(tenant, None).await?;
-        self.storage.make(tenant, pending.timeline, &Source::Branch(old, Some(stored_lsn.to_string()))).await?;
+        self.storage.make(tenant, pending.timeline, &Source::Branch(source, Some(stored_lsn.to_string()))).await?;
         Ok(pending)
     }
 }
