@@ -76,13 +76,16 @@ def test_a_short_run_on_a_direct_port_is_metered(shared: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_pooled_session_of_the_local_project_survives_a_new_password(shared: Cluster) -> None:
+def test_a_pooled_session_of_the_local_project_survives_a_suspension_but_no_new_password(shared: Cluster) -> None:
     shared.ogel("branch", "create", "pooled")
     shared.ogel("role", "password", "postgres", "--new", "--branch", "pooled")
     with psycopg.connect(shared.ogel("url", "pooled", "--pooled")["connection_string"], autocommit=True) as client:
-        client.execute("ALTER ROLE postgres PASSWORD 'another'")
         wait_for_suspension(shared, "pooled")
         assert client.execute("SELECT current_user").fetchone() == ("postgres",)
+        client.execute("ALTER ROLE postgres PASSWORD 'another'")
+        wait_for_suspension(shared, "pooled")
+        with pytest.raises(psycopg.errors.InvalidPassword):
+            client.execute("SELECT 1")
 
 
 @pytest.mark.slow

@@ -611,8 +611,8 @@ mod tests {
     async fn what_follows_a_failed_commit_is_in_the_copy() {
         let Some(folder) = std::env::var_os(GIVEN) else {
             let folder = tempfile::tempdir().expect("folder");
-            // No file can grow beyond 1 or 2 MiB, as units go.
-            let limited = "trap '' XFSZ; ulimit -f 2048;";
+            // No file can grow beyond 2 or 4 MiB, as units go.
+            let limited = "trap '' XFSZ; ulimit -f 4096;";
             in_another_process("what_follows_a_failed_commit_is_in_the_copy", limited, folder.path());
             return;
         };

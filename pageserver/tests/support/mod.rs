@@ -303,10 +303,13 @@ async fn serve(connection: &mut Connection, wal: Arc<Mutex<Wal>>, changed: watch
     connection.welcome("17.11").await?;
     let timeline = connection.startup().setting("ogel.timeline").map(str::to_owned);
     let other = wal.lock().other.clone().filter(|(id, _)| timeline == Some(id.to_string()));
+    let is_written = timeline == Some(TIMELINE.to_string()) || other.is_some();
     let text = loop {
         let Some(FrontendMessage::Query(text)) = connection.read_message().await? else { return Ok(()) };
         let column = match text.as_str() {
             "SHOW ogel.flush_lsn" => "setting",
+            // The position of another timeline would look like a rollback.
+            "IDENTIFY_SYSTEM" if !is_written => return Ok(()),
             "IDENTIFY_SYSTEM" => "xlogpos",
             _ => break text,
         };
@@ -321,7 +324,7 @@ async fn serve(connection: &mut Connection, wal: Arc<Mutex<Wal>>, changed: watch
     if text == "TIMELINE_STATUS 1" && wal.lock().reports {
         return report(connection, &wal, changed).await;
     }
-    if timeline != Some(TIMELINE.to_string()) && other.is_none() {
+    if !is_written {
         // A timeline that nobody writes to.
         let writer = connection.writer();
         writer.copy_both_response();
