@@ -136,3 +136,13 @@ def test_a_branch_of_the_past_has_no_password_of_a_dropped_role(project: Project
     project.sql("DROP ROLE dropped")
     project.ogel("branch", "create", "past", "--at", then)
     assert project.sql("SELECT rolpassword FROM pg_authid WHERE rolname = 'dropped'", branch="past") == [(None,)]
+
+
+def test_a_reset_brings_no_password_of_a_role_that_the_source_has_dropped(project: Project) -> None:
+    project.ogel("branch", "create", "dev")
+    secret = project.ogel("role", "create", "tester", "--branch", "dev")["password"]
+    earlier = datetime.now(UTC).isoformat()
+    project.ogel("role", "delete", "tester", "--branch", "dev")
+    project.ogel("branch", "reset", "main", "--from", "dev", "--to", earlier)
+    assert project.sql("SELECT count(*) FROM pg_roles WHERE rolname = 'tester'") == [(1,)]
+    assert not accepts(project, "main", secret, "tester")

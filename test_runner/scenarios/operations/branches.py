@@ -40,10 +40,8 @@ def reset(s: Scenario) -> None:
     # Roles that the branch already has keep their passwords. Those that only it has stay listed until a compute runs.
     roles |= set(branch.contents.roles)
     contents = contents.restored(source).restored(branch)
-    if branch.has_own_passwords:
+    if branch.has_own_passwords or source.has_own_passwords:
         contents.replace_passwords(contents.roles.keys() - branch.contents.roles)
-    elif source.has_own_passwords:
-        contents.replace_passwords(source.contents.roles.keys() - branch.contents.roles)
     s.model.replace(branch, contents, answer["kept_as"])
     branch.sources.append(source)
     branch.slot, branch.ticket = None, 0

@@ -4,3 +4,7 @@ ALTER TABLE deleted_branch ADD COLUMN keeps_credentials INTEGER NOT NULL DEFAULT
 
 -- The hashes of the console's cookies that were logged out. A row is needed until its cookie expires.
 CREATE TABLE ended_login (hash TEXT PRIMARY KEY, expires_at_s INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+
+-- 1 if the data comes from a branch with other passwords, so that a role which the catalog does not list gets none.
+ALTER TABLE password_due ADD COLUMN is_exclusive INTEGER NOT NULL DEFAULT 0;
+ALTER TABLE deleted_password_due ADD COLUMN is_exclusive INTEGER NOT NULL DEFAULT 0;

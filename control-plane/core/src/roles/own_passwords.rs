@@ -105,7 +105,7 @@ impl Replacement {
             let update = "UPDATE role SET verifier = ?3, password = ?4 WHERE branch = ?1 AND name = ?2";
             tx.prepare_cached(update)?.execute((branch, &role.name, &role.verifier, &role.password))?;
         }
-        tx.execute("INSERT OR IGNORE INTO password_due (branch) VALUES (?)", [branch])?;
+        tx.execute("INSERT OR REPLACE INTO password_due (branch, is_exclusive) VALUES (?, 1)", [branch])?;
         Ok(())
     }
 }
@@ -130,9 +130,18 @@ pub async fn remove_inherited(
         Ok((
             Branch::one(tx, "SELECT * FROM branch WHERE id = ? AND has_own_passwords", [&id])?,
             Role::one(tx, query, (&id, POSTGRES))?.is_some() || tx.prepare_cached(marked)?.exists([&id])?,
+            tx.prepare_cached("SELECT 1 FROM password_due WHERE branch = ? AND is_exclusive")?.exists([&id])?,
         ))
     });
-    let (Some(branch), is_guarded) = found.await? else { return hosts.catalog(endpoint).await };
+    let (branch, is_guarded, is_exclusive) = found.await?;
+    let Some(branch) = branch else {
+        let catalog = hosts.catalog(endpoint).await?;
+        // A role that another branch had only at an earlier time must not bring its password from there.
+        for role in catalog.roles.iter().filter(|role| is_exclusive && role.verifier.is_some()) {
+            verifiers.entry(role.name.clone()).or_default();
+        }
+        return Ok(catalog);
+    };
     if branch.keeps_credentials {
         return remove_stored_passwords(hosts, endpoint, verifiers).await;
     }
