@@ -148,7 +148,7 @@ fn cannot_hold_secret(name: &str) -> bool {
 }
 
 /// Replaces a text that can contain the value of the setting `name`, if the caller has an on-call key.
-pub fn hide_secret(name: &str, text: &mut String) {
+pub fn hide_secret(name: &str, text: &mut impl From<&'static str>) {
     if crate::access::is_on_call() && !cannot_hold_secret(name) {
         *text = "(hidden)".into();
     }
