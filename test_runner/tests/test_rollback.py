@@ -232,7 +232,8 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
     shop.ogel("branch", "reset", "main", "--to", position)
     add_rows(shop, 10)
     ((xid,),) = shop.sql("WITH d AS (DELETE FROM t WHERE a > 50) SELECT pg_current_xact_id()::text", branch="archived")
-    for name in ("main", "archived"):
+    # Otherwise every command would wait while the control plane tries to start these computes again.
+    for name in ("main", "archived", "parent", "child", "saved", "restarted"):
         suspend(shop, name)
     for name in SAFEKEEPERS:
         cluster.http(name, "/v1/tails", "POST")
@@ -282,6 +283,7 @@ def test_h140_a_branch_whose_branch_point_is_lost_is_given_up_only_by_force(shop
     """0.5.0 stored every branch before its parent's WAL, which this test imitates with a temporary one."""
     cluster, child = shop.cluster, "cd" * 16
     shop.ogel("branch", "create", "dev")
+    suspend(shop, "dev")
     save_machine(shop, tmp_path / "snapshot")
     add_rows(shop, 1)
     source = {"branch": {"ancestor": shop.timeline(), "is_temporary": True}}
