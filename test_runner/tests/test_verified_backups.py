@@ -63,9 +63,10 @@ def original(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         servers.env |= {kind: first.variables("OGEL") for kind in ("safekeeper", "pageserver", "control-plane")}
         active, _ = until_agreed(servers.start())
         servers.sql("CREATE TABLE t AS SELECT 1 AS a")
+        # A new branch flushes its parent, and the other rows must be only in the WAL.
+        servers.ogel("branch", "create", "-p", "main", "scratch", plane=active)
         for _ in range(2):
             servers.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)")
-        servers.ogel("branch", "create", "-p", "main", "scratch", plane=active)
         servers.sql("CREATE TABLE orders AS SELECT 7 AS a", create(servers, active, "shop"))
         named = servers.http(active, "/ogel/v1/timelines")["timelines"]
         directories = {f"{one['project']}/{one['name']}": f"tenants/*/timelines/{one['timeline']}" for one in named}
