@@ -65,8 +65,9 @@ def original(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         servers.sql("CREATE TABLE t AS SELECT 1 AS a")
         # A new branch flushes its parent, and the other rows must be only in the WAL.
         servers.ogel("branch", "create", "-p", "main", "scratch", plane=active)
+        url = servers.ogel("url", "-p", "main", plane=active)["connection_string"]
         for _ in range(2):
-            servers.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)")
+            servers.sql("SELECT pg_switch_wal(); INSERT INTO t VALUES (1)", url)
         servers.sql("CREATE TABLE orders AS SELECT 7 AS a", create(servers, active, "shop"))
         named = servers.http(active, "/ogel/v1/timelines")["timelines"]
         directories = {f"{one['project']}/{one['name']}": f"tenants/*/timelines/{one['timeline']}" for one in named}
