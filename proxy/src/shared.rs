@@ -39,7 +39,7 @@ const WAITING_INTERVAL: Duration = Duration::from_secs(1);
 /// One project's share of this holds four HTTP responses of the maximum size.
 const RESPONSE_MEMORY_BYTES: usize = 1 << 30;
 /// Why the database's name is not enough where several branches have it.
-pub const AMBIGUOUS: &str = "Branches of a project have the same roles and passwords.";
+pub const AMBIGUOUS: &str = "Branches of a project can have the same roles and passwords.";
 const ALL_THE_SAME: &str = "If the client is meant for the default branch and cannot specify an endpoint, run `ogel project set \
      PROJECT --bare-names default`. Every connection without an endpoint then reaches the default branch.";
 
