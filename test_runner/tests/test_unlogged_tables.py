@@ -94,11 +94,15 @@ def test_the_saved_tables_do_not_invalidate_a_slot(make_project: MakeProject) ->
     project.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
     project.sql("INSERT INTO t VALUES (1)")
     project.ogel("compute", "restart")
-    # The state keeper checks the slots, and then logs the statistics.
-    for _ in range(2):
+
+    def insert_and_await_save() -> None:
         ((written,),) = project.sql("INSERT INTO t VALUES (2) RETURNING pg_current_wal_insert_lsn()::text")
         saved = f"SELECT pg_current_wal_insert_lsn() - '{written}' > 1000"
-        wait_until(lambda saved=saved: project.sql(saved) == [(True,)], "the state is saved")
+        wait_until(lambda: project.sql(saved) == [(True,)], "the state is saved")
+
+    # The state keeper checks the slots, and then logs the statistics.
+    insert_and_await_save()
+    insert_and_await_save()
     inserts = "SELECT count(*) FROM pg_logical_slot_get_changes('feed', NULL, NULL) WHERE data ~ 'INSERT'"
     assert project.sql(inserts) == [(3,)]
 
