@@ -21,8 +21,10 @@
 #include "replication/syncrep.h"
 #include "storage/spin.h"
 #include "storage/standby.h"
-#include "unlogged_archive.h"
 #include "utils/guc.h"
+
+/* The WAL of the archive of unlogged tables that this server has extracted */
+static uint64 exempt_bytes = 0;
 
 static bool owners_publish = false;
 static int	keep_size_mb = -1;
@@ -56,7 +58,7 @@ publish_bound_slots(void)
 	 * does not count.
 	 */
 	if (last_segment <= ogel_start_lsn / wal_segment_size + keep_segments)
-		keep_segments += (unlogged_archive_wal_bytes() + wal_segment_size - 1) / wal_segment_size;
+		keep_segments += (exempt_bytes + wal_segment_size - 1) / wal_segment_size;
 	if (last_segment > keep_segments)
 		InvalidateObsoleteReplicationSlots(RS_INVAL_WAL_REMOVED,
 										   Min(last_segment - keep_segments, own_segment),
@@ -98,4 +100,11 @@ publish_install(void)
 		return;
 	publish_guard_install();
 	publish_tables_install();
+}
+
+/* Adds WAL that ends at this server's start, and does not count toward the limit of slots. */
+void
+publish_exempt_wal(uint64 bytes)
+{
+	exempt_bytes += bytes;
 }

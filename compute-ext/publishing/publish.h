@@ -11,6 +11,7 @@
 /* publish.c */
 extern void publish_define(void);
 extern void publish_install(void);
+extern void publish_exempt_wal(uint64 bytes);
 extern void publish_bound_slots(void);
 extern void publish_let_slots_move(void);
 

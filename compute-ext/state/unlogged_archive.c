@@ -20,6 +20,7 @@
 
 #include "aux_file.h"
 #include "local_pages.h"
+#include "publish.h"
 #include "storage/bufmgr.h"
 #include "storage/fd.h"
 #include "unlogged_archive.h"
@@ -49,9 +50,6 @@ typedef struct Archive
 	SavedPage	pages[PART_PAGES];
 	char		compressed[ZSTD_COMPRESSBOUND(PART_BYTES)];
 } Archive;
-
-/* The compressed size of the archive that this server has extracted */
-static uint64 extracted_bytes = 0;
 
 static void
 copy_page(RelFileLocator relation, ForkNumber fork, BlockNumber block, PGAlignedBlock *copy)
@@ -193,7 +191,8 @@ read_part(const char *path, SavedPage *pages)
 	if (!aux_files_read(path, &content) || truncate(path, 0) != 0)
 		fail_extraction(path);
 	size = ZSTD_decompress(pages, PART_BYTES, content.data, content.len);
-	extracted_bytes += content.len;
+	/* An upper estimate, with the headers of WAL pages */
+	publish_exempt_wal(content.len + content.len / 64);
 	pfree(content.data);
 	errno = EBADMSG;
 	if (ZSTD_isError(size) || size % sizeof(SavedPage) != 0)
@@ -238,10 +237,4 @@ unlogged_archive_extract(uint32 nparts)
 	if (file >= 0 && close(file) != 0)
 		fail_extraction(path);
 	pfree(pages);
-}
-
-uint64
-unlogged_archive_wal_bytes(void)
-{
-	return extracted_bytes + extracted_bytes / 64;
 }

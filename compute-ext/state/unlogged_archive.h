@@ -21,7 +21,4 @@ extern bool unlogged_archive_is_needed(List *relations);
 /* Reads the parts from the data directory, and empties them. */
 extern void unlogged_archive_extract(uint32 nparts);
 
-/* An upper estimate of the WAL that the extracted archive occupies */
-extern uint64 unlogged_archive_wal_bytes(void);
-
 #endif							/* OGEL_UNLOGGED_ARCHIVE_H */
