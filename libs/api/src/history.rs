@@ -91,6 +91,10 @@ pub struct ApplyRequest {
     pub dry_run: bool,
     /// Defaults to `stop`.
     pub on_conflict: OnConflict,
+    /// The `conflict_count` of a preview. If the number of conflicts has changed since, `on_conflict` does not resolve
+    /// them, and the request fails with `CONFLICTS_CHANGED`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conflict_count: Option<u64>,
     /// `COLUMN` or `TABLE.COLUMN`. If the target has changed such a column too, its value stays without a conflict.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keep_columns: Vec<String>,

@@ -193,6 +193,19 @@ impl<'a> Writer<'a> {
         Ok(summary)
     }
 
+    /// `keep` and `overwrite` must not resolve a conflict that arose after the user reviewed the preview.
+    fn check_previewed_conflicts(&self) -> Result<(), Problem> {
+        let found = self.report.conflict_count;
+        let Some(previewed) = self.request.conflict_count.filter(|previewed| *previewed != found) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the number of conflicts has changed from {previewed} to {found} since the preview, so nothing was \
+             changed; hint: review them again"
+        );
+        Err(Problem { code: "CONFLICTS_CHANGED", ..Problem::rule(message) })
+    }
+
     /// Precedes the rows, so that no session draws one of their keys in the meantime.
     async fn advance_sequences(&mut self) -> Result<(), Failure> {
         let is_undo = matches!(self.change.operation, Operation::Undo { .. });
@@ -337,6 +350,7 @@ impl<'a> Writer<'a> {
         if self.report.outcome == ApplyOutcome::Conflicts {
             return Ok(());
         }
+        self.check_previewed_conflicts()?;
         self.advance_sequences().await?;
         for (plan, summary) in &plans {
             self.write(plan, summary).await?;

@@ -147,6 +147,7 @@ async fn run(
         eprintln!("{}", details.join("\n"));
         ensure!(confirm::is_agreed(&format!("Apply this to {}?", report.target))?, "nothing was changed");
         (request.dry_run, request.source_lsn, previewed) = (false, Some(report.source_lsn), Some(details));
+        request.conflict_count = Some(report.conflict_count);
     };
     if json {
         line(&format!("{:#}", json!(report)));
