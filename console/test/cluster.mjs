@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { after, afterEach } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
 import { launch } from "../browser.mjs";
 
@@ -36,9 +37,14 @@ export const dialog = page.getByRole("dialog");
 export const results = page.getByRole("region", { name: "Results" });
 export const button = (name, within = page) => within.getByRole("button", { name, exact: typeof name === "string" });
 
-afterEach(async () => {
+page.on("dialog", (prompt) => prompt.accept());
+afterEach(async (context) => {
+  const { passed } = context;
+  if (!passed) console.log(`${context.name}: the page shows\n${await page.locator("main").innerText()}`);
   await page.unrouteAll({ behavior: "ignoreErrors" });
-  if (await dialog.isVisible()) await page.keyboard.press("Escape");
+  // A failed test can leave dialogs and unsaved changes, which would fail the next one.
+  if (!passed) await page.goto(`/projects/${project}/queries?minutes=60`);
+  else if (await dialog.isVisible()) await page.keyboard.press("Escape");
   assert.deepEqual(errors.splice(0), []);
 });
 
@@ -62,6 +68,14 @@ export async function psql(sql, url = ownerUrl) {
   return (await promisify(execFile)(program, [url, "-XAtqc", sql])).stdout.trim();
 }
 
+/** Polls a condition on the server. */
+export async function until(condition) {
+  for (let polls = 0; !(await condition()); polls++) {
+    assert.ok(polls < 400, `this never became true: ${condition}`);
+    await setTimeout(250);
+  }
+}
+
 /** Starts a client that runs until the test ends. */
 export function startClient(sql, url = ownerUrl) {
   const client = execFile(program, [url, "-XAtq", "-v", "ON_ERROR_STOP=1"]);
@@ -70,13 +84,13 @@ export function startClient(sql, url = ownerUrl) {
   return client;
 }
 
-export async function write(sql) {
-  await page.getByRole("textbox", { name: "SQL" }).click();
-  await page.keyboard.press("Control+a");
-  await page.keyboard.insertText(sql);
+export async function write(sql, on = page) {
+  await on.getByRole("textbox", { name: "SQL" }).click();
+  await on.keyboard.press("Control+a");
+  await on.keyboard.insertText(sql);
 }
 
-export async function runAll(sql) {
-  await write(sql);
-  await button("Run all").click();
+export async function runAll(sql, on = page) {
+  await write(sql, on);
+  await button("Run all", on).click();
 }

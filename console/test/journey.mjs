@@ -15,6 +15,7 @@ const context = await browser.newContext({ viewport: { width: 1440, height: 900 
 const page = await context.newPage();
 page.setDefaultTimeout(30_000);
 const errors = [];
+const requests = new Set();
 page.on("console", (message) => message.type() === "error" && errors.push(`${page.url()}: ${message.text()}`));
 page.on("pageerror", (error) => errors.push(`${page.url()}: ${error.stack}`));
 page.on("request", (request) => new URL(request.url()).origin === home.origin || errors.push(`a request to ${request.url()}`));
@@ -162,15 +163,35 @@ async function importFile() {
   await page.getByRole("gridcell", { name: "20.00" }).waitFor();
 }
 
+/** Like `visit`, but without loading the page again, which costs more than most screens. */
+async function showScreen(path) {
+  await page.evaluate((to) => {
+    history.pushState(null, "", to);
+    dispatchEvent(new PopStateEvent("popstate"));
+  }, path);
+  // A response can cause further requests.
+  for (let before; before !== requests.size; ) {
+    before = requests.size;
+    await Promise.all([...requests].map((request) => request.response()));
+    await page.waitForFunction(() => document.querySelector("h1") && !document.querySelector(".loading"));
+    // Effects run after the next paint.
+    await page.evaluate(() => new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(() => setTimeout(done)))));
+  }
+}
+
 /** Opens all that the menu has, or those whose paths begin so. `--accessibility` checks each in both colours. */
 async function lookAtAll(beginning = "/") {
   const links = await page.getByRole("navigation").getByRole("link").all();
   const paths = (await Promise.all(links.map((link) => link.getAttribute("href")))).filter((path) => path.startsWith(beginning));
   if (beginning === "/") paths.push("/usage", "/log", "/operator");
   assert.ok(paths.length > 10, paths.join(" "));
+  page.on("request", (request) => requests.add(request));
   for (const path of paths) {
+    if (!options.accessibility) {
+      await showScreen(path);
+      continue;
+    }
     await visit(page, new URL(path, home).href);
-    if (!options.accessibility) continue;
     for (const [colorScheme, rules] of [["light"], ["dark", COLOUR_RULES]]) {
       await page.emulateMedia({ colorScheme });
       errors.push(...(await faults(page, rules)).map((fault) => `${path}, ${colorScheme}: ${fault}`));

@@ -65,6 +65,20 @@ test("taking a branch back keeps what it was under a name, and can be undone", a
   assert.match(undone.preserve_under_name, /undone/);
 });
 
+test("an undone restore names the time of the preserved state", async () => {
+  const { page } = await open("", { hasClock: true, timezoneId: "UTC" });
+  const now = Date.now();
+  await page.getByRole("button", { name: "Restore preview/pr-600" }).click();
+  await page.clock.setFixedTime(now);
+  await page.getByRole("dialog").getByRole("button", { name: "Restore preview/pr-600" }).click();
+  const undo = page.getByRole("button", { name: "Undo", exact: true });
+  await undo.waitFor();
+  await page.clock.setFixedTime(now + 10 * 60_000);
+  await undo.click();
+  const shown = await page.getByRole("status").getByText(/undone-/).locator("..").textContent();
+  assert.match(shown, new RegExp(`as it was at .*${new Date(now).toISOString().slice(11, 16)}\\.`));
+});
+
 test("the moment right before much was deleted is a click away, with what others wrote until then", async () => {
   const { project, branch, page } = await open();
   const { losses } = await console.fixture(`/ogel/v1/projects/${project}/branches/${branch.id}/wal?from=${new Date(Date.now() - 4 * HOUR).toISOString()}`);

@@ -185,7 +185,7 @@ test("what was run on one branch is taken back there, and read there, whatever i
   await page.keyboard.press("Escape");
   const sent = page.waitForRequest((request) => request.url().endsWith("/undo"));
   await page.getByRole("button", { name: "Revert" }).click();
-  assert.ok((await sent).url().endsWith("/branches/main/undo"));
+  assert.ok((await sent).url().endsWith(`/branches/${branches.find((branch) => branch.is_default).id}/undo`));
   assert.deepEqual(asked, [], "the branch that is selected now is not asked");
 });
 

@@ -122,7 +122,11 @@ export async function* stream<T>(
 
 type Sent = { response: Response; problem?: undefined } | { response?: undefined; problem: Problem };
 
+/** Counts the requests other than GET. */
+export let sentCount = 0;
+
 async function send(method: string, path: string, body: unknown, options: Options): Promise<Sent> {
+  if (method !== "GET") sentCount += 1;
   const limit = AbortSignal.timeout(options.limitMs ?? LIMIT_MS);
   const headers: Record<string, string> = { "x-ogel-console": "1" };
   const isBinary = body instanceof ArrayBuffer;

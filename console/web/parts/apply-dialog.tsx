@@ -39,15 +39,19 @@ export function ApplyDialog({ place, transaction, title, done, close, children }
   const [running, setRunning] = useState<string>();
   /** The result of an attempt that did not commit. */
   const [failed, setFailed] = useState<Answer<Result>>();
-  const { step, answer: preview } = useResult(place, route, { ...transaction, on_conflict: action, dry_run: true });
+  const [attempt, setAttempt] = useState(0);
+  const wanted = { ...transaction, on_conflict: action };
+  const { step, answer: preview } = useResult(place, route, { ...wanted, dry_run: true }, attempt);
   const report = failed?.value?.apply ?? preview?.value?.apply;
-  const problem = failed?.problem ?? preview?.problem;
+  const problem = preview?.problem ?? failed?.problem;
   const apply = async () => {
     setRunning("starting");
-    const body = { ...transaction, on_conflict: action, dry_run: false, source_lsn: report?.source_lsn };
+    setFailed(undefined);
+    const body = { ...wanted, dry_run: false, source_lsn: report?.source_lsn, conflict_count: report?.conflict_count };
     const answer = await request(place, route, body, setRunning);
     const applied = answer.value?.apply;
     setRunning(undefined);
+    if (answer.problem?.code === "CONFLICTS_CHANGED") setAttempt(attempt + 1);
     if (!applied?.xid) return setFailed(answer);
     done({ xid: applied.xid, known_at: applied.applied_at }, applied.target);
     close();

@@ -41,9 +41,9 @@ export async function request(
   return { problem: isSafe ? INTERRUPTED : unsure(INTERRUPTED) };
 }
 
-/** Runs a request that changes nothing, again whenever `body` changes. */
-export function useResult(place: HistoryPlace, route: Route, body: object) {
-  const key = JSON.stringify([place, route, body]);
+/** Runs a request that changes nothing, again whenever `body` or `attempt` changes. */
+export function useResult(place: HistoryPlace, route: Route, body: object, attempt = 0) {
+  const key = JSON.stringify([place, route, body, attempt]);
   const [answered, setAnswered] = useState<{ key: string; answer: Answer<Result> }>();
   const [step, setStep] = useState("starting");
   useEffect(() => {

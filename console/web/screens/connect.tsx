@@ -60,7 +60,7 @@ function ToBranch({ project, branch }: { project: string; branch: StoredBranch }
                   <Select label="Role" value={role?.name ?? ""} options={roles.map((one) => one.name)} onChange={(name) => setQuery("role", name)} />
                 </div>
                 {database && role ? (
-                  <AsRole project={project} branch={branch} database={database.name} role={role.name} />
+                  <AsRole key={JSON.stringify([branch.id, role.name])} project={project} branch={branch} database={database.name} role={role.name} />
                 ) : databases.length > 0 && roles.length > 0 ? (
                   <Empty title={database ? "Role not found" : "Database not found"}>This branch does not have the one that the link names. Select another.</Empty>
                 ) : (

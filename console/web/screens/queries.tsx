@@ -4,6 +4,7 @@ import { RANGES, chosenMinutes } from "../parts/activity";
 import { addressWith } from "../parts/address";
 import { Asleep } from "../parts/asleep";
 import { diagnosingRole, useBranchDatabases } from "../parts/branch-databases";
+import { useSelectedBranch } from "../parts/branches";
 import { ChooseDatabase, useAwake } from "../parts/choose-database";
 import { useDatabase } from "../parts/database";
 import { Loaded } from "../parts/failure";
@@ -64,7 +65,7 @@ function WithoutSql({ project }: Params) {
 
 function CurrentQueries({ project }: Params) {
   const { query } = place.value;
-  const [branch, name] = [query.get("branch") ?? undefined, query.get("database") ?? undefined];
+  const [branch, name] = [useSelectedBranch(project), query.get("database") ?? undefined];
   const at = JSON.stringify([branch, name]);
   const isReady = useAwake(project, branch);
   const [asked, setAsked] = useState<string>();

@@ -48,7 +48,7 @@ export default function Settings({ project: id }: Params) {
                   <strong><bdi>{branch.name}</bdi></strong>
                 </div>
                 <Compute key={branch.id} project={project} branch={branch} />
-                {publishes(project) && <Slots project={id} branch={branch.id} />}
+                {publishes(project) && <Slots key={`slots of ${branch.id}`} project={id} branch={branch.id} />}
               </>
             )}
           </OnBranch>

@@ -10,7 +10,7 @@ import { go, place, setQuery } from "../router";
 import { remember } from "./sql/history";
 import { History } from "./sql/history-dialog";
 import { TabView } from "./sql/tab-view";
-import { addTab, dropTab, nameOf, tabsOf } from "./sql/tabs";
+import { addTab, changeTab, dropTab, nameOf, tabsOf } from "./sql/tabs";
 import { hasTransaction, letGo, workOf } from "./sql/work";
 
 export default function Sql({ project }: Params) {
@@ -31,7 +31,12 @@ export default function Sql({ project }: Params) {
     const tab = tabs.findLast((one) => (one.branch ?? defaultBranch) === branch) ?? addTab(project, "", { branch });
     go(addressWith({ branch: undefined, tab: tab.id }), { replace: true });
   }, [shown, branch, hasResponse]);
-  if (!shown || branch) return null;
+  // A tab keeps its branch when another one becomes the default. A session must therefore name it.
+  const isUnbound = shown !== undefined && !shown.branch && !hasTransaction(shown.id);
+  useEffect(() => {
+    if (isUnbound && defaultBranch) changeTab(project, shown.id, { branch: defaultBranch });
+  }, [shown, isUnbound, defaultBranch]);
+  if (!shown || branch || (isUnbound && (defaultBranch || !hasResponse))) return null;
   const show = (id: string) => setQuery("tab", id);
   const open = (text = "") => show(addTab(project, text, { branch: shown.branch, database: shown.database, role: shown.role }).id);
   const close = async () => {

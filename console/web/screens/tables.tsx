@@ -4,6 +4,7 @@ import type { Params } from "../params";
 import { addressWith } from "../parts/address";
 import { Bytes } from "../parts/amounts";
 import { Asleep } from "../parts/asleep";
+import { useSelectedBranch } from "../parts/branches";
 import { ChooseDatabase, useAwake } from "../parts/choose-database";
 import { type Database, useDatabase } from "../parts/database";
 import { Empty } from "../parts/empty";
@@ -24,7 +25,7 @@ import { TableList, useRelations } from "./tables/table-list";
 
 export default function Tables({ project }: Params) {
   const { query } = place.value;
-  const [branch, database] = [query.get("branch") ?? undefined, query.get("database") ?? undefined];
+  const [branch, database] = [useSelectedBranch(project), query.get("database") ?? undefined];
   const [schema, name] = [query.get("schema"), query.get("table")];
   const isReady = useAwake(project, branch);
   const at = JSON.stringify([branch, database]);

@@ -23,7 +23,7 @@ export function CreateProject({ overview, close }: CreateProps) {
   const create = async () => {
     const answer = await post<Created>(
       "/api/v2/projects",
-      { project: { name: name.trim(), pg_version: version } },
+      { project: { name: name.trim(), pg_version: version, only_one: true } },
       { limitMs: LIMIT_MS },
     );
     setMade(answer.value);

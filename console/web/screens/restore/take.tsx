@@ -27,13 +27,16 @@ interface Done {
   at: number;
 }
 
+/** The preserved branch has the state of `endedAt`. */
+type Ended = Done & { endedAt: number };
+
 /** Takes a moment: beside what there is, or in its place. */
 export function Take({ project, branch, at, restored }: TakeProps & { restored: () => void }) {
   const [asked, setAsked] = useState<"branch" | "restore">();
-  const [done, setDone] = useState<Done>();
+  const [done, setDone] = useState<Ended>();
   const finish = (done: Done) => {
     setAsked(undefined);
-    setDone(done);
+    setDone({ ...done, endedAt: Date.now() });
     if (done.kept) restored();
     refresh(url`/ogel/v1/projects/${project}`);
   };
@@ -130,11 +133,11 @@ function Restore({ project, branch, at, finish, close }: FormProps) {
 }
 
 interface ResultProps extends Pick<TakeProps, "project" | "branch"> {
-  done: Done;
+  done: Ended;
   finish: (done: Done) => void;
 }
 
-function Result({ project, branch, done: { made, kept, at }, finish }: ResultProps) {
+function Result({ project, branch, done: { made, kept, at, endedAt }, finish }: ResultProps) {
   return (
     <div class="card take-done" role="status">
       {made ? (
@@ -150,7 +153,7 @@ function Result({ project, branch, done: { made, kept, at }, finish }: ResultPro
           </a>
         </>
       ) : (
-        <Restored project={project} branch={branch} kept={kept!} undone={(kept) => finish({ kept, at: Date.now() })}>
+        <Restored project={project} branch={branch} kept={kept!} undone={(kept) => finish({ kept, at: endedAt })}>
           as it was at {clockTime(at)}
         </Restored>
       )}

@@ -1,1 +1,0 @@
-import{D as t,E as n}from"./chunk-GHZPELIR.js";function m({what:o,wake:e,children:p}){return t(n,{title:"The compute is not running",action:t("button",{class:"button primary",onClick:e,children:["Connect and show ",o]}),children:p??"Connecting wakes a suspended compute. A stopped compute must be started first."})}export{m as a};

@@ -1,0 +1,1 @@
+import{E as n}from"./chunk-62BXYGPN.js";function u({label:a,options:t,value:s,onChange:l}){return n("div",{class:"segments",role:"group","aria-label":a,children:t.map(e=>n("button",{type:"button",class:"button quiet","aria-pressed":e.value===s,onClick:()=>l(e.value),children:e.name},e.name))})}export{u as a};

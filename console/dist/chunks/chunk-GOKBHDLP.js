@@ -1,0 +1,1 @@
+import{a as n}from"./chunk-GUTGXQ4I.js";function a(s){let e=new URLSearchParams(n.value.query);for(let[t,r]of Object.entries(s))r===void 0||r===""?e.delete(t):e.set(t,r);return n.value.path+(e.size>0?`?${e}`:"")}export{a};

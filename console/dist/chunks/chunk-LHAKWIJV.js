@@ -1,1 +1,0 @@
-import{a as n}from"./chunk-4SWB2MF7.js";function a(s){let e=new URLSearchParams(n.value.query);for(let[t,r]of Object.entries(s))r===void 0||r===""?e.delete(t):e.set(t,r);return n.value.path+(e.size>0?`?${e}`:"")}export{a};

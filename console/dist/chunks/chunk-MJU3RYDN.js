@@ -1,1 +1,0 @@
-import{R as s}from"./chunk-GHZPELIR.js";function m(e,r,n,o){let u=r&&JSON.stringify(["sql",e.project,e.wanted,r]);return s(u,async()=>{let{value:a,problem:t}=await e.ask(r);return t?{problem:t}:{value:n(a)}},0,o)}export{m as a};

@@ -1,2 +1,0 @@
-import{b as s,i as m}from"./chunk-VQEUR46A.js";var p=250;function a(o){let i=`regexp_matches(whole, '.{1,${p}}', 'g') WITH ORDINALITY AS pieces (piece, number)`;return`${s} number, piece[1] FROM (${o}
-) AS texts (whole), ${i}`}async function b(o,i){let r=[],n,t=()=>{r.length>0&&i(r.join("")),r=[]};for await(let e of o)if("rows"in e)for(let[f,l]of e.rows)f==="1"&&t(),r.push(l);else if("error"in e)n??=m(e.error);else{if("problem"in e)return e.problem;if("lost"in e)return{status:0,code:"LOST",message:e.lost}}return n||t(),n}export{a,b};

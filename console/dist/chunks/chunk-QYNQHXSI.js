@@ -1,1 +1,0 @@
-import{D as e,F as r}from"./chunk-GHZPELIR.js";function s({label:a,placeholder:l,value:n,onInput:t}){return e("label",{class:"search",children:[e(r,{name:"search"}),e("input",{type:"search","aria-label":a,placeholder:l,value:n,onInput:c=>t(c.currentTarget.value)})]})}export{s as a};

@@ -1,1 +1,0 @@
-import{i as n}from"./chunk-5IJGYBG7.js";import{Q as o,z as t}from"./chunk-GHZPELIR.js";function f(e,s=15){let a=e?t`/ogel/v1/projects/${e}/branches`:void 0,r=o(a,s);return{got:r,branches:(r.value?.branches??[]).filter(n).toSorted((u,i)=>Number(i.is_default)-Number(u.is_default))}}export{f as a};

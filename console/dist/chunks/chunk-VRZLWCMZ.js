@@ -1,0 +1,1 @@
+import{m,n as s}from"./chunk-62BXYGPN.js";var o="ogel-theme",t=localStorage.getItem(o),l=m(t==="light"||t==="dark"?t:"system");s(()=>{let e=l.value;document.documentElement.dataset.theme=e,e==="system"?localStorage.removeItem(o):localStorage.setItem(o,e)});export{l as a};

@@ -1,1 +1,0 @@
-import{a as i}from"./chunk-CIAIOSH3.js";function c(e){let t=i.value?.utc_offset_s;if(t===void 0)return e;let r=-new Date().getTimezoneOffset()-t/60;return e.replace(/`[^`]*`|(?<![\w:+-])(\d\d):(\d\d)(?![\w:])/g,(s,n,f)=>n?new Date(Date.UTC(2e3,0,2,Number(n),Number(f)+r)).toISOString().slice(11,16):s)}export{c as a};

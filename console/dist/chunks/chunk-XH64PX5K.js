@@ -1,1 +1,0 @@
-import{Q as n,z as o}from"./chunk-GHZPELIR.js";var c=36e5;function m(r){let t=n(o`/api/v2/projects/${r}`).value?.project;return()=>{let e=Date.now(),i=t?Math.max(0,e-new Date(t.created_at).getTime()):1/0,s=t?.history_retention_seconds?t.history_retention_seconds*1e3:1/0;return e-Math.min(c,i/2,s/2)}}export{m as a};

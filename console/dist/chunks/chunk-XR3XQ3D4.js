@@ -1,0 +1,1 @@
+import{E as e,G as r}from"./chunk-62BXYGPN.js";function s({label:a,placeholder:l,value:n,onInput:t}){return e("label",{class:"search",children:[e(r,{name:"search"}),e("input",{type:"search","aria-label":a,placeholder:l,value:n,onInput:c=>t(c.currentTarget.value)})]})}export{s as a};
