@@ -202,7 +202,7 @@ test("after another branch has become the default", async (context) => {
 
 test("a new project cannot get the name of another", async () => {
   await page.goto("/");
-  for (const name of [NAME]) {
+  for (const name of [NAME, "main"]) {
     await button("Create project").click();
     await dialog.getByLabel("Name").fill(name);
     await page.keyboard.press("Enter");

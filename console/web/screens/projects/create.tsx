@@ -4,6 +4,7 @@ import { refresh } from "../../data";
 import { Code, cover } from "../../parts/connection";
 import { Dialog, FormDialog } from "../../parts/dialog";
 import { Field, Select } from "../../parts/field";
+import { checkNameIsFree } from "../../parts/project-name";
 import type { Created, OverviewPage } from "../../types";
 
 const LIMIT_MS = 120_000;
@@ -21,6 +22,8 @@ export function CreateProject({ overview, close }: CreateProps) {
   const versions = overview?.pg_versions ?? [];
   const [made, setMade] = useState<Created>();
   const create = async () => {
+    const refused = await checkNameIsFree(name.trim());
+    if (refused) return refused;
     const answer = await post<Created>(
       "/api/v2/projects",
       { project: { name: name.trim(), pg_version: version, only_one: true } },

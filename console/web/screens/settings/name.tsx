@@ -1,19 +1,16 @@
-import { get, patch, url } from "../../api";
+import { patch, url } from "../../api";
 import { refresh } from "../../data";
 import { Field } from "../../parts/field";
-import type { OverviewPage, Project } from "../../types";
+import { checkNameIsFree } from "../../parts/project-name";
+import type { Project } from "../../types";
 import { Part, useDraft } from "./part";
 
 export function Name({ project }: { project: Project }) {
   const { draft, edit, ...changes } = useDraft({ name: project.name });
   const save = async () => {
     const name = draft.name.trim();
-    // The API allows equal names, but commands could then select neither project by its name.
-    const found = await get<OverviewPage>(url`/ogel/v1/overview?project=${name}`);
-    if (found.problem) return found.problem;
-    if (found.value.projects.some((other) => other.name === name && other.id !== project.id)) {
-      return { status: 409, code: "", message: `a project named ${name} already exists` };
-    }
+    const refused = await checkNameIsFree(name, project.id);
+    if (refused) return refused;
     const { problem } = await patch(url`/api/v2/projects/${project.id}`, { project: { name } });
     refresh(url`/api/v2/projects/${project.id}`);
     refresh("/ogel/v1/");

@@ -1,0 +1,1 @@
+import{u as t,z as o}from"./chunk-62BXYGPN.js";async function n(e,s){let{value:i,problem:a}=await t(o`/ogel/v1/overview?project=${e}`);return i?.projects.some(r=>r.name===e&&r.id!==s)?{status:409,code:"",message:`a project named ${e} already exists`}:a}export{n as a};
