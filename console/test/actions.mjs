@@ -25,6 +25,7 @@ const openTable = (name) => open(`tables?schema=public&table=${name}`);
 const stored = () => page.evaluate(() => JSON.stringify(localStorage));
 
 await psql("CREATE TABLE t (id int PRIMARY KEY, v text)");
+await psql("CREATE TABLE r (id int PRIMARY KEY); INSERT INTO r VALUES (1), (2)");
 beforeEach(() => psql("DELETE FROM t; INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')"));
 
 test("the statement at the cursor is a whole definition", async () => {
@@ -228,7 +229,6 @@ test("Revert is offered after several statements, and stays after a query", asyn
 
 test("a restore to before the last change", async (context) => {
   const ids = () => psql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM r");
-  await psql("CREATE TABLE r (id int PRIMARY KEY); INSERT INTO r VALUES (1), (2)");
   await open("restore");
   await page.getByRole("slider").waitFor();
   await open("sql");
