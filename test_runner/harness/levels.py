@@ -13,6 +13,11 @@ SCALE = "OGEL_COMPACTION_SCALE"
 SHALLOW_TREE = {SCALE: os.environ.get(SCALE) or "128"}
 # For the broad suites: an empty database has about six levels, which takes more CPU time.
 DEEP_TREE = {SCALE: os.environ.get(SCALE) or "2048"}
+# The same, but the pageserver keeps megabytes of WAL in memory, as it does by default, so that a crash can lose them.
+DEEP_TREE_WITH_LATE_FLUSHES = DEEP_TREE | {
+    "OGEL_FREEZE_SIZE_MB": str(min(64 * int(DEEP_TREE[SCALE]), 4096)),
+    "OGEL_FREEZE_WAL_MB": str(min(256 * int(DEEP_TREE[SCALE]), 65536)),
+}
 
 
 def check_levels(

@@ -157,9 +157,9 @@ class SingleMachine(Deployment):
     pageservers = ("pageserver",)
     control_plane, host, proxy = "control-plane", "host", "proxy"
 
-    def __init__(self) -> None:
+    def __init__(self, limits: dict[str, str] = DEEP_TREE) -> None:
         super().__init__()
-        self.cluster = Cluster(environment=DEEP_TREE)
+        self.cluster = Cluster(environment=limits)
         self.passwords_key = self.cluster.dir / "passwords.key"
 
     def start(self, major: int) -> None:
@@ -194,8 +194,8 @@ class LocalProject(SingleMachine):
     project, database = "main", "postgres"
     has_proxy = False
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, limits: dict[str, str] = DEEP_TREE) -> None:
+        super().__init__(limits)
         self.is_main_stopped = True
 
     def start(self, major: int) -> None:
@@ -229,9 +229,9 @@ class SeparateServices(Deployment):
     pageservers = ("pageserver-1", "pageserver-2")
     control_plane, host, proxy = "control-plane-1", "host-1", "proxy-1"
 
-    def __init__(self) -> None:
+    def __init__(self, limits: dict[str, str]) -> None:
         super().__init__()
-        self.cluster = Servers(env={"pageserver": DEEP_TREE, "control-plane": {"OGEL_MAIN_SLEEPS_AFTER_S": "1"}})
+        self.cluster = Servers(env={"pageserver": limits, "control-plane": {"OGEL_MAIN_SLEEPS_AFTER_S": "1"}})
         self.passwords_key = self.cluster.keys / "control-plane/passwords.key"
 
     def start(self, major: int) -> None:
@@ -266,7 +266,7 @@ def run_with_repository(repository: Path, program: str, *args: str) -> Completed
     return subprocess.run([RELEASE / program, *args, "--json"], env=env, capture_output=True, text=True, timeout=240)
 
 
-DEPLOYMENTS: dict[str, Callable[[], Deployment]] = {
+DEPLOYMENTS: dict[str, Callable[[dict[str, str]], Deployment]] = {
     "project": SingleMachine,
     "local": LocalProject,
     "services": SeparateServices,

@@ -9,7 +9,7 @@ from random import Random
 
 import scenarios.operations  # noqa: F401 (registers the operations)
 from harness.cluster import PG_MAJOR, PG_MAJORS
-from harness.levels import check_levels
+from harness.levels import DEEP_TREE, DEEP_TREE_WITH_LATE_FLUSHES, check_levels
 from scenarios.checks import SCHEMA, check_catalog
 from scenarios.deployments import DEPLOYMENTS
 from scenarios.operations.backups import restore_all_backups
@@ -38,7 +38,8 @@ def run(
     deployment = deployment or ["services", "project", "local", "project"][seed % 4]
     major = min(PG_MAJORS) if "upgrade" in names or "trial_upgrade" in operations else PG_MAJOR
     log(f"seed {seed}: deployment {deployment}, PostgreSQL {major}")
-    scenario = Scenario(Random(seed), DEPLOYMENTS[deployment](), major, lambda line: log(f"    {line}"))
+    limits = DEEP_TREE_WITH_LATE_FLUSHES if "crash_and_roll_back" in names else DEEP_TREE
+    scenario = Scenario(Random(seed), DEPLOYMENTS[deployment](limits), major, lambda line: log(f"    {line}"))
     try:
         set_up(scenario, names)
         counts = Counter(step(scenario, names, log) for _ in range(steps))

@@ -108,7 +108,7 @@ def crash_and_roll_back(s: Scenario) -> None:
     step(s, branch, oldest)
     if s.chance(0.7):
         write_to(s, branch)
-    if s.chance(0.4):
+    if s.chance(0.5):
         s.log("archive all WAL")
         for one in oldest:
             # A safekeeper archives only what it knows to be committed, which a later commit proves.
@@ -129,12 +129,17 @@ def crash_and_roll_back(s: Scenario) -> None:
 
     if branch.slot is not None:
         branch.slot = slot
-    recover(s, *(["--force"] if s.chance(0.5) else []))
+    options = ["--force"] if s.chance(0.5) else []
+    # A dry run makes the pageserver examine all timelines, which changes what the recovery finds.
+    if s.chance(0.7):
+        deployment.cluster.run("recover", "--dry-run")
+    recover(s, *options)
     for one, index in oldest.items():
         adopt_state(s, one, index)
     # New WAL crosses the lost positions, which no branch and no term may refer to.
     for _round in range(2):
         write_to(s, branch)
+        s.sql(branch, "SELECT pg_logical_emit_message(false, 'padding', repeat('x', 1000000), true)")
         s.suspend(branch)
     for one in model.branches:
         s.verify(one)
