@@ -45,6 +45,19 @@ pub enum StoreError {
         /// What is wrong.
         cause: String,
     },
+    /// The object is larger than any valid one of its name. Trying again does not help.
+    #[error(
+        "object {key} has {size_bytes} bytes, which exceeds the limit of {limit_bytes}; another application may have \
+         overwritten the object: restore it, or use another bucket or prefix"
+    )]
+    TooLarge {
+        /// Its name.
+        key: String,
+        /// Its size.
+        size_bytes: u64,
+        /// The size that the reader accepts.
+        limit_bytes: u64,
+    },
 }
 
 impl StoreError {
@@ -55,7 +68,7 @@ impl StoreError {
 
     /// The object is missing or unusable, although the store works.
     pub fn is_object_lost(&self) -> bool {
-        matches!(self, StoreError::NotFound { .. } | StoreError::Undecryptable { .. })
+        matches!(self, StoreError::NotFound { .. } | StoreError::Undecryptable { .. } | StoreError::TooLarge { .. })
     }
 
     /// The object is certainly not there.

@@ -234,20 +234,17 @@ impl ObjectStore {
         let path = self.path(key)?;
         // How large it is shows only when it begins: until then there is the time of a request without bytes.
         let longest = retry::time_limit(self.inner.timeout, limit_bytes);
-        self.attempts_within(longest, "get", key, 0, || async {
+        let attempt = || async {
             let begin = self.inner.backend.store.get_opts(&path, GetOptions::default());
             let result = in_time(self.inner.timeout, begin).await??;
             let size = result.meta.size;
             if size > limit_bytes {
-                return Err(Failure::Permanent {
-                    cause: format!("object {key} has {size} bytes, which exceeds the limit of {limit_bytes}"),
-                    remedy: "another application may have overwritten the object: restore it, or use another bucket or \
-                         prefix",
-                });
+                return Ok(Err(size));
             }
-            in_time(retry::time_limit(self.inner.timeout, size), collect(result, size)).await?
-        })
-        .await
+            in_time(retry::time_limit(self.inner.timeout, size), collect(result, size)).await?.map(Ok)
+        };
+        let content = self.attempts_within(longest, "get", key, 0, attempt).await?;
+        content.map_err(|size_bytes| StoreError::TooLarge { key: key.to_owned(), size_bytes, limit_bytes })
     }
 
     /// Bytes of an object, exactly as many as asked for.

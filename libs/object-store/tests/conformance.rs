@@ -61,7 +61,7 @@ async fn created_once(store: &ObjectStore) {
         assert!(matches!(error, StoreError::AlreadyExists { .. }), "{error}");
     }
     assert_eq!(store.get("once/a", 4).await.unwrap(), "mine");
-    assert!(matches!(store.get("once/a", 3).await.unwrap_err(), StoreError::Refused { .. }), "larger than allowed");
+    assert!(matches!(store.get("once/a", 3).await.unwrap_err(), StoreError::TooLarge { .. }));
     assert_eq!(store.head("once/a").await.unwrap().size_bytes, 4);
 }
 

@@ -53,7 +53,7 @@ pub async fn check_credentials(layout: &Layout, environment: &Environment) -> an
     }
     let store = open_with_keys(layout, environment, &KeySettings::default())?;
     match timeout(TIMEOUT, store.identity()).await {
-        Ok(Err(error @ StoreError::Refused { .. })) => Err(error.into()),
+        Ok(Err(error @ (StoreError::Refused { .. } | StoreError::TooLarge { .. }))) => Err(error.into()),
         _ => Ok(()),
     }
 }

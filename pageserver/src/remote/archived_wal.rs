@@ -101,7 +101,7 @@ impl ArchivedWal {
 /// Whether [`ArchivedWal::read`] failed without showing that the WAL is missing or corrupt. An object that is gone
 /// after it was listed has been replaced by a longer one, which another listing finds.
 pub fn is_outage(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<StoreError>().is_some_and(|error| !matches!(error, StoreError::Undecryptable { .. }))
+    error.downcast_ref::<StoreError>().is_some_and(|error| error.is_not_found() || !error.is_object_lost())
 }
 
 /// The segment number of the WAL object with this key, and the end of its WAL.

@@ -90,7 +90,7 @@ impl LocalRecords {
     ) -> Result<Arc<TenantStore>, AttachError> {
         let store_id = match self.store_id.get_or_try_init(|| self.store.identity_or_new()).await {
             // Safekeepers and backups report a corrupt identity. It must not make pages unavailable.
-            Err(StoreError::Refused { .. }) => None,
+            Err(StoreError::Refused { .. } | StoreError::TooLarge { .. }) => None,
             found => Some(*found?),
         };
         let claimed = TenantStore::attach_behind(&self.store, tenant, newest, claimant, insistence).await?;
