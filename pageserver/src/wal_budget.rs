@@ -100,6 +100,11 @@ impl RecordReader {
         if self.in_use.is_some() { Payload::Keep } else { Payload::Wait }
     }
 
+    /// Whether the decoder is within a record for which memory is reserved.
+    pub fn has_reservation(&self) -> bool {
+        self.in_use.is_some()
+    }
+
     /// If the decoder has stopped for lack of memory, waits for it and returns true.
     pub async fn wait_for_memory(&mut self) -> bool {
         let Some(bytes) = self.wanted_bytes.take() else { return false };

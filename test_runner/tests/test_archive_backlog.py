@@ -1,7 +1,6 @@
 """The WAL archive falls behind: its parallel uploads leave temporary gaps, and its backlog slows writers."""
 
 import json
-import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -11,7 +10,7 @@ import pytest
 
 from harness import metrics
 from harness.cluster import Cluster, lsn, row, wait_until
-from harness.held_uploads import HeldUploads
+from harness.held_uploads import HeldUploads, held_uploads
 from harness.project import Project
 
 MakeCluster = Callable[..., Cluster]
@@ -21,9 +20,8 @@ SAFEKEEPERS = ["safekeeper-1", "safekeeper-2", "safekeeper-3"]
 
 @pytest.fixture
 def uploads() -> Iterator[HeldUploads]:
-    with tempfile.TemporaryDirectory(prefix="ogel-test-") as directory:
-        Path(directory).chmod(0o755)
-        yield HeldUploads(Path(directory))
+    with held_uploads() as held:
+        yield held
 
 
 def start(cluster: Cluster, uploads: HeldUploads, **variables: str) -> Project:

@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
+import pytest
+
+from harness import metrics
 from harness.cluster import Cluster, lsn, process_status, wait_until
+from harness.held_uploads import held_uploads
 from harness.project import Project
 
 RECORD_MB = 280
@@ -31,3 +38,50 @@ def test_large_records_need_little_memory(make_cluster: Callable[..., Cluster]) 
     project.sql(SUBTRANSACTIONS)
     project.ogel("branch", "create", "copy")
     assert project.sql("SELECT count(*) FROM t", branch="copy") == [(135001,)]
+
+
+@pytest.mark.slow
+def test_a_full_upload_queue_leaves_the_budget_to_other_projects(make_cluster: Callable[..., Cluster]) -> None:
+    cluster = make_cluster()
+    with ThreadPoolExecutor() as pool, held_uploads() as uploads:
+        cluster.environment = uploads.environment | {"OGEL_LARGE_RECORDS_MB": "1", "OGEL_UPLOAD_QUEUE_MB": "1"}
+        project = Project(cluster.up("--no-compute"), "shop")
+        path, layers = project.timeline_path(), f"{project.timeline()}/layers/"
+        (directory,) = cluster.dir.glob(f"pageserver/tenants/*/timelines/{project.timeline()}")
+        project.sql("CREATE TABLE t (a int); CREATE TABLE filler (a bytea)")
+
+        def state() -> Any:
+            return cluster.http("pageserver", path)
+
+        def waits() -> float:
+            found = metrics.read(cluster.http("pageserver", "/metrics").decode())
+            return sum(found["pageserver_wal_memory_waits_total"].values.values())
+
+        connection = project.connect()
+        # The commit record exceeds both the budget and what the pageserver reads at once.
+        connection.execute("BEGIN; " + SUBTRANSACTIONS.replace("135000", "300000"))
+        project.sql("INSERT INTO filler SELECT sha512(i::text::bytea) FROM generate_series(1, 30000) i")
+        written = lsn(project.sql("SELECT pg_current_wal_flush_lsn()::text")[0][0])
+        wait_until(lambda: lsn(state()["last_record_lsn"]) >= written, "the rows are ingested")
+        # The layer that will fill the queue is still being written when the record arrives.
+        uploads.hold(str(directory.relative_to(cluster.dir) / "layers"))
+        pool.submit(cluster.http, "pageserver", f"{path}/checkpoint", "POST")
+        wait_until(lambda: state()["layers"]["frozen"], "the layer is frozen")
+
+        # A request holds the budget while it reads a pipe, so the record gets it only when the queue is full.
+        (pipe := directory / "wal_prefix").unlink(missing_ok=True)
+        os.mkfifo(pipe)
+        pool.submit(cluster.http, "pageserver", f"{path}/wal_prefix")
+        with pipe.open("wb"):
+            pipe.unlink()
+            commit = pool.submit(connection.execute, "COMMIT")
+            wait_until(waits, "the record waits for memory")
+            uploads.hold(f"remote/{directory.parent.relative_to(cluster.dir / 'pageserver')}/{layers}")
+            wait_until(lambda: lsn(state()["disk_consistent_lsn"]) >= written, "the layer awaits its upload")
+
+        assert cluster.http("pageserver", f"{cluster.timeline_path()}/wal_prefix"), "each new branch needs this"
+        uploads.release()
+        commit.result()
+        connection.close()
+        project.ogel("branch", "create", "copy")
+        assert project.sql("SELECT count(*) FROM t", branch="copy") == [(300000,)]

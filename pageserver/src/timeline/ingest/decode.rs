@@ -149,6 +149,11 @@ impl Decoder {
         self.records.wait_for_memory().await
     }
 
+    /// Whether an incomplete record holds a part of the budget.
+    pub fn has_reservation(&self) -> bool {
+        self.records.has_reservation()
+    }
+
     /// Ingests all complete records, up to the first one for which there is no memory.
     pub fn decode(&mut self) -> Result<(), IngestError> {
         if self.fed_until.bytes_since(self.fed_at_tick) >= BURST_BYTES {
