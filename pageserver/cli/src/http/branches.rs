@@ -26,7 +26,8 @@ use pageserver::{
     },
     manifest::EditError,
     pageserver::Pageserver,
-    timeline::{InUse, commit_index::Position},
+    remote::UploadError,
+    timeline::{CheckpointError, InUse, commit_index::Position},
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -119,6 +120,12 @@ async fn create_from(
     Ok(Made { is_new, answer: timeline.made() })
 }
 
+/// Whether a move or a shutdown has ended the request, so that the tenant's next owner can carry it out.
+fn is_interrupted(cause: &anyhow::Error) -> bool {
+    matches!(cause.downcast_ref(), Some(CheckpointError::Closed | CheckpointError::ShuttingDown))
+        || matches!(cause.downcast_ref(), Some(UploadError::Closed | UploadError::Fenced(_) | UploadError::Stopped))
+}
+
 fn no_branch(error: &BranchError) -> ApiError {
     match error {
         BranchError::Source(source) => unavailable(source),
@@ -129,6 +136,7 @@ fn no_branch(error: &BranchError) -> ApiError {
         BranchError::Storage(cause) if cause.is::<EditError>() => {
             ApiError::conflict(error, "choose a later point in time")
         }
+        BranchError::Storage(cause) if is_interrupted(cause) => ApiError::unavailable(error, "repeat the request"),
         BranchError::Storage(_) => ApiError::internal(error, "fix the reported cause, then repeat the request"),
     }
 }
@@ -214,6 +222,9 @@ async fn lease(
     let (origin, lease) =
         pageserver.lease(timeline, &request.id, point, length).await.map_err(|error| match error {
             LeaseError::Point(error) => refused(&error),
+            LeaseError::Record(ref cause) if is_interrupted(cause) => {
+                ApiError::unavailable(&error, "repeat the request")
+            }
             LeaseError::Record(_) => ApiError::conflict(error, "choose another lease id or a later point in time"),
         })?;
     Ok(Json(Leased {

@@ -32,6 +32,9 @@ pub enum CheckpointError {
     /// The server stops.
     #[error("the server is shutting down")]
     ShuttingDown,
+    /// The timeline ingests nothing more in this process.
+    #[error("the timeline was closed, because it is moving to another pageserver or being deleted")]
+    Closed,
 }
 
 /// Somebody wants the open layer written; only ingest may freeze it, between two batches.
@@ -103,8 +106,10 @@ impl Timeline {
             }
             self.ask_for_checkpoint();
             tokio::select! {
+                biased;
                 () = flushed => {}
                 () = shutdown.wait() => return Err(CheckpointError::ShuttingDown),
+                () = self.closing.wait() => return Err(CheckpointError::Closed),
                 () = &mut deadline => {
                     let because = status.error.map_or(String::new(), |error| format!(": {error}"));
                     return Err(CheckpointError::TimedOut { asked, reached, seconds: timeout.as_secs(), because });
