@@ -9,17 +9,18 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use futures::future::join_all;
 use ogel_ids::{Lsn, TenantId, TimelineId};
 use ogel_object_store::{ObjectStore, StoreError};
 use ogel_pgwire::{Client, ConnectOptions, Endpoint, WireError, sqlstate};
 use ogel_storage_api::continuity::{Continuity, WalLoss};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
+use wal_decoder::stream::StreamDecoder;
 
 use crate::{
     branch::{
-        quorum_position::{Poll, poll},
+        quorum_position::{Poll, commit_lsn, poll},
         wal_of,
     },
     remote::archived_wal::ArchivedWal,
@@ -28,7 +29,7 @@ use crate::{
 
 /// How long a safekeeper is awaited after a majority has responded. It may be the only one that has later commits.
 pub(crate) const GRACE: Duration = Duration::from_secs(1);
-/// For a listing of the archive, and for a safekeeper's first WAL.
+/// For a listing of the archive, and for each response of a safekeeper.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const UNDEFINED_FILE: &str = "58P01";
@@ -64,19 +65,54 @@ impl Timeline {
     /// The complete examination for a recovery, which includes the ancestors' WAL up to each branch point.
     pub async fn examine(&self, safekeepers: &[Endpoint]) -> Result<Continuity, StoreError> {
         for ancestor in self.ancestors_to_ingest() {
-            ancestor.timeline.archived_wal().await?;
+            let archive = ancestor.timeline.archived_wal().await?;
             let found = ancestor.timeline.survey_with_probe(safekeepers).await;
             let lacks_wal = match found.loss {
                 Some(WalLoss::WalMissing) => ancestor.timeline.continuity().missing_lsn < Some(ancestor.lsn),
-                loss => loss.is_some() && found.committed_lsn < ancestor.lsn,
+                loss => loss.is_some() && ancestor.timeline.continuous_end(&archive, &found) < ancestor.lsn,
             };
             if lacks_wal {
-                let incomplete_ancestor = Some(ancestor.timeline.id);
-                return Ok(Continuity { loss: Some(WalLoss::BranchPointLost), incomplete_ancestor, ..found });
+                return Ok(Continuity { loss: Some(WalLoss::BranchPointLost), ..found });
             }
         }
-        self.archived_wal().await?;
-        Ok(self.survey_with_probe(safekeepers).await)
+        let archive = self.archived_wal().await?;
+        let found = self.survey_with_probe(safekeepers).await;
+        // An unavailable safekeeper may have the WAL of the gap.
+        let has_gap = found.unavailable == 0 && self.continuous_end(&archive, &found) < archive.end();
+        Ok(Continuity { loss: found.loss.map(|loss| if has_gap { WalLoss::WalMissing } else { loss }), ..found })
+    }
+
+    /// How far the archive continues the WAL of the pageserver and the safekeepers without a gap.
+    fn continuous_end(&self, archive: &ArchivedWal, found: &Continuity) -> Lsn {
+        archive.end_from(self.last_record_lsn().max(found.safekeeper_commit_lsn))
+    }
+
+    /// Whether a safekeeper sends the record after `lsn` intact. Fails if that is not certain, as when the safekeeper
+    /// that has reported `reported_lsn` as committed no longer responds.
+    pub(crate) async fn has_record_after(
+        &self,
+        safekeepers: &[Endpoint],
+        lsn: Lsn,
+        reported_lsn: Lsn,
+    ) -> anyhow::Result<bool> {
+        let mut highest_lsn = Lsn::INVALID;
+        for address in safekeepers {
+            let open = async {
+                let mut client = connect(address, (self.tenant, self.id)).await?;
+                anyhow::Ok((commit_lsn(&mut client).await?, client))
+            };
+            let Ok(Ok((end, client))) = timeout(PROBE_TIMEOUT, open).await else { continue };
+            highest_lsn = highest_lsn.max(end);
+            let decoder =
+                StreamDecoder::new(self.pg_version, lsn, self.wal_segment_size, Some(self.system_identifier))?;
+            match sends_record(client, decoder, end).await {
+                Ok(true) => return Ok(true),
+                Err(error) if !is_unreadable(&error) => bail!("could not read WAL from safekeeper {address}: {error}"),
+                _ => {}
+            }
+        }
+        ensure!(highest_lsn >= reported_lsn, "the safekeeper that has the WAL up to {reported_lsn} does not respond");
+        Ok(false)
     }
 
     /// The ancestors that have not ingested up to their branch points, oldest first.
@@ -131,7 +167,6 @@ impl Timeline {
             safekeeper_flush_lsn: polled.positions.iter().map(|one| one.flush_lsn).max().unwrap_or_default(),
             has_quorum: 2 * polled.positions.len() > members,
             unavailable: members - polled.positions.len() - polled.without,
-            incomplete_ancestor: None,
         }
     }
 }
@@ -162,23 +197,53 @@ pub(crate) async fn missing_wal(
     Ok(Some(lsn))
 }
 
-async fn has_wal(address: &Endpoint, (tenant, timeline): (TenantId, TimelineId), lsn: Lsn) -> Result<bool, WireError> {
+async fn connect(address: &Endpoint, (tenant, timeline): (TenantId, TimelineId)) -> Result<Client, WireError> {
     let options = ConnectOptions::new(address.clone())
         .parameter("replication", "true")
         .parameter("application_name", "pageserver")
         .setting("ogel.tenant", tenant)
         .setting("ogel.timeline", timeline);
+    Client::connect(&options).await
+}
+
+async fn has_wal(address: &Endpoint, id: (TenantId, TimelineId), lsn: Lsn) -> Result<bool, WireError> {
     let receive = async {
-        let client = Client::connect(&options).await?;
+        let client = connect(address, id).await?;
         let (mut reader, _writer) = client.copy_both(&format!("START_REPLICATION PHYSICAL {lsn} TIMELINE 1")).await?;
         while wal_of(reader.receive().await?.ok_or(WireError::Closed)?).is_none() {}
         Ok(true)
     };
-    let unreadable = [UNDEFINED_FILE, sqlstate::DATA_CORRUPTED];
     match receive.await {
-        Err(WireError::Server(refusal)) if unreadable.contains(&refusal.sqlstate.as_str()) => Ok(false),
+        Err(error) if is_unreadable(&error) => Ok(false),
         received => received,
     }
+}
+
+/// Whether the WAL from the decoder's position up to `end` begins with a valid record, which is not kept in memory.
+async fn sends_record(client: Client, mut decoder: StreamDecoder, end: Lsn) -> Result<bool, WireError> {
+    if decoder.fed_until() >= end {
+        return Ok(false);
+    }
+    let timed_out = |_| WireError::TimedOut("waiting for WAL");
+    let command = format!("START_REPLICATION PHYSICAL {} TIMELINE 1", decoder.fed_until());
+    let (mut reader, _writer) = timeout(PROBE_TIMEOUT, client.copy_both(&command)).await.map_err(timed_out)??;
+    let mut deadline = Instant::now() + PROBE_TIMEOUT;
+    while decoder.fed_until() < end {
+        let message = timeout_at(deadline, reader.receive()).await.map_err(timed_out)??;
+        let Some((_, wal)) = wal_of(message.ok_or(WireError::Closed)?) else { continue };
+        decoder.feed(wal);
+        match decoder.skip_record() {
+            Ok(None) => deadline = Instant::now() + PROBE_TIMEOUT,
+            decoded => return Ok(decoded.is_ok()),
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the safekeeper has reported that the WAL is missing or corrupt.
+fn is_unreadable(error: &WireError) -> bool {
+    let codes = [UNDEFINED_FILE, sqlstate::DATA_CORRUPTED];
+    matches!(error, WireError::Server(refusal) if codes.contains(&refusal.sqlstate.as_str()))
 }
 
 /// An empty safekeeper and a lagging one are not added up: both recover from the third.

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import sqlite3
 import subprocess
 from collections.abc import Callable, Iterator
@@ -18,6 +19,7 @@ import psycopg
 import pytest
 
 from harness.cluster import Cluster, freeze, lsn, wait_until
+from harness.held_uploads import held_uploads
 from harness.project import Project
 from scenarios.deployments import run_with_repository
 
@@ -200,10 +202,14 @@ def save_machine(project: Project, snapshot: Path) -> None:
     start(project)
 
 
-def crash_and_roll_back(project: Project, snapshot: Path) -> None:
+def crash(project: Project) -> None:
     for name in ["pageserver", "host", "control-plane", *SAFEKEEPERS]:
         project.cluster.chaos("kill", name)
     project.cluster.ogel("down")
+
+
+def crash_and_roll_back(project: Project, snapshot: Path) -> None:
+    crash(project)
     copy(snapshot, project.cluster.dir)
     start(project)
 
@@ -213,7 +219,8 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
 ) -> None:
     cluster = shop.cluster
     for name in ("parent", "saved", "restarted", "archived"):
-        shop.ogel("branch", "create", name)
+        shop.ogel("branch", "create", name, "--parent-passwords")  # new passwords would start its compute
+    suspend(shop)
     save_machine(shop, tmp_path / "snapshot")
 
     add_rows(shop, 1, "parent")
@@ -279,21 +286,33 @@ def test_h140_terms_of_lost_wal_fence_no_compute(shop: Project, store: Path, tmp
     assert shop.sql("SELECT count(*) FROM later") == [(50000,)]
 
 
+def create_unflushed_branch(project: Project) -> str:
+    """0.5.0 stored every branch before its parent's WAL, which a temporary branch imitates. Returns its timeline."""
+    child, source = "cd" * 16, {"branch": {"ancestor": project.timeline(), "is_temporary": True}}
+    path = project.timeline_path().replace(project.timeline(), child)
+    project.cluster.http("pageserver", path, "PUT", json.dumps({"source": source}).encode(), "application/json")
+    return child
+
+
+def roll_back_with_dev(project: Project, snapshot: Path, timeline: str) -> None:
+    """Afterward, the branch `dev` has this timeline."""
+    copy(snapshot, project.cluster.dir)
+    start(project)
+    project.cluster.ogel("down")
+    with closing(sqlite3.connect(project.cluster.dir / "control-plane/catalog.sqlite")) as catalog, catalog:
+        catalog.execute("UPDATE branch SET timeline = ? WHERE name = 'dev'", [timeline])
+    start(project)
+
+
 def test_h140_a_branch_whose_branch_point_is_lost_is_given_up_only_by_force(shop: Project, tmp_path: Path) -> None:
-    """0.5.0 stored every branch before its parent's WAL, which this test imitates with a temporary one."""
-    cluster, child = shop.cluster, "cd" * 16
+    cluster = shop.cluster
     shop.ogel("branch", "create", "dev")
     suspend(shop, "dev")
     save_machine(shop, tmp_path / "snapshot")
     add_rows(shop, 1)
-    source = {"branch": {"ancestor": shop.timeline(), "is_temporary": True}}
-    path = shop.timeline_path().replace(shop.timeline(), child)
-    cluster.http("pageserver", path, "PUT", json.dumps({"source": source}).encode(), "application/json")
-    crash_and_roll_back(shop, tmp_path / "snapshot")
-    cluster.ogel("down")
-    with closing(sqlite3.connect(cluster.dir / "control-plane/catalog.sqlite")) as catalog, catalog:
-        catalog.execute("UPDATE branch SET timeline = ? WHERE name = 'dev'", [child])
-    start(shop)
+    child = create_unflushed_branch(shop)
+    crash(shop)
+    roll_back_with_dev(shop, tmp_path / "snapshot", child)
 
     assert_refused(shop)
     found = recover(cluster, status=1)
@@ -306,13 +325,138 @@ def test_h140_a_branch_whose_branch_point_is_lost_is_given_up_only_by_force(shop
     assert shop.sql(COUNT, branch="dev") == [(100,)]
 
 
+def create_plain_shop(cluster: Cluster, store: Path, **variables: str) -> Project:
+    """Like `shop`, but unencrypted, and with the default limits, under which several segments cause no flush."""
+    cluster.environment = {"OGEL_REMOTE": f"file://{store}"} | variables
+    project = Project(cluster.up("--no-compute"), "shop")
+    project.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    return project
+
+
+def finish_segment(project: Project, store: Path) -> Path:
+    """Continues the WAL in a later segment, and returns the archived object of the current one."""
+    ((segment,),) = project.sql("SELECT pg_walfile_name(pg_current_wal_lsn())")
+    project.sql("SELECT pg_logical_emit_message(true, 'pad', repeat('x', 17000000))")
+    pattern = f"tenants/*/timelines/{project.timeline()}/wal/{segment}.zst"
+    archived: Path = wait_until(lambda: next(store.glob(pattern), None), "the segment is archived")
+    return archived
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", ["missing", "empty", "oversized"])
+def test_h140_a_defect_in_the_archive_before_a_branch_point_is_given_up_only_by_force(
+    make_cluster: Callable[..., Cluster], store: Path, tmp_path: Path, defect: str
+) -> None:
+    shop = create_plain_shop(make_cluster(), store)
+    shop.ogel("branch", "create", "dev")
+    suspend(shop, "dev")
+    save_machine(shop, tmp_path / "snapshot")
+    finish_segment(shop, store)
+    add_rows(shop, 1)
+    segment = finish_segment(shop, store)
+    add_rows(shop, 10)
+    child = create_unflushed_branch(shop)
+    suspend(shop)
+    for name in SAFEKEEPERS:
+        shop.cluster.http(name, "/v1/tails", "POST")
+    if defect == "missing":
+        segment.unlink()
+    else:
+        os.truncate(segment, 0 if defect == "empty" else 20 << 20)
+    crash(shop)
+    roll_back_with_dev(shop, tmp_path / "snapshot", child)
+
+    if defect == "missing":
+        assert [one["kept_lsn"] for one in recover(shop.cluster, "--dry-run", status=1).values()] == [None, None]
+    found = recover(shop.cluster, status=1)
+    assert [found["main"]["is_recovered"], found["dev"]["is_recovered"]] == [False, False]
+    found = recover(shop.cluster, "--force")
+    assert found["main"]["discarded_lsn"] is not None and found["dev"]["cause"] == "branch_point_lost"
+    assert shop.sql(COUNT) == shop.sql(COUNT, branch="dev") == [(100,)]
+
+
+@pytest.mark.slow
+def test_h140_a_safekeeper_that_returns_during_a_recovery_moves_no_branch_point(
+    shop: Project, store: Path, tmp_path: Path
+) -> None:
+    cluster, third, parent = shop.cluster, shop.cluster.dir / "safekeeper-3", shop.timeline()
+    shop.ogel("branch", "create", "dev")
+    suspend(shop, "dev")
+    save_machine(shop, tmp_path / "snapshot")
+    add_rows(shop, 1)
+    child = create_unflushed_branch(shop)
+    add_rows(shop, 10)
+    wait_for_commits(shop, "safekeeper-3")
+    cluster.chaos("kill", "pageserver")
+    cluster.chaos("kill", "host")
+    cluster.ogel("down")
+    copy(third, tmp_path / "third")
+    for tail in store.glob(f"tenants/*/timelines/{parent}/tails/*"):
+        tail.unlink()
+    roll_back_with_dev(shop, tmp_path / "snapshot", child)
+    cluster.chaos("kill", "safekeeper-3")
+    copy(tmp_path / "third", third)
+    control_plane, path = cluster.node("control-plane")["process"]["pid"], shop.timeline_path()
+
+    with ThreadPoolExecutor() as pool:
+        # The control plane fences a timeline after its examination, and before its salvage.
+        with socket.create_server(("127.0.0.1", cluster.http_port("safekeeper-3"))) as listener:
+            listener.settimeout(120)
+            recovery = pool.submit(recover, cluster, "--force", status=1)
+            while True:
+                with listener.accept()[0] as connection:
+                    if child.encode() in connection.recv(4096):
+                        freeze(control_plane)
+                        break
+        try:
+            cluster.chaos("resume", "safekeeper-3")
+            wait_until(lambda: cluster.http("safekeeper-3", path), "the third safekeeper has opened the parent")
+        finally:
+            os.kill(control_plane, signal.SIGCONT)
+        assert not recovery.result()["dev"]["is_recovered"]
+    assert recover(cluster)["dev"]["is_recovered"]
+    assert shop.sql(COUNT, branch="dev") == [(101,)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("defect", ["slow", "corrupt"])
+def test_h140_force_gives_up_no_wal_that_the_last_safekeeper_can_send(
+    make_cluster: Callable[..., Cluster], store: Path, defect: str
+) -> None:
+    """The defect is in its first segment. Only if that is corrupt, the archive has a copy."""
+    with held_uploads(holds_reads=True) as disk:
+        cluster = make_cluster()
+        shop = create_plain_shop(cluster, store, **disk.environment)
+        shop.sql("SELECT pg_logical_emit_message(true, 'test', 'the corrupt record')")
+        archived = finish_segment(shop, store)
+        finish_segment(shop, store)
+        add_rows(shop, 1)
+        wait_for_commits(shop, "safekeeper-3")
+        suspend(shop)
+        for name in ("pageserver", *SAFEKEEPERS[:2]):
+            cluster.chaos("kill", name)
+        for name in SAFEKEEPERS[:2]:
+            cluster.ogel("chaos", "wipe", "--force", name)
+        (segment,) = cluster.dir.glob(f"safekeeper-3/tenants/*/timelines/{shop.timeline()}/{archived.stem}")
+        if defect == "slow":
+            archived.unlink()
+            disk.hold(str(segment.relative_to(cluster.dir)))
+        else:
+            segment.write_bytes(segment.read_bytes().replace(b"the corrupt", b"THE CORRUPT"))
+        cluster.chaos("resume", "pageserver")
+
+        if defect == "slow":
+            assert not recover(cluster, "shop", "--force", status=1)["main"]["is_recovered"]
+            disk.release()
+        assert recover(cluster, "shop", "--force")["main"]["is_recovered"]
+        assert shop.sql(COUNT) == [(101,)]
+
+
 def test_h140_archived_wal_that_cannot_be_decoded_is_given_up_only_by_force(
     make_cluster: Callable[..., Cluster], store: Path, tmp_path: Path
 ) -> None:
     cluster = make_cluster()
-    cluster.environment = {"OGEL_REMOTE": f"file://{store}"}
-    shop = Project(cluster.up("--no-compute"), "shop")
-    shop.sql("CREATE TABLE t AS SELECT generate_series(1, 100) AS a")
+    shop = create_plain_shop(cluster, store)
     save_machine(shop, tmp_path / "snapshot")
     add_rows(shop, 1)
     shop.sql("SELECT pg_logical_emit_message(true, 'test', 'the corrupt record')")

@@ -82,6 +82,14 @@ impl Pageserver {
             return Err(error.into());
         }
         let trimmed_to = timeline.checkpoint(self.wait_lsn_timeout, &self.shutdown).await?;
+        // The WAL may still return, with a safekeeper or a repaired archive.
+        if let Some((child, lsn)) = timeline.branches().into_iter().find(|(_, lsn)| *lsn > trimmed_to) {
+            anyhow::bail!(
+                "timeline {} lacks the WAL up to {lsn}, where its branch {child} begins; run `ogel recover`, or delete \
+                 that branch permanently",
+                timeline.id
+            );
+        }
         timeline.record(&Edit::State { state: TimelineState::Retired { trimmed_to } }).await
     }
 

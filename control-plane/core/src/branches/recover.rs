@@ -33,8 +33,8 @@ struct Attempt<'a> {
     project: &'a Project,
     options: RecoverProject,
     report: BranchRecovery,
-    /// The ancestor whose WAL ends before the subject begins.
-    incomplete_ancestor: Option<TimelineId>,
+    /// The highest commit position that a safekeeper has reported.
+    safekeeper_commit_lsn: Lsn,
     /// Where the subject's own WAL begins.
     start_lsn: Option<Lsn>,
 }
@@ -65,6 +65,41 @@ fn replaced_timeline(BranchRecovery { name, is_snapshot, .. }: &BranchRecovery) 
     ))
 }
 
+fn lost_branch_point(cause: &str) -> Problem {
+    Problem::not_now(format!(
+        "could not read the WAL that leads to its branch point: {cause}; hint: start all safekeepers, or restore a \
+         backup; --force continues from the last commit before that point, and gives up all later ones"
+    ))
+}
+
+impl Attempt<'_> {
+    /// Fails if the salvaged WAL contradicts the examination, or if it is incomplete and the loss was not accepted.
+    fn accept(&mut self, salvage: &Salvage) -> Result<(), Problem> {
+        let Salvage { stored_lsn, error, incomplete_ancestor, .. } = salvage;
+        let was_branch_point_lost = self.report.cause == Some(WalLoss::BranchPointLost);
+        if was_branch_point_lost && incomplete_ancestor.is_none() {
+            return Err(Problem::not_now("the WAL up to its branch point has returned; hint: repeat the command"));
+        }
+        let is_newly_incomplete = incomplete_ancestor.is_some() && !was_branch_point_lost;
+        if error.is_none() && (is_newly_incomplete || *stored_lsn < self.safekeeper_commit_lsn) {
+            return Err(Problem::not_now(format!(
+                "the safekeeper that has the WAL after {stored_lsn} no longer responds; hint: repeat the command"
+            )));
+        }
+        if is_newly_incomplete {
+            self.report.cause = Some(WalLoss::BranchPointLost);
+        }
+        match error.as_ref().filter(|_| !self.options.force) {
+            None => Ok(()),
+            Some(error) if is_newly_incomplete => Err(lost_branch_point(error)),
+            Some(error) => Err(Problem::not_now(format!(
+                "could not ingest the committed WAL after {stored_lsn}: {error}; hint: repair the cause, or give up \
+                 that WAL with --force"
+            ))),
+        }
+    }
+}
+
 impl Restorer {
     /// Safe to repeat. A subject that fails does not keep the others from being recovered.
     pub async fn recover(&self, project: &str, options: RecoverProject) -> Result<ProjectRecovery, Problem> {
@@ -84,7 +119,7 @@ impl Restorer {
                 project: &project,
                 options,
                 report: BranchRecovery::default(),
-                incomplete_ancestor: None,
+                safekeeper_commit_lsn: Lsn::INVALID,
                 start_lsn: None,
             };
             let error = self.recover_one(subject, &mut attempt).await.err().map(|problem| problem.message);
@@ -113,7 +148,7 @@ impl Restorer {
             return Err(replaced_timeline(report));
         }
         (report.cause, report.unavailable_safekeepers) = (found.loss, found.unavailable);
-        (attempt.incomplete_ancestor, attempt.start_lsn) = (found.incomplete_ancestor, state.start_lsn);
+        (attempt.safekeeper_commit_lsn, attempt.start_lsn) = (found.safekeeper_commit_lsn, state.start_lsn);
         match found.loss {
             None if found.has_quorum => {
                 return self.storage.check_ingest(attempt.project.tenant, timeline, found.safekeeper_commit_lsn).await;
@@ -125,10 +160,7 @@ impl Restorer {
                 ));
             }
             Some(WalLoss::BranchPointLost) if !attempt.options.force => {
-                return Err(Problem::not_now(
-                    "the WAL that leads to its branch point no longer exists; hint: start all safekeepers, or restore \
-                     a backup; --force continues from the last commit before that point, and gives up all later ones",
-                ));
+                return Err(lost_branch_point("it no longer exists"));
             }
             Some(WalLoss::WalMissing) if !attempt.options.force => {
                 let lsn = found.committed_lsn;
@@ -210,20 +242,12 @@ impl Restorer {
 
     /// Fences a timeline, and creates a branch of it that has all its committed WAL.
     async fn continue_timeline(&self, old: TimelineId, attempt: &mut Attempt<'_>) -> Result<PendingTimeline, Problem> {
-        let (tenant, report) = (attempt.project.tenant, &mut attempt.report);
+        let tenant = attempt.project.tenant;
         self.storage.depose(tenant, old).await?;
-        let source = attempt.incomplete_ancestor.unwrap_or(old);
-        let Salvage { stored_lsn, last_commit, error } = self.storage.salvage(tenant, source).await?;
-        // If a safekeeper has returned with the missing WAL, the ancestor now ends after the branch point.
-        if source != old && self.storage.continuity(tenant, old).await?.incomplete_ancestor != Some(source) {
-            return Err(Problem::not_now("the WAL up to its branch point has returned; hint: repeat the command"));
-        }
-        if let Some(error) = error.as_ref().filter(|_| !attempt.options.force) {
-            return Err(Problem::not_now(format!(
-                "could not ingest the committed WAL after {stored_lsn}: {error}; hint: repair the cause, or give up \
-                 that WAL with --force"
-            )));
-        }
+        let salvage = self.storage.salvage(tenant, old).await?;
+        attempt.accept(&salvage)?;
+        let Salvage { stored_lsn, last_commit, error, incomplete_ancestor } = salvage;
+        let (source, report) = (incomplete_ancestor.unwrap_or(old), &mut attempt.report);
         // Otherwise the archive ends within a record, which is no loss.
         let unreadable = report.kept_lsn.filter(|_| error.is_some());
         report.discarded_lsn = report.discarded_lsn.max(unreadable).filter(|end| *end > stored_lsn);

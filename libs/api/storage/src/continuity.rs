@@ -33,7 +33,8 @@ pub enum WalLoss {
 /// `GET …/timeline/TL/continuity`
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct Continuity {
-    /// Null if the safekeepers that responded show no loss.
+    /// Null if the safekeepers that responded show no loss. With `branch_point_lost`, the other fields describe the
+    /// ancestor.
     pub loss: Option<WalLoss>,
     /// The pageserver, the object store or a safekeeper proves that WAL was committed up to here.
     pub committed_lsn: Lsn,
@@ -45,9 +46,6 @@ pub struct Continuity {
     pub has_quorum: bool,
     /// The number of safekeepers that did not respond, or could not open the timeline.
     pub unavailable: usize,
-    /// With `branch_point_lost`, that ancestor. The other fields then describe the ancestor.
-    #[serde(default)]
-    pub incomplete_ancestor: Option<TimelineId>,
 }
 
 /// `POST …/timeline/TL/salvage`
@@ -59,6 +57,9 @@ pub struct Salvage {
     pub last_commit: Option<String>,
     /// Why committed WAL after `stored_lsn` cannot be read. A temporary failure fails the request instead.
     pub error: Option<String>,
+    /// The ancestor whose readable WAL ends before the branch point. The other fields then describe it.
+    #[serde(default)]
+    pub incomplete_ancestor: Option<TimelineId>,
 }
 
 /// The open timelines of a pageserver whose safekeepers were rolled back.

@@ -58,37 +58,50 @@ impl InUse {
     pub async fn salvage(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> anyhow::Result<Salvage> {
         // A timeline ingests nothing until its ancestors have reached their branch points.
         for ancestor in self.ancestors_to_ingest() {
-            let unreadable = ancestor.timeline.salvage_own(safekeepers, shutdown).await?;
-            ensure!(
-                ancestor.timeline.last_record_lsn() >= ancestor.lsn,
-                "the ancestor {} ends before the branch point {}: {}",
-                ancestor.timeline.id,
-                ancestor.lsn,
-                unreadable.as_deref().unwrap_or("it has no later WAL")
-            );
+            let error = ancestor.timeline.salvage_own(safekeepers, shutdown).await?;
+            // Not the ingested position, which a safekeeper that has returned can advance at any time.
+            let salvaged = ancestor.timeline.salvaged(error);
+            if salvaged.stored_lsn < ancestor.lsn {
+                return Ok(Salvage { incomplete_ancestor: Some(ancestor.timeline.id), ..salvaged });
+            }
         }
         let error = self.salvage_own(safekeepers, shutdown).await?;
+        Ok(self.salvaged(error))
+    }
+
+    fn salvaged(&self, error: Unreadable) -> Salvage {
         let last_commit = self.head().state.newest_commit.map(|time| time.to_string());
-        Ok(Salvage { stored_lsn: self.disk_consistent_lsn(), last_commit, error })
+        Salvage { stored_lsn: self.disk_consistent_lsn(), last_commit, error, incomplete_ancestor: None }
     }
 
     async fn salvage_own(&self, safekeepers: &[Endpoint], shutdown: &Shutdown) -> anyhow::Result<Unreadable> {
-        let archive = self.archived_wal().await?;
-        let found = self.survey_with_probe(safekeepers).await;
-        let commit_lsn = found.safekeeper_commit_lsn;
-        let on_safekeepers = match found.loss {
-            Some(WalLoss::WalMissing) => Some("neither the safekeepers nor the object store have it".to_owned()),
-            _ => self.ingest_until(commit_lsn, shutdown).await?,
-        };
-        if self.disk_consistent_lsn() >= self.last_record_lsn().max(archive.end()).max(commit_lsn) {
-            return Ok(None);
+        loop {
+            let archive = self.archived_wal().await?;
+            let found = self.survey_with_probe(safekeepers).await;
+            let commit_lsn = found.safekeeper_commit_lsn;
+            let on_safekeepers = match found.loss {
+                Some(WalLoss::WalMissing) => Some("neither the safekeepers nor the object store have it".to_owned()),
+                _ => self.ingest_until(commit_lsn, safekeepers, shutdown).await?,
+            };
+            let before = self.last_record_lsn();
+            if self.disk_consistent_lsn() >= before.max(archive.end()).max(commit_lsn) {
+                return Ok(None);
+            }
+            let in_archive = self.ingest_and_flush(archive).await?;
+            let reached = self.disk_consistent_lsn();
+            // The safekeepers may be able to continue after the part that only the archive had.
+            if reached <= before || reached >= commit_lsn {
+                return Ok(in_archive.or(on_safekeepers.filter(|_| reached < commit_lsn)));
+            }
         }
-        // If this succeeds, the ingest task works, so it was not the cause of a timeout above.
-        let in_archive = self.ingest_and_flush(archive).await?;
-        Ok(in_archive.or(on_safekeepers.filter(|_| self.last_record_lsn() < commit_lsn)))
     }
 
-    async fn ingest_until(&self, lsn: Lsn, shutdown: &Shutdown) -> anyhow::Result<Unreadable> {
+    async fn ingest_until(
+        &self,
+        lsn: Lsn,
+        safekeepers: &[Endpoint],
+        shutdown: &Shutdown,
+    ) -> anyhow::Result<Unreadable> {
         loop {
             let before = self.last_record_lsn();
             match self.wait_for(lsn.max(before), Term(u64::MAX), INGEST_TIMEOUT, shutdown).await {
@@ -96,6 +109,11 @@ impl InUse {
                 Err(error @ WaitError::TimedOut { .. }) => {
                     let uploads = self.store.status();
                     ensure!(uploads.queued == 0, "{}", uploads.error.as_deref().unwrap_or("uploads are pending"));
+                    // The time proves nothing: ingestion also waits for memory, for the disks and for a large record.
+                    ensure!(
+                        self.ingest_status().stopped || !self.has_record_after(safekeepers, before, lsn).await?,
+                        "a safekeeper has the WAL, but its ingestion is delayed: {error}"
+                    );
                     return Ok(Some(error.to_string()));
                 }
                 waited => return Ok(waited.map(|()| None)?),
