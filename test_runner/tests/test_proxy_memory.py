@@ -11,6 +11,8 @@ from contextlib import ExitStack, closing
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
+
 from harness.cluster import process_status, wait_until
 from harness.project import MakeProject, Project
 from harness.raw_login import message
@@ -26,17 +28,21 @@ def connect(project: Project) -> http.client.HTTPConnection:
     return http.client.HTTPConnection("127.0.0.1", urlsplit(project.url()).port, timeout=60)
 
 
+def send(project: Project, body: dict[str, Any], path: str = "/sql") -> Any:
+    with closing(connect(project)) as connection:
+        connection.request("POST", path, json.dumps(body), {"neon-connection-string": project.url()})
+        response = connection.getresponse()
+        return json.load(response) if path == "/sql" else response.status
+
+
 def post(project: Project, query: str, *parameters: Any) -> Any:
     """The rows, or the SQLSTATE of the error."""
-    with closing(connect(project)) as connection:
-        body = json.dumps({"query": query, "params": parameters})
-        connection.request("POST", "/sql", body, {"neon-connection-string": project.url()})
-        response = json.load(connection.getresponse())
-        return response.get("rows", response.get("code"))
+    response = send(project, {"query": query, "params": parameters})
+    return response.get("rows", response.get("code"))
 
 
 def begin_upload(project: Project, path: str, length: int) -> http.client.HTTPConnection:
-    """Sends only the headers of a request, and waits until the proxy has reserved memory for its body."""
+    """Sends only the headers of a request, and waits until the proxy asks for its body."""
     connection = connect(project)
     headers = {"neon-connection-string": project.url(), "content-length": str(length), "expect": "100-continue"}
     connection.request("POST", path, headers=headers)
@@ -49,12 +55,15 @@ def test_running_http_statements_hold_no_memory(project: Project) -> None:
     with ThreadPoolExecutor(6) as clients, project.connect() as owner:
         owner.execute("SELECT pg_advisory_lock(1)")
         before = resident_mb(project)
-        requests = [clients.submit(post, project, query, text) for _ in range(6)]
+        batch = {"queries": [{"query": query, "params": [text]}, {"query": "SELECT 1"}]}
+        batches = [clients.submit(send, project, batch) for _ in range(3)]
+        requests = [clients.submit(post, project, query, text) for _ in range(3)]
         blocked = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
         wait_until(lambda: owner.execute(blocked).fetchone() == (6,), "all statements wait for the lock")
         assert resident_mb(project) - before < 40
         owner.execute("SELECT pg_advisory_unlock(1)")
-        assert [request.result()[0]["length"] for request in requests] == [len(text)] * 6
+        assert [request.result()[0]["length"] for request in requests] == [len(text)] * 3
+        assert [request.result()["results"][0]["rows"][0]["length"] for request in batches] == [len(text)] * 3
 
 
 def test_stalled_uploads_delay_only_large_requests_of_their_owner(make_project: MakeProject) -> None:
@@ -62,14 +71,36 @@ def test_stalled_uploads_delay_only_large_requests_of_their_owner(make_project: 
     query, text = "SELECT length($1::text)", "x" * MB
     with ThreadPoolExecutor(1) as client, ExitStack() as uploads:
         assert post(project, "SELECT 1 AS a") == post(other, "SELECT 1 AS a") == [{"a": 1}]
-        for path, length in [("/sql", 16 * MB), ("/sql", 8 * MB), *[("/api/v2/projects", 16 * MB)] * 2]:
+        for path, length in [("/sql", 16 * MB), ("/sql", 8 * MB), *[("/api/v2/projects", 16 * MB)] * 8]:
             uploads.enter_context(closing(begin_upload(project, path, length)))
+        assert send(project, {"padding": "x" * 50_000}, "/api/v2/projects") == 401
         waiting = client.submit(post, project, query, text)
         assert post(other, query, text) == [{"length": MB}]
         assert post(project, query, "short") == [{"length": 5}]
         assert not waiting.done()
         uploads.close()
         assert waiting.result() == [{"length": MB}]
+
+
+@pytest.mark.slow
+def test_blocked_batches_yield_their_memory_to_another_project(make_project: MakeProject) -> None:
+    *holders, other = (make_project() for _ in range(5))
+    first = [{"query": "INSERT INTO t DEFAULT VALUES"}, {"query": "SELECT pg_advisory_xact_lock_shared(1)"}]
+    query, sizes_mb = "SELECT length($1::text)", [15, 15, 15, 12, 9, 7, 5, 4, 3]
+    blocked = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"
+    batches = []
+    with ThreadPoolExecutor(len(holders) * len(sizes_mb)) as clients, ExitStack() as locks:
+        for project in holders:
+            owner = locks.enter_context(project.connect())
+            owner.execute("CREATE TABLE t (); SELECT pg_advisory_lock(1)")
+            for count, size_mb in enumerate(sizes_mb, 1):
+                last = {"query": query, "params": ["x" * size_mb * MB]}
+                batches.append(clients.submit(send, project, {"queries": [*first, last]}))
+                wait_until(lambda o=owner, c=count: o.execute(blocked).fetchone() == (c,), "it waits")  # type: ignore[misc]
+        assert post(other, query, "x" * 15 * MB) == [{"length": 15 * MB}]
+    codes = [batch.result().get("code") for batch in batches]
+    assert set(codes) == {None, "53000"} and codes.count("53000") <= 4, codes
+    assert sum(project.sql("SELECT count(*) FROM t")[0][0] for project in holders) == codes.count(None)
 
 
 def test_http_requests_above_a_limit_are_refused(project: Project) -> None:

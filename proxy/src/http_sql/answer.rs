@@ -2,7 +2,10 @@
 
 use std::{
     io::{self, Write},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -16,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    budget::{Budget, Owner, Reservation},
+    budget::{Budget, Requester, Reservation},
     json::{Form, LONGEST_ANSWER, Text},
     request::Request,
 };
@@ -98,7 +101,7 @@ pub struct Exchange<'a> {
     answer: Text,
     /// The server waits for a Sync, which commits.
     waits: bool,
-    is_committing: bool,
+    is_committing: &'a AtomicBool,
     limits: Limits<'a>,
     held: Held,
     allowed_bytes: usize,
@@ -108,13 +111,13 @@ pub struct Exchange<'a> {
 pub struct Limits<'a> {
     pub places: Arc<Semaphore>,
     pub budget: &'a Budget,
-    pub owner: Owner,
+    pub requester: Requester,
 }
 
 #[derive(Default)]
 struct Held {
     place: Option<OwnedSemaphorePermit>,
-    memory: Vec<Reservation>,
+    memory: Option<Reservation>,
 }
 
 /// An answer, until it was read.
@@ -136,7 +139,7 @@ impl From<Answer> for Bytes {
 }
 
 impl<'a> Exchange<'a> {
-    pub fn with(server: &'a mut ServerStream, form: Form, limits: Limits<'a>) -> Self {
+    pub fn with(server: &'a mut ServerStream, form: Form, limits: Limits<'a>, is_committing: &'a AtomicBool) -> Self {
         let server = BufReader::with_capacity(READ_BYTES, server);
         let (report, answer) = (Report::default(), Text::default());
         Self {
@@ -146,7 +149,7 @@ impl<'a> Exchange<'a> {
             own_writes: None,
             answer,
             waits: false,
-            is_committing: false,
+            is_committing,
             limits,
             held: Held::default(),
             allowed_bytes: SHORT_ANSWER,
@@ -168,7 +171,7 @@ impl<'a> Exchange<'a> {
             self.query(statement).await?;
         }
         self.put(b"]}")?;
-        self.is_committing = true;
+        self.is_committing.store(true, Relaxed);
         self.command("COMMIT").await
     }
 
@@ -243,7 +246,7 @@ impl<'a> Exchange<'a> {
             return Err(broken(WireError::TooLong { tag: char::from(tag), length, limit }));
         }
         // Once the commit is sent, a refusal could no longer undo the request.
-        let needed = if self.is_committing { length } else { self.answer.as_ref().len() + length };
+        let needed = if self.is_committing.load(Relaxed) { length } else { self.answer.as_ref().len() + length };
         self.reserve(needed).await?;
         let mut body = vec![0; length];
         self.server.read_exact(&mut body).await.map_err(gone)?;
@@ -255,21 +258,21 @@ impl<'a> Exchange<'a> {
         if bytes <= self.allowed_bytes {
             return Ok(());
         }
-        let more = (bytes - self.allowed_bytes).next_multiple_of(SHORT_ANSWER);
-        let (Limits { places, budget, owner }, held) = (&self.limits, &mut self.held);
+        let allowed = bytes.next_multiple_of(SHORT_ANSWER);
+        let (Limits { places, budget, requester }, held) = (&self.limits, &mut self.held);
         let reserved = async {
             if held.place.is_none() {
                 held.place = places.clone().acquire_owned().await.ok();
             }
-            budget.reserve(owner, more).await
+            let (memory, bytes) = (held.memory.get_or_insert_with(|| budget.begin(requester)), allowed - SHORT_ANSWER);
+            budget.grow(memory, bytes, bytes).await
         };
-        let Ok(Ok(reservation)) = timeout(PLACE_TIMEOUT, reserved).await else {
+        let Ok(Ok(())) = timeout(PLACE_TIMEOUT, reserved).await else {
             let text = "other clients are still reading large results, so no changes were committed";
             let refused = ServerMessage::error(sqlstate::INSUFFICIENT_RESOURCES, text);
             return Err(refusal(&refused.with_hint("Try again later, or request fewer rows.")));
         };
-        self.held.memory.push(reservation);
-        self.allowed_bytes += more;
+        self.allowed_bytes = allowed;
         Ok(())
     }
 
@@ -291,7 +294,7 @@ impl<'a> Exchange<'a> {
         if !std::mem::take(&mut self.waits) {
             return Ok(());
         }
-        self.is_committing = true;
+        self.is_committing.store(true, Relaxed);
         let mut out = BytesMut::new();
         put_message(&mut out, b'S', |_| {});
         self.send(out).await
@@ -340,7 +343,7 @@ fn put_execution(out: &mut BytesMut, waits: bool) {
 mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::*;
+    use super::{super::budget::Owner, *};
 
     /// Others read slowly, and somebody waits for the rows that this statement has locked.
     #[tokio::test(start_paused = true)]
@@ -359,8 +362,9 @@ mod tests {
         compute.write_all(&out[..100]).await.expect("written");
         let form = Form { is_raw: true, is_array: true };
         let (places, budget) = (Arc::new(Semaphore::new(places)), Budget::new(memory));
-        let limits = Limits { places, budget: &budget, owner: Owner::Project("shop".into()) };
-        let mut exchange = Exchange::with(&mut server, form, limits);
+        let requester = Requester { owner: Owner::Project("shop".into()), revoked: Default::default() };
+        let (limits, is_committing) = (Limits { places, budget: &budget, requester }, AtomicBool::new(false));
+        let mut exchange = Exchange::with(&mut server, form, limits, &is_committing);
         let failed =
             exchange.carry_out(Request { begin: None, messages: Bytes::new() }).await.expect_err("there is no place");
         assert_eq!((&failed["code"], &failed["severity"]), (&json!("53000"), &json!("ERROR")));

@@ -6,19 +6,19 @@ use axum::body::{Body, Bytes, HttpBody};
 use ogel_pgwire::{ServerMessage, sqlstate};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::budget::{Budget, Owner, Reservation};
+use super::budget::{Budget, Requester, Reservation};
 
 const MAX_BYTES: usize = 16 << 20;
 /// A body of this size is no larger than the buffers of its connection, and never waits for the budget.
-const UNRESERVED_BYTES: usize = 16 << 10;
-/// An upload can lag behind the minimum rate by this much. A slow client would otherwise keep its reservation.
+pub const UNRESERVED_BYTES: usize = 16 << 10;
+/// An upload can lag behind the minimum rate by this much, however fast it began. It would otherwise keep its memory.
 const GRACE: Duration = Duration::from_secs(10);
-const MIN_BYTES_PER_MS: usize = 64;
+const MIN_BYTES_PER_S: f64 = 64_000.0;
 
 /// Data whose memory stays reserved until it is dropped.
 pub struct Buffered {
     data: Vec<u8>,
-    reservation: Reservation,
+    reservation: Option<Reservation>,
 }
 
 impl AsRef<[u8]> for Buffered {
@@ -35,36 +35,51 @@ impl Buffered {
 
     /// Releases the part of the reservation that the data does not use.
     pub fn into_bytes(mut self) -> Bytes {
-        self.reservation.shrink_to(self.data.len());
+        if let Some(reservation) = &mut self.reservation {
+            reservation.shrink_to(self.data.len());
+        }
         Bytes::from_owner(self)
     }
 }
 
-/// Reads a body, after reserving `copies` times its length.
-pub async fn read(body: &mut Body, budget: &Budget, owner: &Owner, copies: usize) -> Result<Buffered, ServerMessage> {
+/// Reads a body. Memory is reserved as it arrives, and then for `copies` times its length.
+pub async fn read(
+    body: &mut Body,
+    budget: &Budget,
+    requester: &Requester,
+    copies: usize,
+) -> Result<Buffered, ServerMessage> {
     let declared = body.size_hint().exact().map(|length| usize::try_from(length).unwrap_or(usize::MAX));
-    let (mut data, mut reservation, mut began) = (Vec::<u8>::new(), None, Instant::now());
-    let mut chunk = Bytes::new();
+    let (mut data, mut reservation, mut deadline) = (Vec::<u8>::new(), None, Instant::now() + GRACE);
+    let (mut chunk, max_length) = (Bytes::new(), declared.unwrap_or(MAX_BYTES).min(MAX_BYTES));
     loop {
-        let length = declared.unwrap_or(data.len() + chunk.len());
+        let received = data.len() + chunk.len();
+        let length = declared.unwrap_or(received);
         if length > MAX_BYTES {
             let text = format!("the request exceeds {} MB", MAX_BYTES >> 20);
             return Err(ServerMessage::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text));
         }
-        if length > UNRESERVED_BYTES && reservation.is_none() {
-            reservation = Some(budget.reserve(owner, declared.unwrap_or(MAX_BYTES) * copies).await?);
-            began = Instant::now();
+        if length > UNRESERVED_BYTES && (reservation.is_none() || received > data.capacity()) {
+            let (capacity, waiting_since) = ((2 * received).min(max_length), Instant::now());
+            let reserved = reservation.get_or_insert_with(|| budget.begin(requester));
+            budget.grow(reserved, capacity, max_length * copies).await?;
+            deadline += waiting_since.elapsed();
+            data.reserve_exact(capacity.saturating_sub(data.len()));
         }
-        data.reserve(length - data.len());
         data.extend_from_slice(&chunk);
-        let deadline = began + GRACE + Duration::from_millis((data.len() / MIN_BYTES_PER_MS) as u64);
+        deadline += Duration::from_secs_f64(chunk.len() as f64 / MIN_BYTES_PER_S);
+        deadline = deadline.min(Instant::now() + GRACE);
         match timeout_at(deadline, next_chunk(body)).await {
-            Ok(None) => return Ok(Buffered { data, reservation: reservation.unwrap_or_default() }),
+            Ok(None) => break,
             Ok(Some(Ok(next))) => chunk = next,
             Ok(Some(Err(error))) => return Err(incomplete(&error.to_string())),
             Err(_) => return Err(incomplete("the client sent it too slowly")),
         }
     }
+    if let Some(reserved) = &mut reservation {
+        budget.grow(reserved, data.len() * copies, max_length * copies).await?;
+    }
+    Ok(Buffered { data, reservation })
 }
 
 /// Skips the rest of a refused request. A client that is still sending would otherwise miss the response.
@@ -86,19 +101,21 @@ fn incomplete(reason: &str) -> ServerMessage {
 mod tests {
     use futures::{StreamExt, stream};
 
-    use super::*;
+    use super::{super::budget::Owner, *};
 
     #[tokio::test(start_paused = true)]
     async fn a_stalled_upload_loses_its_reservation() {
-        let (budget, owner) = (Budget::new(256 << 20), Owner::Project("shop".into()));
-        let first = stream::iter([std::io::Result::Ok(vec![0_u8; UNRESERVED_BYTES + 1])]);
+        let budget = Budget::new(256 << 20);
+        let requester = Requester { owner: Owner::Project("shop".into()), revoked: Default::default() };
+        let (first, began) = (stream::iter([std::io::Result::Ok(vec![0_u8; 4 << 20])]), Instant::now());
         let mut body = Body::from_stream(first.chain(stream::pending()));
         let reserved = async {
             tokio::time::sleep(GRACE / 2).await;
             budget.reserved_bytes()
         };
-        let (read, reserved) = tokio::join!(read(&mut body, &budget, &owner, 1), reserved);
+        let (read, reserved) = tokio::join!(read(&mut body, &budget, &requester, 1), reserved);
         assert_eq!(read.err().map(|error| error.sqlstate).as_deref(), Some("08006"));
-        assert_eq!((reserved, budget.reserved_bytes()), (MAX_BYTES, 0));
+        assert_eq!((reserved, budget.reserved_bytes()), (8 << 20, 0));
+        assert!(began.elapsed() < 2 * GRACE, "a fast beginning gives it no more time");
     }
 }

@@ -18,7 +18,16 @@ mod pass_on;
 mod request;
 mod websocket;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    net::SocketAddr,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use axum::{
     Json, Router,
@@ -36,6 +45,8 @@ use hyper_util::{
 use ogel_api::proxy::Awake;
 use ogel_pgwire::{ServerMessage, prepare_link, sqlstate};
 use serde_json::Value;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use crate::{
     activity::Mark,
@@ -50,7 +61,7 @@ use crate::{
 };
 use answer::{Exchange, Limits};
 pub use budget::Budget;
-use budget::Owner;
+use budget::{Owner, Requester};
 use caller::Caller;
 use request::{Request, Where};
 
@@ -58,6 +69,8 @@ use request::{Request, Where};
 const BUFFER_BYTES: usize = 64 << 10;
 /// A connection that asks nothing for so long is closed.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A connection whose memory was revoked has this long to finish its response.
+const REVOKED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers requests until the client has gone.
 pub async fn serve(proxy: Arc<Proxy>, stream: Stream, peer: SocketAddr) {
@@ -67,7 +80,8 @@ pub async fn serve(proxy: Arc<Proxy>, stream: Stream, peer: SocketAddr) {
         tracing::debug!(%peer, %error, "HTTP connection failed during setup");
         return;
     }
-    let caller = Caller { proxy, peer, is_encrypted: greeting::is_encrypted(&stream) };
+    let revoked = CancellationToken::new();
+    let caller = Caller { proxy, peer, is_encrypted: greeting::is_encrypted(&stream), revoked: revoked.clone() };
     let routes = Router::new()
         .route("/sql", post(answer_request).options(|| async { StatusCode::NO_CONTENT }))
         .route("/v2", get(websocket::open))
@@ -75,13 +89,22 @@ pub async fn serve(proxy: Arc<Proxy>, stream: Stream, peer: SocketAddr) {
         .fallback(pass_on::pass_on)
         .with_state(caller);
     let mut server = http1::Builder::new();
-    let served = server
+    let connection = server
         .timer(TokioTimer::new())
         .max_buf_size(BUFFER_BYTES)
         .header_read_timeout(SILENCE_TIMEOUT)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes))
         .with_upgrades();
-    if let Err(error) = served.await {
+    let mut connection = pin!(connection);
+    let served = tokio::select! {
+        biased;
+        () = revoked.cancelled() => {
+            connection.as_mut().graceful_shutdown();
+            timeout(REVOKED_TIMEOUT, connection.as_mut()).await.unwrap_or(Ok(()))
+        }
+        served = connection.as_mut() => served,
+    };
+    if let Err(error) = served {
         tracing::debug!(%peer, %error, "HTTP connection closed with an error");
     }
 }
@@ -100,8 +123,20 @@ async fn allow_browsers(mut response: Response) -> Response {
 }
 
 async fn answer_request(State(caller): State<Caller>, headers: HeaderMap, mut body: Body) -> Response {
-    let mut mark = None;
-    let response = match ask(&caller, &headers, &mut body, &mut mark).await {
+    let (mut mark, is_committing) = (None, AtomicBool::new(false));
+    let revoked = async {
+        caller.revoked.cancelled().await;
+        // Once the commit is sent, an error would be false.
+        if is_committing.load(Ordering::Relaxed) {
+            pending::<()>().await;
+        }
+    };
+    let result = tokio::select! {
+        biased;
+        () = revoked => Err(answer::refusal(&budget::revoked())),
+        result = ask(&caller, &headers, &mut body, &mut mark, &is_committing) => result,
+    };
+    let response = match result {
         Ok(answer) => ([(header::CONTENT_TYPE, "application/json")], answer).into_response(),
         Err(error) => {
             body::discard(&mut body).await;
@@ -121,6 +156,7 @@ async fn ask(
     headers: &HeaderMap,
     body: &mut Body,
     mark: &mut Option<Arc<Mark>>,
+    is_committing: &AtomicBool,
 ) -> Result<Bytes, Value> {
     let refused = |message: ServerMessage| answer::refusal(&message);
     let wrong = |text: String| refused(ServerMessage::fatal(sqlstate::PROTOCOL_VIOLATION, text));
@@ -132,8 +168,9 @@ async fn ask(
     };
     let (identity, known) = identify(caller, place).await.map_err(refused)?;
     let _place = caller.proxy.place(&identity.target).map_err(refused)?;
-    let owner = Owner::Project(identity.target.project.clone());
-    let body = body::read(body, &caller.proxy.request_memory, &owner, request::COPIES).await.map_err(refused)?;
+    let requester =
+        Requester { owner: Owner::Project(identity.target.project.clone()), revoked: caller.revoked.clone() };
+    let body = body::read(body, &caller.proxy.request_memory, &requester, request::COPIES).await.map_err(refused)?;
     let (request, form) = (Request::parse(headers, body).map_err(refused)?, request::form(headers));
     *mark = Some(caller.proxy.activity.join(&identity.target.endpoint, &identity.key.parameters));
     let pool = caller.proxy.pools.of(&identity.target.endpoint);
@@ -141,8 +178,8 @@ async fn ask(
     let mut query = UnderWay(Some((server.address.clone(), server.welcome.key.clone())));
     let mut own_writes = None;
     identity.follow_own_writes(&caller.proxy, &server, &mut own_writes);
-    let limits = Limits { places: pool.long_answers.clone(), budget: &caller.proxy.response_memory, owner };
-    let mut exchange = Exchange::with(&mut server.stream, form, limits);
+    let limits = Limits { places: pool.long_answers.clone(), budget: &caller.proxy.response_memory, requester };
+    let mut exchange = Exchange::with(&mut server.stream, form, limits, is_committing);
     exchange.own_writes = own_writes;
     let defaults = server.welcome.defaults.clone();
     if server.remains.are_none() {

@@ -11,7 +11,11 @@ use ogel_api::proxy::CLIENT_ADDRESS;
 use ogel_pgwire::sqlstate;
 use reqwest::Url;
 
-use super::{body, budget::Owner, caller::Caller};
+use super::{
+    body,
+    budget::{self, Owner, Requester},
+    caller::Caller,
+};
 use crate::greeting;
 
 /// What concerns one connection only (RFC 9110, 7.6.1), and what is set anew. The name of the host stays: the control
@@ -56,8 +60,11 @@ pub async fn pass_on(
     if !Url::parse(&format!("http://control-plane{path}")).is_ok_and(|url| is_for_all(url.path())) {
         return (StatusCode::NOT_FOUND, "not found: the API is at /api/v2, and the console at /").into_response();
     }
-    let owner = Owner::Address(caller.peer.ip().to_canonical());
-    let body = match body::read(&mut body, &caller.proxy.request_memory, &owner, 1).await {
+    let (owner, revoked) = (Owner::Address(caller.peer.ip().to_canonical()), caller.revoked.clone());
+    let requester = Requester { owner, revoked };
+    let read = caller.revoked.run_until_cancelled(body::read(&mut body, &caller.proxy.request_memory, &requester, 1));
+    let read = read.await.unwrap_or_else(|| Err(budget::revoked()));
+    let body = match read {
         Ok(buffered) => buffered.into_bytes(),
         Err(refusal) => {
             body::discard(&mut body).await;

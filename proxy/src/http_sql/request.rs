@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::{
-    body::Buffered,
+    body::{Buffered, UNRESERVED_BYTES},
     json::{self, Form},
 };
 
@@ -67,7 +67,13 @@ impl Request {
             Some(start + 1 + u32::from_be_bytes(*length) as usize)
         };
         let end = end_of_message(end_of_message(0)?)?;
-        Some(self.messages.split_to(end))
+        let was_large = self.messages.len() > UNRESERVED_BYTES;
+        let statement = self.messages.split_to(end);
+        // A small rest must not keep the whole buffer while this statement runs.
+        if was_large && self.messages.len() <= UNRESERVED_BYTES {
+            self.messages = Bytes::copy_from_slice(&self.messages);
+        }
+        Some(statement)
     }
 }
 
