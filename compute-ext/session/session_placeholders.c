@@ -7,12 +7,15 @@
  * session first sets it.  That creates a placeholder, which survives RESET and
  * rollbacks, and then reads as an empty string.  A backend that changes clients
  * must therefore lose the placeholders of one, and gain those of the other.
- * The proxy requests both by setting ogel.placeholders:
+ * The proxy requests both by setting ogel_proxy.placeholders:
  *
  *	  NAME NAME ...		creates these placeholders
  *	  -					removes all that the session has created
  *
  * Neither is transactional.  The proxy closes a backend on which one fails.
+ *
+ * The name is outside the reserved prefix "ogel", because a session can move to
+ * a compute of an earlier release during a rolling upgrade.
  *
  *-------------------------------------------------------------------------
  */

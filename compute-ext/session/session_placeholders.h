@@ -10,7 +10,7 @@
 
 #include "utils/guc_tables.h"
 
-#define SESSION_PLACEHOLDERS "ogel.placeholders"
+#define SESSION_PLACEHOLDERS "ogel_proxy.placeholders"
 
 extern void session_placeholders_define(void);
 extern void session_placeholders_follow(void);

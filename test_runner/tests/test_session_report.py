@@ -143,6 +143,7 @@ def test_another_session_gets_the_same_settings_and_statements(cluster: Cluster)
         assert tie == "" and len(statements) == 2
         for statement in statements:
             assert statement.isascii()
+            assert "'ogel." not in statement, "during an upgrade, an older compute would refuse an unknown name"
             second.execute(statement.encode())
         shown = "SELECT current_setting('app.tenant'), current_setting('TimeZone'), current_user"
         assert second.execute(shown).fetchone() == first.execute(shown).fetchone() == (name, "Asia/Tokyo", "somebody")
@@ -152,7 +153,7 @@ def test_another_session_gets_the_same_settings_and_statements(cluster: Cluster)
         assert second.execute("SELECT count(*) FROM counted").fetchone() == (2,), (
             "what came with PREPARE is not done again"
         )
-        second.execute("SET LOCAL ogel.placeholders = '-'; RESET ALL; DEALLOCATE plus")
+        second.execute("SET LOCAL ogel_proxy.placeholders = '-'; RESET ALL; DEALLOCATE plus")
         second.execute("DEALLOCATE plus")  # may be on another server
         assert report(second) == ("", [])
 

@@ -23,7 +23,7 @@ const SEPARATOR: u8 = 1;
 /// How the statement begins that sets what the client has set.
 const SET: &[u8] = b"SELECT pg_catalog.set_config(";
 /// Part of a session that has defined custom parameters: see `compute-ext/session/session_placeholders.c`.
-const PLACEHOLDERS: &[u8] = b"set_config('ogel.placeholders'";
+const PLACEHOLDERS: &[u8] = b"set_config('ogel_proxy.placeholders'";
 const ENDED: u8 = 2;
 const SETTINGS: u8 = 3;
 const NUMBERS: u8 = 4;
@@ -145,7 +145,7 @@ impl Remains {
         if self.session != session && !self.session.is_empty() {
             // A parameter cannot be removed after `RESET ALL` has changed it in the same transaction.
             if self.session.windows(PLACEHOLDERS.len()).any(|part| part == PLACEHOLDERS) {
-                steps.push("SET LOCAL ogel.placeholders = '-'".into());
+                steps.push("SET LOCAL ogel_proxy.placeholders = '-'".into());
             }
             steps.push("RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL".into());
         }
