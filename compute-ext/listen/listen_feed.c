@@ -199,35 +199,37 @@ changed_oids(Oid catalog, bool *has_changed, bool skip_toasted)
 	return oids;
 }
 
-/*
- * Whether the database exists, and its row can be read without a TOAST table,
- * which a process without a database cannot open.
- */
+/* Whether the database exists, and whether its row has a value in a TOAST table */
 static bool
-can_read_privileges(Oid database)
+find_database(Oid database, bool *is_toasted)
 {
 	Relation	relation = table_open(DatabaseRelationId, NoLock);
 	SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, NULL, 0, NULL);
 	HeapTuple	tuple;
-	bool		can_read = false;
+	bool		exists = false;
 
-	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	while (!exists && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
-		if (((Form_pg_database) GETSTRUCT(tuple))->oid == database)
-			can_read = !HeapTupleHasExternal(tuple);
+		exists = ((Form_pg_database) GETSTRUCT(tuple))->oid == database;
+		*is_toasted = HeapTupleHasExternal(tuple);
 	}
 	systable_endscan(scan);
 	table_close(relation, NoLock);
-	return can_read;
+	return exists;
 }
 
-/* The proxy disconnects the idle listeners of all other roles. */
+/*
+ * The proxy disconnects the idle listeners of all other roles, and leaves their
+ * new listeners on their backends.  That applies to every role if the
+ * database's privileges are in a TOAST table, which this process cannot open.
+ */
 static void
 put_roles(Oid database)
 {
 	static TimestampTz next_expiry = DT_NOEND;
 	StringInfoData message;
 	List	   *roles;
+	bool		is_toasted = false;
 
 	/* A password expires without a change of the catalog. */
 	if (next_expiry < GetCurrentTimestamp())
@@ -236,10 +238,10 @@ put_roles(Oid database)
 		!ConditionalLockRelationOid(AuthMemRelationId, AccessShareLock))
 		return;
 	roles = changed_oids(AuthIdRelationId, &roles_changed, true);
-	if (roles == NIL)
+	if (roles == NIL || !find_database(database, &is_toasted))
 		return;
-	if (!can_read_privileges(database))
-		database = InvalidOid;
+	if (is_toasted)
+		roles = NIL;
 	next_expiry = DT_NOEND;
 	pq_beginmessage(&message, 'r');
 	foreach_oid(role, roles)

@@ -130,6 +130,39 @@ def test_a_long_verifier_does_not_stop_notifications(shared_cluster: Cluster) ->
     project.remove()
 
 
+@pytest.mark.slow
+def test_a_lockout_reaches_an_idle_listener_of_a_database_with_many_grants(project: Project) -> None:
+    """The database's privileges are then in a TOAST table."""
+    grants = """DO $$
+        DECLARE roles text := (SELECT string_agg('r' || n, ',' ORDER BY random()) FROM generate_series(1, 700) n);
+        BEGIN
+            FOR n IN 1..700 LOOP EXECUTE 'CREATE ROLE r' || n; END LOOP;
+            EXECUTE format('GRANT CONNECT ON DATABASE %I TO %s', current_database(), roles);
+        END $$"""
+    with connect_directly(project) as owner, project.connect(**create_role(project, owner, "guest")) as listener:
+        listen_without_backend(listener, owner)
+        owner.execute(f"{grants}; REVOKE guest_group FROM guest")
+        assert value(owner, "SELECT count(pg_column_toast_chunk_id(datacl)) FROM pg_database") == 1
+        owner.execute("NOTIFY news")
+        with pytest.raises(psycopg.OperationalError):
+            list(listener.notifies(timeout=30, stop_after=1))
+        with project.connect() as permitted:
+            permitted.execute("LISTEN news")
+            owner.execute("NOTIFY news")
+            assert len(list(permitted.notifies(timeout=30, stop_after=1))) == 1
+
+
+@pytest.mark.slow
+def test_idle_listeners_are_disconnected_if_their_feed_keeps_failing(project: Project) -> None:
+    with connect_directly(project) as owner, project.connect() as listener:
+        listen_without_backend(listener, owner)
+        # PostgreSQL cannot evaluate such privileges.
+        corrupt = "UPDATE pg_database SET datacl = '{NULL}' WHERE datname = current_database()"
+        project.superuser_sql(f"CREATE ROLE guest LOGIN; {corrupt}")
+        with pytest.raises(psycopg.OperationalError):
+            list(listener.notifies(timeout=30, stop_after=1))
+
+
 def test_a_used_backend_admits_no_role_that_postgresql_would_refuse(project: Project) -> None:
     with connect_directly(project) as owner:
         for number, (lockout, error) in enumerate(LOCKOUTS):

@@ -25,7 +25,7 @@ pub const TOO_SLOW: Loss = "the client did not read them in time";
 pub const NOT_KEPT: Loss = "the database discarded them before the proxy reconnected";
 pub const RESTARTED: Loss = "the database restarted before confirming that it had sent all notifications";
 pub const UNHEARD_RUN: Loss = "the database may have run while the proxy was not listening";
-const ACCESS_ENDED: Loss = "the client's role was dropped, has a new password, or can no longer log in";
+const ACCESS_ENDED: Loss = "the client's role was dropped, has a new password, or may have lost its right to log in";
 
 /// Names a listener.
 pub type Id = u64;

@@ -164,7 +164,8 @@ impl Drop for Connected<'_> {
 enum End {
     /// The connection never began.
     Refused(String),
-    Broken(WireError),
+    /// The flag is set if the compute had reported progress on this connection.
+    Broken(WireError, bool),
     Stopped,
     Lost(Loss),
 }
@@ -223,7 +224,9 @@ impl Feed {
                         comeback = Comeback::stopped(states.borrow().as_ref());
                         (since, step) = (Instant::now(), RETRY.min);
                     }
-                    End::Broken(error) => {
+                    // A feed that fails after each start must reach the time limit of its first failure.
+                    End::Broken(_, false) if matches!(comeback, Comeback::Broken(_)) => {}
+                    End::Broken(error, _) => {
                         tracing::info!(endpoint = self.endpoint, %error, "lost the notification connection; reconnecting");
                         (comeback, since, step) = (Comeback::Broken(place), Instant::now(), RETRY.min);
                     }
@@ -254,6 +257,7 @@ impl Feed {
             return End::Lost(loss);
         }
         let (_connected, mut elsewhere, began) = (Connected::new(self), Elsewhere::default(), Instant::now());
+        let mut has_progressed = false;
         loop {
             if let Err(loss) = elsewhere.check(place, states.borrow().as_ref(), began.elapsed()) {
                 return End::Lost(loss);
@@ -264,7 +268,10 @@ impl Feed {
             let mut backlog = self.backlog.lock();
             match said {
                 Ok(Said::Notification(offset, body)) => backlog.hear(offset, body, |waker| waker.notify_one()),
-                Ok(Said::Progress(offset)) => backlog.advance(offset),
+                Ok(Said::Progress(offset)) => {
+                    backlog.advance(offset);
+                    has_progressed = true;
+                }
                 Ok(Said::Roles(roles)) => backlog.note_roles(roles, |waker| waker.notify_one()),
                 Ok(Said::End) => {
                     backlog.complete();
@@ -272,9 +279,9 @@ impl Feed {
                 }
                 Ok(Said::Gone) => return End::Lost(DROPPED),
                 Ok(Said::Begin(..)) => {
-                    return End::Broken(WireError::Malformed("duplicate start of the notification stream"));
+                    return End::Broken(WireError::Malformed("duplicate start of the notification stream"), false);
                 }
-                Err(error) => return End::Broken(error),
+                Err(error) => return End::Broken(error, has_progressed),
             }
         }
     }
