@@ -330,8 +330,7 @@ _PG_init(void)
 	listen_feed_install();
 	processor_share_install();
 	if (ogel_follows)
-	{
 		replay_install();
+	if (ogel_follows || ogel_read_only)
 		replay_refusals_install();
-	}
 }

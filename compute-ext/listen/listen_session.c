@@ -71,15 +71,6 @@ channels(void)
 	return all;
 }
 
-/* Such a server gets another timeline at each start, which ends a feed. */
-static bool
-is_read_only_copy(void)
-{
-	struct config_generic *setting = find_option("default_transaction_read_only", false, false, ERROR);
-
-	return ((struct config_bool *) setting)->reset_val && setting->reset_source <= PGC_S_ARGV;
-}
-
 const char *
 listen_session_tie(void)
 {
@@ -94,7 +85,7 @@ listen_session_tie(void)
 		return "LISTEN on many channels";
 	if (pg_get_client_encoding() != GetDatabaseEncoding() && pg_get_client_encoding() != PG_SQL_ASCII)
 		return "LISTEN in another encoding";
-	if (!ogel_remote || is_read_only_copy())
+	if (!ogel_remote)
 		return "LISTEN";
 	return psprintf("LISTEN in database %u of timeline %s in term %s for role %u on %d",
 					MyDatabaseId, ogel_timeline, ogel_term, session_login_own_id(), count);

@@ -11,18 +11,23 @@
  * because some drivers begin every transaction with one.  Unlike PostgreSQL, we
  * let such a transaction define temporary tables.
  *
+ * C code can write without PostgreSQL's check, so each commit checks again
+ * which tables the transaction has changed.
+ *
  * Drivers choose a primary by in_hot_standby or pg_is_in_recovery(), so both
- * are true for clients.
+ * are true for clients.  They see a standby whose replay is paused.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
-#include "access/transam.h"
 #include "access/xact.h"
+#include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "guc.h"
 #include "miscadmin.h"
@@ -30,11 +35,15 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "read_only.h"
+#include "storage/ipc.h"
 #include "tcop/utility.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
 #include "utils/lsyscache.h"
+#include "utils/pgstat_internal.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 bool		ogel_read_only = false;
 
@@ -134,21 +143,43 @@ changes_only_temporary(Node *statement)
 					return false;
 			}
 			return true;
+		case T_ClusterStmt:
+			return is_temporary(castNode(ClusterStmt, statement)->relation);
+		case T_ReindexStmt:
+			return is_temporary(castNode(ReindexStmt, statement)->relation);
+		case T_VacuumStmt:
+			foreach_node(VacuumRelation, table, castNode(VacuumStmt, statement)->rels)
+			{
+				if (!is_temporary(table->relation))
+					return false;
+			}
+			return castNode(VacuumStmt, statement)->rels != NIL;
 		default:
 			return false;
 	}
 }
 
-/* PostgreSQL permits two-phase commit in a read-only transaction. */
+/* What PostgreSQL permits in a read-only transaction, but not on a standby */
 static bool
-is_two_phase(Node *statement)
+needs_primary(Node *statement)
 {
 	TransactionStmtKind kind;
 
-	if (!IsA(statement, TransactionStmt))
-		return false;
-	kind = castNode(TransactionStmt, statement)->kind;
-	return kind == TRANS_STMT_PREPARE || kind == TRANS_STMT_COMMIT_PREPARED || kind == TRANS_STMT_ROLLBACK_PREPARED;
+	switch (nodeTag(statement))
+	{
+		case T_ClusterStmt:
+		case T_ReindexStmt:
+		case T_VacuumStmt:
+		case T_ListenStmt:
+		case T_NotifyStmt:
+			return true;
+		case T_TransactionStmt:
+			kind = castNode(TransactionStmt, statement)->kind;
+			return kind == TRANS_STMT_PREPARE || kind == TRANS_STMT_COMMIT_PREPARED ||
+				kind == TRANS_STMT_ROLLBACK_PREPARED;
+		default:
+			return false;
+	}
 }
 
 /*
@@ -164,11 +195,11 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 	if (is_client())
 	{
 		XactReadOnly = true;
-		if (is_two_phase(pstmt->utilityStmt))
-			PreventCommandIfReadOnly(CreateCommandName(pstmt->utilityStmt));
 		/* Only a permitted statement gets as far as its subcommands. */
 		if (context == PROCESS_UTILITY_SUBCOMMAND || changes_only_temporary(pstmt->utilityStmt))
 			XactReadOnly = false;
+		else if (needs_primary(pstmt->utilityStmt))
+			PreventCommandIfReadOnly(CreateCommandName(pstmt->utilityStmt));
 	}
 	PG_TRY();
 	{
@@ -200,21 +231,48 @@ check_new_relation(Oid oid)
 		PreventCommandIfReadOnly("CREATE");
 }
 
-/*
- * PostgreSQL permits a logical message in a read-only transaction, and pg_cron
- * deletes a job without the executor.
- */
+/* PostgreSQL permits these in a read-only transaction. */
 static void
 check_function(Oid function)
 {
-	char	   *name;
-
 	if (function == F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_TEXT_BOOL ||
 		function == F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_BYTEA_BOOL)
 		PreventCommandIfReadOnly("pg_logical_emit_message()");
-	if (function >= FirstNormalObjectId && (name = get_func_name(function)) != NULL &&
-		strcmp(name, "unschedule") == 0 && get_func_namespace(function) == get_namespace_oid("cron", true))
-		PreventCommandIfReadOnly("cron.unschedule()");
+	if (function == F_PG_NOTIFY)
+		PreventCommandIfReadOnly("NOTIFY");
+}
+
+/*
+ * The definitions of temporary objects are in the catalogs, and a backend
+ * removes them when it exits.  A table that no longer exists was dropped, which
+ * has changed the catalogs too.
+ */
+static bool
+may_change(Oid table)
+{
+	if (IsCatalogRelationOid(table))
+		return (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) != 0 || proc_exit_inprogress;
+	return !SearchSysCacheExists1(RELOID, ObjectIdGetDatum(table)) ||
+		get_rel_persistence(table) == RELPERSISTENCE_TEMP;
+}
+
+/*
+ * The statistics count every change of a row, whichever code makes it.  WAL
+ * would not identify a write, because reads prune pages.
+ */
+static void
+check_commit(XactEvent event, void *arg)
+{
+	if (event != XACT_EVENT_PRE_COMMIT || !is_client() || !TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		return;
+	for (PgStat_TableXactStatus *changed = pgstat_get_xact_stack_level(1)->first; changed; changed = changed->next)
+	{
+		if (!may_change(changed->parent->id))
+			ereport(ERROR,
+					(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+					 errmsg("cannot change table \"%s\" in a read-only transaction",
+							get_rel_name(changed->parent->id))));
+	}
 }
 
 static void
@@ -233,18 +291,32 @@ object_access(ObjectAccessType access, Oid classId, Oid objectId, int subId, voi
 		next_access_hook(access, classId, objectId, subId, arg);
 }
 
-/* Turns each call of pg_is_in_recovery() into "true = true". */
+static Const *
+text_constant(const char *value)
+{
+	return makeConst(TEXTOID, -1, DEFAULT_COLLATION_OID, -1, CStringGetTextDatum(value), false, false);
+}
+
+/* Turns each call of a function that reports recovery into a constant expression. */
 static bool
 report_recovery(Node *node, void *context)
 {
+	FuncExpr   *call;
+
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, report_recovery, context, 0);
-	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_PG_IS_IN_RECOVERY)
+	call = IsA(node, FuncExpr) ? (FuncExpr *) node : NULL;
+	if (call != NULL && (call->funcid == F_PG_IS_IN_RECOVERY || call->funcid == F_PG_IS_WAL_REPLAY_PAUSED))
 	{
-		((FuncExpr *) node)->funcid = F_BOOLEQ;
-		((FuncExpr *) node)->args = list_make2(makeBoolConst(true, false), makeBoolConst(true, false));
+		call->funcid = F_BOOLEQ;
+		call->args = list_make2(makeBoolConst(true, false), makeBoolConst(true, false));
+	}
+	else if (call != NULL && call->funcid == F_PG_GET_WAL_REPLAY_PAUSE_STATE)
+	{
+		call->funcid = F_TEXTCAT;
+		call->args = list_make2(text_constant("paused"), text_constant(""));
 	}
 	return expression_tree_walker(node, report_recovery, context);
 }
@@ -282,6 +354,9 @@ read_only_install(void)
 	next_transaction_check = setting("transaction_read_only")->check_hook;
 	setting("transaction_read_only")->check_hook = check_transaction;
 	setting("in_hot_standby")->show_hook = show_standby;
+	SetConfigOption("track_counts", "on", PGC_POSTMASTER, PGC_S_OVERRIDE);
+	setting("track_counts")->check_hook = check_default;
+	RegisterXactCallback(check_commit, NULL);
 
 	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = process_utility;

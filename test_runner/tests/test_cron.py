@@ -88,7 +88,7 @@ def test_a_static_replica_refuses_to_unschedule_a_job(with_cron: Cluster) -> Non
     enable(project)
     project.sql("SELECT cron.schedule('yearly', '0 0 1 1 *', %s)", JOB)
     url = project.ogel("replica", "create", "--static")["connection_string"]
-    with psycopg.connect(url) as replica, pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+    with psycopg.connect(url, autocommit=True) as replica, pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         replica.execute("SELECT cron.unschedule('yearly')")
     project.remove()
 

@@ -5,7 +5,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from harness.cluster import wait_until
+from harness.cluster import PG_MAJOR, wait_until
 from harness.keys import create_key, point_in_time_query
 from harness.project import MakeProject, Project
 
@@ -39,11 +39,26 @@ WRITES = [
     "CREATE TEMP TABLE mine (id int); DELETE FROM t",
     "PREPARE TRANSACTION 'later'",
 ]
+# A read-only transaction on a primary accepts these, but a standby does not.
+REFUSED_BY_A_STANDBY = ["NOTIFY news", "SELECT pg_notify('news', '')", "LISTEN news", "CLUSTER t USING t_pkey"]
+REFUSED_BY_A_STANDBY += ["VACUUM FULL t", "VACUUM", "ANALYZE t", "REINDEX TABLE t", "REINDEX SCHEMA public"]
+# It writes without the executor.
+REFUSED_BY_A_STANDBY += ["SELECT pg_restore_relation_stats('schemaname', 'public', 'relname', 't', 'relpages', 7)"] * (
+    PG_MAJOR >= 18
+)
 TEMPORARY = """
     DROP TABLE IF EXISTS mine; CREATE TEMP TABLE mine (id serial PRIMARY KEY, note text);
     CREATE INDEX ON mine (note); ALTER TABLE mine ADD c int DEFAULT 5; TRUNCATE mine; INSERT INTO mine DEFAULT VALUES;
     CREATE TEMP VIEW joined AS SELECT c FROM mine JOIN t USING (id); SELECT * INTO TEMP result FROM joined;
-    ANALYZE result; DROP TABLE mine CASCADE"""
+    ANALYZE result; REINDEX TABLE mine; CLUSTER mine USING mine_pkey; DROP TABLE mine CASCADE"""
+
+
+def sqlstate(session: psycopg.Connection[Any], statement: str) -> str | None:
+    try:
+        session.execute(statement.encode())
+    except psycopg.Error as error:
+        return error.sqlstate
+    return None
 
 
 def check_read_only(url: str) -> None:
@@ -55,7 +70,14 @@ def check_read_only(url: str) -> None:
                     session.execute(write.encode())
                 assert raised.value.sqlstate == READ_ONLY, (escape, write, raised.value)
                 session.execute("ROLLBACK")
-        session.execute(TEMPORARY)
+        assert {one: sqlstate(session, one) for one in REFUSED_BY_A_STANDBY} == dict.fromkeys(
+            REFUSED_BY_A_STANDBY, READ_ONLY
+        )
+        assert sqlstate(session, "SELECT pg_create_logical_replication_slot('mine', 'pgoutput')") in {"0A000", "42501"}
+        paused = "SELECT pg_is_wal_replay_paused(), pg_get_wal_replay_pause_state()"
+        assert session.execute(paused).fetchall() == [(True, "paused")]
+        for statement in [TEMPORARY, "INSERT INTO result VALUES (5)", "VACUUM FULL result", "DISCARD TEMP", TEMPORARY]:
+            session.execute(statement.encode())
         session.execute("BEGIN READ WRITE")
         assert session.execute("SELECT id, c, pg_is_in_recovery() FROM t, result").fetchall() == [(1, 5, True)]
     for kind in ("primary", "read-write"):
@@ -65,9 +87,12 @@ def check_read_only(url: str) -> None:
 
 
 def test_clients_cannot_write_to_a_copy(make_project: MakeProject) -> None:
-    project = make_project(max_prepared_transactions="2")
+    project = make_project(max_prepared_transactions="2", wal_level="logical")
     project.sql(SCHEMA)
-    check_read_only(project.ogel("replica", "create", "--static")["connection_string"])
+    static = project.ogel("replica", "create", "--static")["connection_string"]
+    check_read_only(static)
+    with pytest.raises(psycopg.OperationalError, match="does not support replication"):
+        psycopg.connect(static, replication="database")
     assert project.run("replica", "create", "--static", "--pg-setting", "ogel.read_only=off").returncode == 1
     with point_in_time_query(create_key(project.api, "reader", "--right", "read"), project.id, "main") as copy:
         check_read_only(copy)
