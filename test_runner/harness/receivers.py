@@ -45,6 +45,7 @@ class HttpReceiver:
         self.requests: list[Request] = []
         self.refuse: Callable[[bytes], int | None] = lambda _: None
         self.retry_after = ""
+        self.response = f"/{self.token}"  # many error pages repeat the path
         receiver = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -58,7 +59,7 @@ class HttpReceiver:
                 if receiver.retry_after:
                     self.send_header("retry-after", receiver.retry_after)
                 self.end_headers()
-                self.wfile.write(self.path.encode())  # as many error pages do
+                self.wfile.write(receiver.response.encode())
 
             do_POST = do_GET
 

@@ -155,8 +155,11 @@ def test_g6_a_failing_destination_is_reported_without_its_secrets(watched: Clust
     api.ask("POST", PATH, {"url": "mailto:b@example.com", "smtp": login})
     untrusted = receivers.http(tls=True)  # its certificate does not have this name
     api.ask("POST", PATH, {"url": untrusted.url.replace("127.0.0.1", "localhost"), "type": "heartbeat"})
+    chat = receivers.http()
+    chat.response = json.dumps({"ok": False, "error": refusing.token})  # with the status 200
+    api.ask("POST", PATH, {"url": chat.url, "type": "slack"})
     tested = watched.run("--json", "notify", "test")
-    assert (tested.returncode, [one["delivered"] for one in json.loads(tested.stdout)["tests"]]) == (1, [False] * 3)
+    assert (tested.returncode, [one["delivered"] for one in json.loads(tested.stdout)["tests"]]) == (1, [False] * 4)
 
     watched.chaos("kill", "safekeeper-3")
     wait_until(lambda: f"destination {number}" in subjects(api, "notification"), "the destination is reported")

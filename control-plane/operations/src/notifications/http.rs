@@ -7,7 +7,7 @@ use jiff::{Timestamp, fmt::rfc2822::DateTimeParser};
 use ogel_health::notify::outcome::{Failure, FailureKind};
 use ogel_service::http_client;
 use reqwest::{
-    Method, RequestBuilder,
+    Method, RequestBuilder, Response,
     header::{CONTENT_TYPE, RETRY_AFTER},
     redirect::Policy,
 };
@@ -16,15 +16,31 @@ use ring::hmac;
 use super::target::SECRET_PREFIX;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 16 << 10;
 
 pub const NO_CERTIFICATES: &str = "could not load the system's certificates; hint: install ca-certificates";
 
 pub async fn get(url: &str) -> Result<(), Failure> {
-    send(request(Method::GET, url)?).await
+    send(request(Method::GET, url)?).await.map(drop)
 }
 
-pub async fn post(url: &str, json: String) -> Result<(), Failure> {
-    send(request(Method::POST, url)?.header(CONTENT_TYPE, "application/json").body(json)).await
+/// Slack's Web API, and services that imitate it, report an error as `"ok": false` with the status 200.
+pub async fn post_to_chat(url: &str, json: String) -> Result<(), Failure> {
+    let mut response = send(request(Method::POST, url)?.header(CONTENT_TYPE, "application/json").body(json)).await?;
+    let mut body = Vec::new();
+    let read = async {
+        while let Ok(Some(chunk)) = response.chunk().await
+            && body.len() < MAX_RESPONSE_BYTES
+        {
+            body.extend_from_slice(&chunk);
+        }
+    };
+    let _the_status_then_decides = tokio::time::timeout(TIMEOUT, read).await;
+    if serde_json::from_slice::<serde_json::Value>(&body).is_ok_and(|body| body["ok"] == false) {
+        let reason = "the server returned `\"ok\": false`; hint: use the URL of an incoming webhook".into();
+        return Err(Failure { kind: FailureKind::Refused, reason });
+    }
+    Ok(())
 }
 
 /// Signs the request as Standard Webhooks specifies. The timestamp is that of this attempt.
@@ -36,7 +52,7 @@ pub async fn post_signed(url: &str, secret: &str, id: &str, json: String) -> Res
         .header("webhook-id", id)
         .header("webhook-timestamp", timestamp)
         .header("webhook-signature", format!("v1,{}", BASE64.encode(signature)));
-    send(request.header(CONTENT_TYPE, "application/json").body(json)).await
+    send(request.header(CONTENT_TYPE, "application/json").body(json)).await.map(drop)
 }
 
 fn request(method: Method, url: &str) -> Result<RequestBuilder, String> {
@@ -46,12 +62,12 @@ fn request(method: Method, url: &str) -> Result<RequestBuilder, String> {
     Ok(client.build().map_err(|_| NO_CERTIFICATES)?.request(method, url))
 }
 
-async fn send(request: RequestBuilder) -> Result<(), Failure> {
+async fn send(request: RequestBuilder) -> Result<Response, Failure> {
     let response = tokio::time::timeout(TIMEOUT, request.send()).await.map_err(|_| no_response(TIMEOUT))?;
     let response = response.map_err(|error| describe(&error.without_url()))?;
     let pause_s = response.headers().get(RETRY_AFTER).and_then(|value| seconds_to_wait(value.to_str().ok()?));
     let (kind, consequence) = match (response.status().as_u16(), pause_s) {
-        (200..=299, _) => return Ok(()),
+        (200..=299, _) => return Ok(response),
         (300..=399, _) => (FailureKind::Unavailable, ", and redirects are not followed"),
         (410, _) => (FailureKind::Gone, ", so only one attempt per day is made"),
         (413, _) => (FailureKind::Refused, ""),

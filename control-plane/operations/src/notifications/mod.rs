@@ -196,7 +196,9 @@ impl Notifications {
             (Target::Webhook { url, secret }, Delivery::Message(message)) => {
                 http::post_signed(url, secret, &message.id, format::webhook(&name, message)).await
             }
-            (Target::Slack { url }, Delivery::Message(message)) => http::post(url, format::chat(&name, message)).await,
+            (Target::Slack { url }, Delivery::Message(message)) => {
+                http::post_to_chat(url, format::chat(&name, message)).await
+            }
             (Target::Email { to, smtp }, Delivery::Message(message)) => {
                 let mail = smtp::Mail { smtp, to, recipients, text: &format::mail(&name, message, &smtp.from, to) };
                 return smtp::send(&mail, smtp_timeout, self.config.railway.railway_environment.is_some()).await;
