@@ -8,7 +8,7 @@ import subprocess
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from xml.etree import ElementTree
 
@@ -17,6 +17,7 @@ import pytest
 from harness.cluster import RELEASE, wait_until
 from harness.marks import first_in_ci
 from harness.ministack import BUCKET, Ministack
+from harness.receivers import HttpReceiver
 from harness.servers import Servers
 
 FIRST, SECOND = "control-plane-1", "control-plane-2"
@@ -114,6 +115,28 @@ def test_no_local_file_replaces_a_newer_copy(site: Site):
     site.swap_last_change(intact)
     servers.start(FIRST)
     assert site.keys(FIRST) == expected
+
+
+def test_stored_secrets_survive_the_loss_of_the_only_volume(make_servers: Callable[..., Servers]) -> None:
+    """As on Railway, `passwords.key` is in the data directory, and the signing key is in a variable."""
+    servers, path = make_servers(pageservers=1), "/ogel/v1/notifications/destinations"
+    directory, signing_key = servers.dir / FIRST, servers.keys / "control-plane/key"
+    servers.env[FIRST] = {"OGEL_AUTH_SIGNING_KEY": signing_key.read_text()}
+    servers.env[FIRST]["OGEL_PASSWORDS_KEY_FILE"] = str(directory / "passwords.key")
+    site = Site(servers, None)
+    site.start(FIRST, "first")
+    with closing(HttpReceiver()) as receiver:
+        number = servers.http(FIRST, path, "POST", {"url": receiver.url})["destination"]["id"]
+
+        def is_readable_on_a_new_volume(key_name: str) -> bool:
+            servers.kill(FIRST)
+            shutil.rmtree(directory)
+            site.start(FIRST, key_name)
+            return bool(servers.http(FIRST, f"{path}/{number}/test", "POST")["delivered"])
+
+        assert is_readable_on_a_new_volume("second")
+        del servers.env[FIRST]["OGEL_AUTH_SIGNING_KEY"]
+        assert not is_readable_on_a_new_volume("third"), "the catalog alone does not reveal it"
 
 
 @pytest.mark.slow

@@ -31,6 +31,7 @@ pub mod operation_log;
 pub mod pageservers;
 pub mod password_reads;
 pub mod passwords;
+pub mod passwords_key;
 mod port_policy;
 pub mod problem;
 mod records;

@@ -87,6 +87,12 @@ impl Vault {
         Self { cipher: LessSafeKey::new(key), source: hmac::Key::new(hmac::HMAC_SHA256, bytes) }
     }
 
+    /// For the catalog's copy of `passwords.key`. `secret` must be random. Its white space is ignored.
+    pub(crate) fn for_passwords_key(secret: &str) -> Self {
+        let text = format!("passwords.key {}", String::from_iter(secret.split_whitespace()));
+        Self::of(digest::digest(&digest::SHA256, text.as_bytes()).as_ref())
+    }
+
     /// For a stored response, which can contain an API key. The catalog and this vault do not suffice to read it.
     pub fn for_response(&self, idempotency_key: &str) -> Self {
         Self::of(hmac::sign(&self.source, format!("response to {idempotency_key}").as_bytes()).as_ref())

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::anyhow;
-use control_plane_catalog::{Store, problem::Problem, secrets::Vault};
+use control_plane_catalog::{Store, passwords_key, problem::Problem, secrets::Vault};
 use jiff::tz::TimeZone;
 use ogel_service::observed_time::ObservedClock;
 
@@ -116,6 +116,9 @@ fn pageserver_settings(config: &Config) -> pageservers::Settings {
 impl Core {
     /// Creates all components, and loads their state before any job runs or any request is answered.
     pub async fn open(config: Config, store: Store) -> anyhow::Result<Arc<Self>> {
+        if let Some(secret) = config.signing_key_text() {
+            passwords_key::restore_or_save(&store, &config.passwords_key_file(), secret).await?;
+        }
         let core = Self::new(Arc::new(config), store)?;
         let failed = |problem: Problem| anyhow!(problem.message);
         core.host_registry.load().await.map_err(failed)?;

@@ -303,6 +303,11 @@ impl Config {
         Http::new(&self.token.checked_source()?)
     }
 
+    /// The signing key, if it is given as text. It then survives the loss of the control plane's disk.
+    pub fn signing_key_text(&self) -> Option<&str> {
+        self.signing_key.as_ref()?.to_str().filter(|text| text.contains("-----BEGIN"))
+    }
+
     /// What signs the computes' tokens.
     pub fn signing_key(&self) -> anyhow::Result<Option<SigningKey>> {
         let load = |path: &PathBuf| SigningKey::load(path).context("OGEL_AUTH_SIGNING_KEY (--signing-key)");

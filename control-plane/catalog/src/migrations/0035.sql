@@ -8,3 +8,6 @@ CREATE TABLE ended_login (hash TEXT PRIMARY KEY, expires_at_s INTEGER NOT NULL) 
 -- 1 if the data comes from a branch with other passwords, so that a role which the catalog does not list gets none.
 ALTER TABLE password_due ADD COLUMN is_exclusive INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE deleted_password_due ADD COLUMN is_exclusive INTEGER NOT NULL DEFAULT 0;
+
+-- See passwords_key.rs.
+CREATE TABLE passwords_key (id INTEGER PRIMARY KEY CHECK (id = 1), sealed BLOB NOT NULL) STRICT;
