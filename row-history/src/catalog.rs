@@ -29,9 +29,6 @@ pub struct Column {
     pub is_not_null: bool,
     /// True for an identity column too.
     pub has_default: bool,
-    /// Applications add to values of its type, such as numbers, times, arrays and JSON (R17). False for booleans,
-    /// enums, strings and UUIDs.
-    pub can_accumulate: bool,
     default_oid: Option<u32>,
     /// The value of rows that are older than the column.
     pub missing: Option<String>,

@@ -10,13 +10,15 @@ use crate::catalog::{Catalog, Column, Table};
 /// The OID of a table and the number of its column, as in the undone transaction.
 type Columns = HashSet<(u32, i16)>;
 
-/// The columns whose old values an undo cannot use as they are.
+/// The columns and tables whose values the target may have converted.
 #[derive(Debug, Default)]
 pub struct Conversions {
     /// An undo that needs one of these is refused.
     pub(crate) converted: Columns,
     /// The history neither shows nor rules out a conversion. An undo that needs one of these has a conflict.
     pub(crate) doubtful: Columns,
+    /// The OIDs of the compared tables that the target has dropped and created again. Any change of one is a conflict.
+    pub recreated: HashSet<u32>,
 }
 
 impl Conversions {

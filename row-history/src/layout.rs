@@ -137,7 +137,7 @@ fn extra_value(comparison: &Comparison, table: &Table, own: &Column, context: &C
     if table.oid == comparison.table.oid && comparison.table.columns.iter().any(was_generated) {
         return None;
     }
-    let (Conversions { converted, doubtful }, place) = (context.conversions, (table.oid, own.number));
+    let (Conversions { converted, doubtful, .. }, place) = (context.conversions, (table.oid, own.number));
     let may_be_converted = converted.contains(&place) || doubtful.contains(&place);
     // A conversion of NULL is assumed to be NULL.
     later_columns::initial_value(table, own, comparison.is_rewritten_in(table), context.later_values)

@@ -13,7 +13,7 @@ use ogel_api::storage::history::LEDGER_SCHEMA;
 use ogel_ids::{Lsn, TimelineId};
 use serde::{Deserialize, Serialize};
 
-use crate::{Refusal, catalog::Catalog, output::short_name, quote::literal};
+use crate::{Refusal, catalog::Catalog, counterparts::Counterparts, output::short_name, quote::literal};
 
 /// Serializes the undos and merges of a database. The key spells "ogelundo".
 pub const LOCK: &str = "SELECT pg_advisory_xact_lock(x'6f67656c756e646f'::int8)";
@@ -46,6 +46,9 @@ pub struct Entry {
     /// did not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ancestors: Vec<(TimelineId, Lsn)>,
+    /// For a merge. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    counterparts: Option<Counterparts>,
     #[serde(flatten)]
     pub stamp: Stamp,
 }
@@ -193,13 +196,19 @@ impl Ledger {
     }
 
     /// `ancestors` are [`MergeBases::ancestors`]. `relations` is `None` if the operation covers all tables.
-    pub fn record(&mut self, operation: Operation, ancestors: &Lineage, relations: Option<&[String]>, stamp: &Stamp) {
+    pub fn record(
+        &mut self,
+        operation: Operation,
+        (ancestors, counterparts): (&Lineage, Option<&Counterparts>),
+        relations: Option<&[String]>,
+        stamp: &Stamp,
+    ) {
         let (kind, source, lsn) = operation.key();
         let root = if let Operation::Merge { root, .. } = operation { Some(root) } else { None };
         for relation in relations.unwrap_or(&[String::new()]) {
             let (operation, source, relation) = (kind.to_owned(), source.clone(), relation.clone());
-            let (ancestors, stamp) = (ancestors.to_vec(), stamp.clone());
-            self.entries.push(Entry { operation, source, lsn, relation, root, ancestors, stamp });
+            let (ancestors, counterparts, stamp) = (ancestors.to_vec(), counterparts.cloned(), stamp.clone());
+            self.entries.push(Entry { operation, source, lsn, relation, root, ancestors, counterparts, stamp });
         }
     }
 
@@ -277,6 +286,8 @@ pub struct MergeBases {
     pub default: Lsn,
     /// The tables that were merged separately after that, by their names at each position.
     pub tables: BTreeMap<Lsn, BTreeSet<String>>,
+    /// As the last merge has recorded them.
+    pub counterparts: Counterparts,
 }
 
 pub fn lost_base() -> Refusal {
@@ -299,7 +310,8 @@ impl MergeBases {
         }
         let own = &source[..index.max(1)];
         let (root, ancestors) = (own[own.len() - 1].0, own[1..].to_vec());
-        let mut bases = Self { root, ancestors, default: source_end.min(target_end), tables: BTreeMap::new() };
+        let (default, counterparts) = (source_end.min(target_end), Counterparts::default());
+        let mut bases = Self { root, ancestors, default, tables: BTreeMap::new(), counterparts };
         for entry in entries {
             let Some(lsn) = entry.merged_until(own) else {
                 // An earlier release has merged a timeline that a reset has discarded since.
@@ -308,6 +320,7 @@ impl MergeBases {
                 }
                 continue;
             };
+            bases.counterparts = entry.counterparts.clone().unwrap_or_else(Counterparts::unknown);
             match entry.relation.as_str() {
                 "" => bases.default = bases.default.max(lsn),
                 table => bases.tables.entry(lsn).or_default().extend([table.to_owned()]),
@@ -330,7 +343,16 @@ mod tests {
     fn merged(lsn: u64, relation: &str) -> Entry {
         let stamp = Stamp { xid: 1, applied_at: String::new(), applied_by: String::new() };
         let (source, root, ancestors) = (DEV.to_string(), Some(DEV), Vec::new());
-        Entry { operation: "merge".into(), source, lsn: Lsn(lsn), relation: relation.into(), root, ancestors, stamp }
+        Entry {
+            operation: "merge".into(),
+            source,
+            lsn: Lsn(lsn),
+            relation: relation.into(),
+            root,
+            ancestors,
+            counterparts: None,
+            stamp,
+        }
     }
 
     #[test]

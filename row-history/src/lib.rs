@@ -11,6 +11,7 @@
 //! - `layout`, [`later_columns`]: the target's columns, if its schema has changed.
 //! - [`schema`]: the DDL that reverses `DROP` and `CREATE`. [`definitions`] verifies its result.
 //! - [`ledger`]: the record of undos and merges, and the base of a merge.
+//! - [`counterparts`]: the parent's table or column for each name of a merged branch.
 //! - [`output`]: text and SQL for users.
 //!
 //! The numbers R1 to R20 refer to `docs/hazards.md`.
@@ -18,6 +19,7 @@
 pub mod catalog;
 pub mod compare;
 pub mod conversions;
+pub mod counterparts;
 pub mod definitions;
 pub mod foreign_keys;
 pub mod later_columns;

@@ -23,18 +23,6 @@ pub enum Purpose {
 /// A table in the old state, in the new state, or in both.
 pub type TablePair<'a> = (Option<&'a Table>, Option<&'a Table>);
 
-/// The name of a table or column that a branch has kept since the fork, and that its parent has given to another one.
-pub fn reused_name(fork: &Table, tip: &Table, parent: &Catalog) -> Option<String> {
-    let own = parent.table(fork.oid).filter(|_| (fork.oid, &fork.name) == (tip.oid, &tip.name))?;
-    if own.name != tip.name {
-        return parent.tables.iter().any(|other| other.name == tip.name).then(|| tip.name.clone());
-    }
-    let number_in = |table: &Table, name: &str| table.columns.iter().find(|one| one.name == name).map(|one| one.number);
-    let mut kept = fork.columns.iter().filter(|column| number_in(tip, &column.name) == Some(column.number));
-    let reused = kept.find(|column| number_in(own, &column.name).is_some_and(|number| number != column.number))?;
-    Some(format!("{}.{}", tip.name, reused.name))
-}
-
 pub struct Pairing<'a> {
     purpose: Purpose,
     changes: Option<&'a BlockChanges>,

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use crate::{
     PRINT_CHANGES, Refusal,
     catalog::{TABLES, Table},
-    compare::{Comparison, by_key},
+    compare::{Comparison, NEW, by_key},
     conversions::Conversions,
     foreign_keys::{Check, FOREIGN_KEYS, ForeignKey},
     later_columns::LaterValues,
@@ -278,10 +278,11 @@ impl<'a> Plan<'a> {
         }))
     }
 
-    /// R17: whether the same new value on both sides can be the result of two increments, of which one would be lost.
+    /// R17: whether the same new value on both sides can be the result of two increments, appends or negations, of
+    /// which one would be lost.
     fn can_hide_increment(&self, at: usize) -> bool {
-        let Layout { columns, key, kept, .. } = &self.layout;
-        columns[at].can_accumulate && !key.contains(&at) && !kept.contains(&at)
+        let Layout { key, kept, .. } = &self.layout;
+        !key.contains(&at) && !kept.contains(&at)
     }
 
     /// Locks the target's rows, and decides under these locks what becomes of each (R12). The plan is in the physical
@@ -321,7 +322,8 @@ impl<'a> Plan<'a> {
             by_key = by_key(&self.layout.key),
             overwrites = on_conflict == OnConflict::Overwrite,
             is_merge = !self.is_undo,
-            needs_row = self.lookup.is_none() || self.may_move_rows,
+            // A missing row may have another key by now. If the undo drops the table, any remaining row is a conflict.
+            needs_row = self.lookup.is_none() || self.may_move_rows || self.comparison.names[NEW].is_some(),
             defaults = self.unchanged_extra(),
             matched = self.with_kept_columns(self.matched_rows()),
         );
@@ -387,8 +389,8 @@ impl<'a> Plan<'a> {
             let children = self.referencing_table().filter(|_| listed.old_row.is_none() && !is_equal);
             let message = match (&listed.old_row, &listed.new_row, &listed.present, children) {
                 (None, ..) if is_equal => format!(
-                    "{source} and {target} have both inserted this row; if its values are amounts, they may have to be \
-                     added"
+                    "{source} and {target} have both inserted this row; if they mean different data, it must be \
+                     combined"
                 ),
                 (None, _, _, Some(children)) => format!(
                     "{source} and {target} have different rows with this key, which {children} references; change one \
@@ -396,6 +398,9 @@ impl<'a> Plan<'a> {
                 ),
                 (None, ..) => format!("{source} and {target} have different rows with this key"),
                 (Some(_), _, None, _) if self.lookup.is_none() => format!("{target} no longer has this row"),
+                (Some(_), None, None, _) if !self.may_move_rows => {
+                    format!("{source} deletes the row, but {target} has deleted it or changed its key")
+                }
                 (Some(_), None, None, _) => format!(
                     "{target} no longer has this row, which {source} may insert under another key or in another \
                      partition"
@@ -408,7 +413,7 @@ impl<'a> Plan<'a> {
                         old[*at] != new[*at] && present[*at] != old[*at] && (present[*at] != new[*at] || may_be_sum)
                     };
                     let cells = (0..old.len()).filter(is_conflict).map(|at| {
-                        let doubt = if new[at] == present[at] { ", which may be a separate increment" } else { "" };
+                        let doubt = if new[at] == present[at] { ", which may be a separate change" } else { "" };
                         let [old, new, present] = [old, new, present].map(|row| show(row[at].as_deref()));
                         format!(
                             "column {}: was {old}, {source} has {new}, {target} has {present}{doubt}",

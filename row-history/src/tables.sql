@@ -6,8 +6,6 @@ SELECT c.oid::int8, format('%I.%I', n.nspname, c.relname) AS name, ARRAY[n.nspna
             'name', a.attname, 'number', a.attnum, 'type_name', format_type(a.atttypid, a.atttypmod),
             'type_oid', a.atttypid::int8, 'type_modifier', a.atttypmod, 'is_generated', a.attgenerated <> '',
             'is_not_null', a.attnotnull, 'has_default', a.atthasdef OR a.attidentity <> '',
-            'can_accumulate', a.atttypid <> 'uuid'::regtype
-                AND (SELECT y.typcategory NOT IN ('B', 'E', 'S') FROM pg_type y WHERE y.oid = a.atttypid),
             'default_oid', (SELECT d.oid::int8 FROM pg_attrdef d WHERE (d.adrelid, d.adnum) = (a.attrelid, a.attnum)),
             'user_types', CASE WHEN a.atttypid < 16384 THEN '{}' ELSE ARRAY(
                 WITH RECURSIVE used(oid) AS (

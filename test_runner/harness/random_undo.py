@@ -228,10 +228,7 @@ class Scenario:
         statements = [f"UPDATE {table.name} SET {column} = {self.value(table.columns[column])} WHERE uid = {uid}"]
         if not (self.is_ordinary and table.is_referenced):
             statements.append(f"DELETE FROM {table.name} WHERE uid = {uid}")
-        # If the source only removes a row, a new key on the target cannot be told from a deletion.
-        if uid in expected:
-            statements.append(self.move(table, uid))
-        return rng.choice(statements)
+        return rng.choice([*statements, self.move(table, uid)])
 
     def fills_each_partition(self, table: Table) -> bool:
         (filled,) = row(self.unchanged.connection, f"SELECT count(DISTINCT tableoid) FROM {table.name}")

@@ -42,8 +42,6 @@ INSERT INTO parts SELECT i, i FROM generate_series(1, 300) i"""
 FILL_SEGMENT = """SELECT pg_logical_emit_message(
   true, 'test', repeat('x', (16777216 - (pg_current_wal_insert_lsn() - '0/0') % 16777216)::int))"""
 TABLES = ["parent", "child", "bag", "part0", '"Part 1"']
-# The position of the only column of a string type in each table with a key.
-STRING_COLUMN = {"parent": 3, "child": 3, "part0": 2, '"Part 1"': 2}
 WRITTEN = ["parent", "child", "bag", "parts"]
 
 Row = tuple[str | None, ...]
@@ -82,15 +80,11 @@ def keys(table: Counter[Row]) -> set[str | None]:
     return {row[0] for row in table}
 
 
-def tree(table: str) -> str:
-    return table if table in WRITTEN else "parts"
-
-
-def may_hide_increment(table: str, old: Row | None, new: Row | None, present: Row | None, is_merge: bool) -> bool:
-    """Whether both sides have given a column that is neither the key nor a string the same new value."""
+def may_hide_increment(old: Row | None, new: Row | None, present: Row | None, is_merge: bool) -> bool:
+    """Whether both sides have given a column outside the key the same new value."""
     if not new or not present or not (old or is_merge):
         return False
-    positions = set(range(1, len(new))) - {STRING_COLUMN[table]}
+    positions = range(1, len(new))
     return any(new[at] is not None and new[at] == present[at] and (not old or old[at] != new[at]) for at in positions)
 
 
@@ -99,10 +93,9 @@ def three_way(old: Bags, new: Bags, present: Bags, is_merge: bool) -> Bags | Non
     if old["bag"] - new["bag"] - present["bag"]:
         return None
     result = {"bag": present["bag"] - (old["bag"] - new["bag"]) + (new["bag"] - old["bag"])}
-    receiving = {tree(table) for table in TABLES if keys(new[table]) - keys(old[table])}
     for table in set(TABLES) - {"bag"}:
-        # The deletion of a missing row may be one half of a move.
-        if tree(table) in receiving and keys(old[table]) - keys(new[table]) - keys(present[table]):
+        # A missing row may have another key.
+        if keys(old[table]) - keys(new[table]) - keys(present[table]):
             return None
         sides: list[dict[Any, Any]] = [{row[0]: row for row in side[table]} for side in (old, new, present)]
         for key in sides[0].keys() | sides[1].keys():
@@ -110,7 +103,7 @@ def three_way(old: Bags, new: Bags, present: Bags, is_merge: bool) -> Bags | Non
             cells: list[Any] = list(zip(*filter(None, three), strict=True)) if all(three) else [three]
             if any(was != wanted and now not in (was, wanted) for was, wanted, now in cells):
                 return None
-            if may_hide_increment(table, three[0], three[1], three[2], is_merge):
+            if may_hide_increment(three[0], three[1], three[2], is_merge):
                 return None
             merged = tuple(now if was == wanted else wanted for was, wanted, now in cells)
             sides[2][key] = merged if all(three) else merged[0]

@@ -248,9 +248,22 @@ def test_r4_the_history_shows_a_hidden_conversion(
     elif case in INDISTINGUISHABLE:
         assert (failure(shop, xid), rows(db, table)) == ("NOT_ALLOWED", [(1,), (2,)])
     else:
-        warnings = shop.undo(xid)["warnings"]
-        assert rows(db, table) == [(1,)]
-        assert any("created again" in warning for warning in warnings) == any("DROP TABLE" in step for step in steps)
+        is_recreated = any("DROP TABLE" in step for step in steps)
+        report = shop.undo(xid, on_conflict="overwrite")
+        assert (rows(db, table), report["conflict_count"]) == ([(1,)], is_recreated)
+
+
+def test_r4_a_table_that_was_created_again_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE tariff (id int PRIMARY KEY, price int); INSERT INTO tariff VALUES (1, 5), (2, 5)")
+    xid = commit(db, "DELETE FROM tariff WHERE id = 1")
+    with shop.branch("tariff") as branch:
+        branch.execute("INSERT INTO tariff VALUES (3, 5)")
+    db.execute("""CREATE TABLE cents (LIKE tariff INCLUDING ALL); INSERT INTO cents SELECT id, price * 100 FROM tariff;
+        DROP TABLE tariff; ALTER TABLE cents RENAME TO tariff""")
+    outcomes = [shop.undo(xid, on_conflict="keep")["outcome"], shop.merge("tariff")["outcome"]]
+    assert (outcomes, rows(db, "tariff")) == (["conflicts"] * 2, [(2, 500)])
+    shop.merge("tariff", on_conflict="overwrite")
+    assert rows(db, "tariff") == [(2, 500), (3, 5)]
 
 
 WITH_DEFAULT = "ALTER TABLE {} ADD price int DEFAULT 5"
@@ -413,27 +426,36 @@ def test_r13_an_id_that_a_restore_has_reused_is_refused(shop: Project) -> None:
     assert shop.undo(survivor, "reused-id", known_at=known_at, dry_run=True)["outcome"] == "conflicts"
 
 
-def test_r17_equal_results_of_increments_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, paid_until date, tags int[], state text);
-        INSERT INTO wallet SELECT generate_series(1, 5), 100, '2026-01-01', '{}', 'new'""")
+def test_r17_equal_results_are_conflicts(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("""CREATE TABLE wallet (id int PRIMARY KEY, balance int, tags int[], note text, is_open bool);
+        INSERT INTO wallet SELECT generate_series(1, 6), 100, '{}', 'new', true""")
     changes = [
         "balance = balance + 10",
-        "paid_until = paid_until + 30",
         "tags = tags || 1",
-        "state = 'ok'",
+        "note = note || '!'",
+        "is_open = NOT is_open",
         "tags = NULL",
     ]
     with shop.branch("increments") as branch:
         for connection in db, branch:
             for number, change in enumerate(changes, 1):
                 connection.execute(f"UPDATE wallet SET {change} WHERE id = {number}")
-            connection.execute("INSERT INTO wallet (id, balance) VALUES (6, 10), (7, NULL)")
+            connection.execute("INSERT INTO wallet (id, balance) VALUES (7, 10), (8, NULL)")
     status, report = run(shop, "branch", "merge", "increments")
-    assert (status, sorted(one["key"] for one in report["conflicts"])) == (3, ["id=1", "id=2", "id=3", "id=6"])
-    assert report["already_equal_count"] == 3 and all(one["can_override"] for one in report["conflicts"])
+    assert (status, sorted(one["key"] for one in report["conflicts"])) == (3, [f"id={n}" for n in (1, 2, 3, 4, 7)])
+    assert report["already_equal_count"] == 2 and all(one["can_override"] for one in report["conflicts"])
     debit = commit(db, "UPDATE wallet SET balance = balance - 30 WHERE id = 2")
     db.execute("UPDATE wallet SET balance = balance + 30 WHERE id = 2")
     assert [run(shop, "undo", debit, *option)[0] for option in ([], ["--on-conflict", "keep"])] == [3, 0]
+
+
+def test_a_row_to_delete_that_has_another_key_is_a_conflict(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE admins (name text PRIMARY KEY)")
+    xid = commit(db, "INSERT INTO admins VALUES ('ann'), ('bob')")
+    db.execute("UPDATE admins SET name = 'anna' WHERE name = 'ann'")
+    status, report = run(shop, "undo", xid)
+    assert (status, [one["key"] for one in report["conflicts"]]) == (3, ["name='ann'"])
+    assert rows(db, "admins") == [("anna",), ("bob",)]
 
 
 def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.Connection) -> None:
@@ -451,15 +473,46 @@ def test_an_undo_on_a_branch_reaches_the_parent_once(shop: Project, db: psycopg.
     assert rows(db, "visits") == [(1,), (2,)]
 
 
+REUSES = {
+    "column": "ALTER TABLE {} RENAME price TO old_price; ALTER TABLE {} ADD price int",
+    "table": "ALTER TABLE {} RENAME TO {}_old; CREATE TABLE {} (LIKE {}_old INCLUDING ALL)",
+    "swap": "ALTER TABLE {} RENAME price TO t; ALTER TABLE {} RENAME cost TO price; ALTER TABLE {} RENAME t TO cost",
+}
+
+
+@pytest.mark.parametrize("reuse", first_in_ci(*REUSES))
+def test_r4_a_later_merge_is_refused_if_only_one_side_has_reused_a_name(
+    shop: Project, db: psycopg.Connection, reuse: str
+) -> None:
+    """Both branches create the table, so it has different OIDs and column numbers."""
+    table, name = f"goods_{reuse}", f"reused-{reuse}"
+    with shop.branch(name) as branch:
+        db.execute(f"CREATE TABLE {table}_other (); CREATE TABLE {table} (id int PRIMARY KEY, cost int, price int)")
+        branch.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, price int, cost int)")
+        branch.execute(f"INSERT INTO {table} (id, price) VALUES (1, 5)")
+        shop.merge(name)
+        branch.execute(f"INSERT INTO {table} (id, price) VALUES (2, 6)")
+        first, second = (branch, db) if reuse == "swap" else (db, branch)
+        first.execute(REUSES[reuse].replace("{}", table))
+        with pytest.raises(Failed, match=f"NOT_ALLOWED.*{table}"):
+            shop.merge(name)
+        second.execute(REUSES[reuse].replace("{}", table))
+        assert shop.merge(name)["outcome"] == "applied"
+        query = f"SELECT to_jsonb(t) FROM {table}{'_old' * (reuse == 'table')} t ORDER BY id"
+        assert db.execute(query).fetchall() == branch.execute(query).fetchall()
+
+
 @pytest.mark.slow
-def test_a_merge_is_refused_if_only_the_parent_has_reused_a_name(shop: Project, db: psycopg.Connection) -> None:
-    db.execute("CREATE TABLE goods (id int PRIMARY KEY, price int); INSERT INTO goods VALUES (1, 5)")
-    migration = "ALTER TABLE goods RENAME price TO old_price; ALTER TABLE goods ADD price int"
+def test_r4_a_merge_of_other_tables_hides_no_reused_name(shop: Project, db: psycopg.Connection) -> None:
+    db.execute("CREATE TABLE goods (id int PRIMARY KEY, price int); CREATE TABLE shelves (id int)")
+    db.execute("INSERT INTO goods VALUES (1, 5)")
     with shop.branch("reused") as branch:
+        db.execute(REUSES["column"].replace("{}", "goods"))
+        branch.execute("INSERT INTO shelves VALUES (1)")
+        assert shop.merge("reused")["outcome"] == "applied"
         branch.execute("INSERT INTO goods VALUES (2, 6)")
-        db.execute(migration)
         assert run(shop, "branch", "merge", "reused")[0] == 1
-        branch.execute(migration)
+        branch.execute(REUSES["column"].replace("{}", "goods"))
     shop.merge("reused")
     assert rows(db, "goods") == [(1, 5, None), (2, 6, None)]
 

@@ -1,11 +1,12 @@
-//! What an undo refuses and reports if the table was altered after the undone transaction.
+//! What an operation refuses and reports if the target has altered or replaced the table.
 
 use ogel_api::history::RowConflict;
 
-use super::{Plan, Summary};
+use super::{Context, Plan, Summary};
 use crate::{
     Refusal,
     catalog::Column,
+    compare::NEW,
     layout::Layout,
     output::{short_name, show},
 };
@@ -48,6 +49,20 @@ impl Plan<'_> {
             (self.needs_value(*at), RowConflict { table, key: String::new(), message, can_override: true })
         };
         self.layout.possibly_converted.iter().map(check).collect()
+    }
+
+    /// A conflict if the target's table only has the name of the compared one. Copying the rows can have changed their
+    /// keys and values. A table that the undo drops needs neither.
+    pub fn recreation(&self, context: &Context<'_>) -> Option<RowConflict> {
+        let is_recreated = context.conversions.recreated.contains(&self.comparison.table.oid);
+        (is_recreated && self.comparison.names[NEW].is_some()).then(|| {
+            let message = format!(
+                "the table was dropped and created again on {}, which may have changed its keys and values; only \
+                 --on-conflict overwrite resolves this, and assumes that they are unchanged",
+                context.target
+            );
+            RowConflict { table: self.table().name.clone(), key: String::new(), message, can_override: true }
+        })
     }
 
     /// The columns that were added after the undone transaction, each with the value that restored rows get. `None`

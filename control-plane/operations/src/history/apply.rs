@@ -12,6 +12,7 @@ use row_history::{
     catalog::{Catalog, ENUM_LABELS, EnumLabel, renamed_labels},
     compare::OLD,
     conversions::Conversions,
+    counterparts::Counterparts,
     definitions,
     later_columns::LaterValues,
     ledger::{Entry, Operation, Reversal},
@@ -55,6 +56,8 @@ pub struct Change<'a> {
     pub merged_undos: Vec<Entry>,
     /// The timelines from which a merged branch descends through resets.
     pub ancestors: Vec<(TimelineId, Lsn)>,
+    /// `None` for an undo.
+    pub counterparts: Option<Counterparts>,
     pub differences: Differences,
     pub schema: SchemaChange,
     /// The target's sequences are advanced to these values.
@@ -162,7 +165,7 @@ impl<'a> Writer<'a> {
         }
         self.report.conflict_count += summary.conflict_count;
         self.report.conflicts.extend(plan.conflicts(&summary, context));
-        if let Some(conflict) = plan.unknown_value(&summary) {
+        for conflict in plan.unknown_value(&summary).into_iter().chain(plan.recreation(context)) {
             let is_resolved = conflict.can_override && on_conflict == OnConflict::Overwrite;
             self.add_conflict(conflict, is_resolved);
         }
@@ -320,8 +323,16 @@ impl<'a> Writer<'a> {
         self.enter("");
         self.connection.execute(&format!("{BEGIN} {}", locks::set_timeout(LOCK_TIMEOUT))).await?;
         let Change { entries, reversal, merged_undos, ancestors, .. } = self.change;
-        let relations = self.relations.as_deref();
-        let update = ledger::Update { operation: *operation, entries, reversal, merged_undos, ancestors, relations };
+        let (counterparts, relations) = (self.change.counterparts.as_ref(), self.relations.as_deref());
+        let update = ledger::Update {
+            operation: *operation,
+            entries,
+            reversal,
+            merged_undos,
+            ancestors,
+            counterparts,
+            relations,
+        };
         ledger::record(self.connection, update).await?;
         self.check_objects().await?;
         if self.report.outcome == ApplyOutcome::Conflicts {

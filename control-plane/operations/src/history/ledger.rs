@@ -1,7 +1,10 @@
 //! Reads and writes the record of undos and merges.
 
 use control_plane_catalog::problem::Problem;
-use row_history::ledger::{self, Entry, Ledger, Lineage, Operation, Reversal, Stamp, Storage};
+use row_history::{
+    counterparts::Counterparts,
+    ledger::{self, Entry, Ledger, Lineage, Operation, Reversal, Stamp, Storage},
+};
 
 use super::connection::{Connection, Failure};
 
@@ -13,6 +16,7 @@ pub(super) struct Update<'a> {
     pub reversal: &'a Reversal,
     pub merged_undos: &'a [Entry],
     pub ancestors: &'a Lineage,
+    pub counterparts: Option<&'a Counterparts>,
     /// `None` if the change covers all tables.
     pub relations: Option<&'a [String]>,
 }
@@ -36,7 +40,7 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Ledger, Failure>
 
 /// R13: the ledger must still have the entries from which the differences were derived.
 pub(super) async fn record(connection: &mut Connection, update: Update<'_>) -> Result<(), Failure> {
-    let Update { operation, entries, reversal, merged_undos, ancestors, relations } = update;
+    let Update { operation, entries, reversal, merged_undos, ancestors, counterparts, relations } = update;
     connection.execute(ledger::LOCK).await?;
     let (mut ledger, storage) = load(connection).await?;
     if ledger.of(operation) != entries {
@@ -45,7 +49,7 @@ pub(super) async fn record(connection: &mut Connection, update: Update<'_>) -> R
     }
     ledger.reverse(reversal)?;
     let stamp: Stamp = connection.json(ledger::STAMP).await?;
-    ledger.record(operation, ancestors, relations, &stamp);
+    ledger.record(operation, (ancestors, counterparts), relations, &stamp);
     ledger.record_merged(merged_undos, &stamp);
     let json = serde_json::to_string(&ledger).map_err(Problem::internal)?;
     connection.execute(&storage.write(&json)?).await.map(drop)

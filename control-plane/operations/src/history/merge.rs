@@ -11,10 +11,11 @@ use ogel_service::http::ErrorCode;
 use row_history::{
     catalog::{Catalog, Selection, Table},
     conversions::Conversions,
+    counterparts::{Counterparts, Mismatch},
     later_columns::{self, LaterValues},
     ledger::{Entry, MergeBases, Operation, Reversal, lost_base, merged_tables, merged_undos},
     output::short_name,
-    pairing::{Purpose, reused_name},
+    pairing::Purpose,
     schema::SchemaChange,
     sequences::{self, Sequence},
 };
@@ -38,25 +39,32 @@ pub(super) struct Merge {
     ancestors: Vec<(TimelineId, Lsn)>,
     entries: Vec<Entry>,
     warnings: Vec<String>,
-    /// No earlier merge has moved the base.
-    is_first: bool,
+    counterparts: Counterparts,
 }
 
-/// A merge matches names. Only at the fork are the OIDs and column numbers of both branches known to agree.
-pub(super) fn check_names(differences: &Differences, parent: &Catalog, parent_name: &str) -> Result<(), Problem> {
+/// Updates the `counterparts`, and returns the tables that only the parent has dropped and created again.
+pub(super) fn check_names(
+    differences: &Differences,
+    parent: &Catalog,
+    counterparts: &mut Counterparts,
+) -> Result<Conversions, Problem> {
+    let mut conversions = Conversions::default();
     for pair in &differences.considered {
-        if let [Some(fork), Some(tip)] = pair
-            && differences.tables.iter().any(|(comparison, _)| comparison.table.oid == tip.oid)
-            && let Some(name) = reused_name(fork, tip, parent)
-        {
-            return Err(Problem::rule(format!(
-                "cannot merge {}, because {parent_name} has given that name to another table or column; hint: run that \
-                 migration on the branch first",
-                short_name(&name)
-            )));
+        let [base, Some(tip)] = pair else { continue };
+        let is_changed = differences.tables.iter().any(|(comparison, _)| comparison.table.oid == tip.oid);
+        match counterparts.update(base.as_ref(), tip, is_changed.then_some(parent)) {
+            None => {}
+            Some(Mismatch::Recreated) => conversions.recreated.extend([tip.oid]),
+            Some(Mismatch::Reused(name)) => {
+                return Err(Problem::rule(format!(
+                    "cannot merge {}, because only one of the branches has given that name to another table or \
+                     column; hint: run that migration on the other branch first",
+                    short_name(&name)
+                )));
+            }
         }
     }
-    Ok(())
+    Ok(conversions)
 }
 
 impl Request {
@@ -108,7 +116,6 @@ impl Request {
         let (own_lineage, parent_lineage) = (self.lineage(&self.branch).await?, self.lineage(&parent).await?);
         let bases = MergeBases::find(&own_lineage, &parent_lineage, &entries).map_err(Problem::rule)?;
         let operation = Operation::Merge { timeline: self.branch.timeline, root: bases.root, lsn };
-        let is_first = bases == MergeBases::find(&own_lineage, &parent_lineage, &[]).map_err(Problem::rule)?;
 
         let (mut differences, mut compared, mut warnings) = (Differences::default(), HashSet::new(), Vec::new());
         let mut base = self.base(bases.default.min(lsn)).await?;
@@ -133,8 +140,8 @@ impl Request {
             let compare = Compare { old, new: &mut tip, purpose: Purpose::Merge, includes: &includes };
             self.compare(compare, &mut differences, output).await?;
         }
-        let ancestors = bases.ancestors;
-        Ok(Merge { base, tip, differences, parent, target, operation, ancestors, entries, warnings, is_first })
+        let MergeBases { ancestors, counterparts, .. } = bases;
+        Ok(Merge { base, tip, differences, parent, target, operation, ancestors, entries, warnings, counterparts })
     }
 
     /// A column that the branch added is compared with its initial value, which a rewrite clears from the catalog. If
@@ -200,15 +207,13 @@ impl Request {
             ancestors,
             entries,
             warnings,
-            is_first,
+            mut counterparts,
         } = self.compare_for_merge(at, &request, &output).await?;
         if differences.large_objects_changed {
             return Err(large_objects());
         }
-        if is_first {
-            let present: Catalog = self.connect(&mut target).await?.json(&Catalog::query()).await?;
-            check_names(&differences, &present, &parent.name)?;
-        }
+        let present: Catalog = self.connect(&mut target).await?.json(&Catalog::query()).await?;
+        let conversions = check_names(&differences, &present, &mut counterparts)?;
         let mut differs_in_schema = false;
         if differences.may_differ_in_schema {
             let [before, after] = self.schemas([&mut base, &mut tip], [None, None]).await?;
@@ -226,13 +231,14 @@ impl Request {
             operation,
             merged_undos: merged_undos([&ledgers.0, &ledgers.1], &entries, &tables).map_err(Problem::rule)?,
             ancestors,
+            counterparts: Some(counterparts),
             entries,
             reversal: Reversal::default(),
             differences,
             schema: SchemaChange::default(),
             sequences: sequences::used(&old, new),
             later_values: LaterValues::new(),
-            conversions: Conversions::default(),
+            conversions,
             source_name,
             target_name,
         };

@@ -135,10 +135,7 @@ impl Request {
                 ));
             }
             if now.oid != oid {
-                found.warnings.push(format!(
-                    "{} was dropped and created again later; the undo assumes that its rows were copied unchanged",
-                    short_name(&now.name)
-                ));
+                found.conversions.recreated.insert(oid);
             }
         }
         Ok(found)
@@ -194,6 +191,7 @@ impl Request {
             reversal,
             merged_undos: Vec::new(),
             ancestors: Vec::new(),
+            counterparts: None,
             differences,
             schema,
             sequences,

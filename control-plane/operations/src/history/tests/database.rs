@@ -13,6 +13,7 @@ use ogel_test_postgres::shared_server;
 use row_history::{
     catalog::{Catalog, Selection},
     conversions::Conversions,
+    counterparts::Counterparts,
     later_columns::LaterValues,
     ledger::{Operation, Reversal},
     pairing::Purpose,
@@ -191,10 +192,11 @@ async fn apply(
     let mut differences = Differences::default();
     let comparisons = differences.pair_tables(purpose, [&from, &to], None, &Selection::default(), &|_| true);
     differences.compare_rows(comparisons, [&mut old, &mut new], &output).await?;
+    let mut conversions = Conversions::default();
     let sequences = if purpose == Purpose::Undo {
         new.json(&sequences::linked(&differences.receiving_tables(), &[])).await?
     } else {
-        check_names(&differences, &target.json(&Catalog::query()).await?, "main")?;
+        conversions = check_names(&differences, &target.json(&Catalog::query()).await?, &mut Counterparts::default())?;
         let base: Vec<Sequence> = old.json(&sequences::all()).await?;
         sequences::used(&base, new.json(&sequences::all()).await?)
     };
@@ -204,11 +206,12 @@ async fn apply(
         reversal: Reversal::default(),
         merged_undos: Vec::new(),
         ancestors: Vec::new(),
+        counterparts: None,
         differences,
         schema: SchemaChange::default(),
         sequences,
         later_values: LaterValues::new(),
-        conversions: Conversions::default(),
+        conversions,
         source_name: "the source",
         target_name: "main",
     };
