@@ -97,6 +97,37 @@ def test_the_cutover_closes_the_source_to_superusers(move: Move) -> None:
     move.sql(PAY)
 
 
+def test_a_source_that_cannot_be_closed_needs_stopped_writers(move: Move) -> None:
+    move.source.sql("ALTER DATABASE template1 ALLOW_CONNECTIONS false", "postgres")
+    move.source.sql(ACCOUNT, "postgres")
+    try:
+        move.start(move.source.url("postgres"))
+        assert "--source-stopped" in move.refusal()
+        move.source.sql(PAY, "postgres")
+        assert move.job.run(goal="cutover", cutover={"source_stopped": True})["state"] == "completed"
+        assert sql(move.target, "TABLE account") == [(1, 1)]
+    finally:
+        reopen = "ALTER DATABASE template1 ALLOW_CONNECTIONS true; ALTER DATABASE postgres RESET ALL"
+        move.source.sql(f"SET transaction_read_only = off; DROP TABLE account; {reopen}", "postgres")
+
+
+def test_a_cutover_that_is_interrupted_after_the_switch_closes_the_source(move: Move) -> None:
+    move.sql(ACCOUNT)
+    move.start()
+    superuser, order = move.server.conninfo(DATABASE), {"goal": "cutover", "cutover": {"skip_checksums": True}}
+    ((subscription,),) = sql(superuser, "SELECT subname FROM pg_subscription")
+    waiting = "SELECT pid FROM pg_locks WHERE NOT granted AND classid = 'pg_subscription'::regclass"
+    with psycopg.connect(superuser) as holder:
+        holder.execute(f"COMMENT ON SUBSCRIPTION {subscription} IS NULL")
+        with move.job.process(**order):
+            wait_until(lambda: sql(superuser, waiting), "the cutover removes the subscription")
+    # A process that resumes the cutover opens the source for its own connection, and can be killed then.
+    move.source.allow_connections(move.name)
+    assert outcome(move.job.run(**order)) == "completed"
+    with pytest.raises(psycopg.OperationalError):
+        move.sql("SELECT")
+
+
 def test_a_superuser_that_writes_during_the_copy_prevents_success(move: Move) -> None:
     move.sql(ACCOUNT.replace("TABLE", "UNLOGGED TABLE"))
     move.sql(f"GRANT ALL ON account TO app; ALTER DATABASE {move.name} CONNECTION LIMIT 7")

@@ -44,7 +44,6 @@ struct Transferred {
 struct Fence {
     /// The statements that undo it.
     undo: String,
-    can_refuse_connections: bool,
     /// The database is closed to superusers too. The subscription of a way back could then not connect.
     closes: bool,
     /// An earlier import has made the source read-only. Its fence is not this import's to undo.
@@ -59,7 +58,7 @@ struct Fence {
 impl Fence {
     /// Whether a client can have written to the source while the remaining data was copied.
     fn is_exposed(&self) -> bool {
-        self.needs_connections && (self.can_refuse_connections && !self.is_superuser || !self.superusers.is_empty())
+        self.needs_connections && (!self.is_superuser || !self.superusers.is_empty())
     }
 }
 
@@ -102,13 +101,27 @@ fn clean_up_source(target: &Target<'_>, state: &mut State, control: anyhow::Resu
     }
 }
 
+/// Connects to the source after the switch, and closes it. An interruption can have left it open.
+fn close_again(target: &Target<'_>, url: &str) -> anyhow::Result<Connection> {
+    let (source, wanted) = (Source::resolve(target.job, url)?, &target.job.order.cutover);
+    let mut control = fence::connect(&source)?;
+    if !wanted.source_stopped
+        && wanted.way_back.is_none()
+        && let Err(error) = fence::close(&source).and_then(|()| fence::terminate_sessions(&source, &mut control))
+    {
+        let warning = format!("could not close the source, so clients may still write to it: {}", error_text(&error));
+        target.report.change(|status| status.progress.warnings.push(warning));
+    }
+    Ok(control)
+}
+
 /// Finishes a cutover that was interrupted after the target had received all data.
 pub fn complete_interrupted(target: &Target<'_>, state: Option<State>, url: &str) -> anyhow::Result<ImportState> {
     if let Some(mut state) = state {
         target.prepare()?;
         activate(target, &state)?;
         target.report.set_state(ImportState::Verifying, "cleaning up the source");
-        match Source::resolve(target.job, url).and_then(|source| fence::connect(&source)) {
+        match close_again(target, url) {
             Ok(mut control) => clean_up_source(target, &mut state, Ok(&mut control)),
             Err(error) => clean_up_source(target, &mut state, Err(error)),
         }
@@ -284,8 +297,9 @@ impl Migration<'_> {
             || !self.state.replicates
             || self.control.exists("SELECT FROM pg_largeobject_metadata")?;
         let (is_superuser, has_other) = (fence::is_superuser(&self.control), fence::has_other_database(self.source));
-        let (can_refuse_connections, closes) = (is_superuser || has_other, has_other && wanted.way_back.is_none());
-        Ok(Some(Fence { can_refuse_connections, closes, needs_connections, is_superuser, ..Fence::default() }))
+        let closes = wanted.way_back.is_none();
+        ensure!(has_other || is_superuser && !closes, "{}; hint: {}", fence::CANNOT_CLOSE, fence::CANNOT_CLOSE_HINT);
+        Ok(Some(Fence { closes, needs_connections, is_superuser, ..Fence::default() }))
     }
 
     fn stop_writes(&mut self, fence: &mut Fence) -> anyhow::Result<()> {
@@ -299,7 +313,7 @@ impl Migration<'_> {
     fn refuse_connections(&mut self, fence: &mut Fence, is_final: bool) -> anyhow::Result<()> {
         if is_final && fence.closes && !fence.is_inherited {
             fence::close(self.source)?;
-        } else if fence.can_refuse_connections && (is_final || fence.is_superuser) {
+        } else if is_final || fence.is_superuser {
             fence::refuse_connections(self.source, &mut self.control)?;
         }
         fence.superusers.extend(fence::terminate_sessions(self.source, &mut self.control)?);
@@ -307,14 +321,11 @@ impl Migration<'_> {
     }
 
     fn report_fence(&self, fence: Option<Fence>) {
-        let Some(Fence { undo, can_refuse_connections, closes, superusers, .. }) = fence else { return };
+        let Some(Fence { undo, closes, superusers, .. }) = fence else { return };
         self.report.note("the source is closed to writes; to reopen it, run this in another of its databases", &undo);
         let reason = "these clients can still write to the source if they request it, as Go's lib/pq does; stop them";
         for role in superusers.iter().filter(|_| !closes) {
             self.report.not_verified(reason, &format!("the superuser {role}"));
-        }
-        if !can_refuse_connections {
-            self.report.not_verified(reason, "all, because the import's role can connect to no other database");
         }
     }
 

@@ -29,6 +29,9 @@ const MAINTENANCE_DATABASES: [&str; 2] = ["postgres", "template1"];
 /// The SQLSTATEs of the connection limit, and of `ALLOW_CONNECTIONS false`.
 const CLOSED: [&str; 2] = ["53300", "55000"];
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(10);
+pub const CANNOT_CLOSE: &str = "the cutover cannot close the source to writes, because the import's role can connect to \
+    neither of its other databases postgres and template1";
+pub const CANNOT_CLOSE_HINT: &str = "allow that, or stop the application yourself and use --source-stopped";
 
 struct Record {
     import: String,

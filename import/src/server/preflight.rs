@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail, ensure};
 
-use super::{password_file, source::Source, state::State, tables};
+use super::{fence, password_file, source::Source, state::State, tables};
 use crate::{
     sql::{array, identifier, literal},
     target::{Target, importable_name},
@@ -100,6 +100,9 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     }
     for (note, query) in NOTES {
         control.column(query)?.iter().for_each(|object| report.note(note, object));
+    }
+    if !fence::has_other_database(source) {
+        report.note(fence::CANNOT_CLOSE, fence::CANNOT_CLOSE_HINT);
     }
     if has_local_money(control)? {
         let note = "amounts of type money keep their stored value, but the target's lc_monetary determines their \
