@@ -380,6 +380,31 @@ def test_m12_a_creation_time_does_not_reveal_the_other_dates(masking: Masking) -
     assert masking.check(masking.propose()) == {"public.visits.starts", "public.visits.ends"}
 
 
+def test_m12_a_small_sample_is_no_evidence_that_dates_may_share_an_offset(masking: Masking) -> None:
+    masking.change("""CREATE TABLE named (id serial PRIMARY KEY, created date, secret date);
+        INSERT INTO named SELECT n, date '2020-01-01' + hashint4(n) % 900, date '2020-01-01' + hashint4(-n) % 900
+        FROM generate_series(1, 50) n;
+        CREATE TABLE empty (id serial PRIMARY KEY, ordered date, secret date)""")
+    rules = masking.propose()
+    later = "SELECT n, date '2025-01-01' + n / 100, date '2010-01-01' + n * 7 FROM generate_series(100, 599) n"
+    masking.change(f"INSERT INTO named {later}; INSERT INTO empty {later}")
+    masking.copy(rules)
+    for table, known in ("named", "created"), ("empty", "ordered"):
+        is_revealed = f"secret - ({known} - (date '2025-01-01' + id / 100)) = date '2010-01-01' + id * 7"
+        assert masking.sql(f"SELECT count(*) < 30 FROM {table} WHERE {is_revealed}") == [(True,)], table
+    masking.change("CREATE TABLE tied (made date DEFAULT current_date, secret date, CHECK (secret < made))")
+    assert masking.check(masking.propose()) == {"public.tied.secret"}
+
+
+def test_the_proposal_needs_a_decision_for_a_sensitive_reference(masking: Masking) -> None:
+    masking.change("""CREATE TABLE codes (id serial PRIMARY KEY); CREATE TABLE diseases (id serial PRIMARY KEY);
+        CREATE TABLE people (religion_id int REFERENCES codes, item int REFERENCES diseases, plan int REFERENCES codes);
+        INSERT INTO codes VALUES (1); INSERT INTO diseases VALUES (1); INSERT INTO people VALUES (1, 1, 1)""")
+    assert masking.check(rules := masking.propose()) == {"public.people.religion_id", "public.people.item"}
+    masking.copy(rules.replace("# mask.", "mask.").replace("= ?", '= "null"'))
+    assert masking.sql("TABLE people") == [(None, None, 1)]
+
+
 def test_the_proposal_masks_the_number_of_an_identity_document(masking: Masking) -> None:
     masking.change("""CREATE TABLE t AS
         SELECT 'passport' AS document_type, '481516037' AS document_id, 'User' AS owner_type, 1 AS owner_id""")

@@ -34,7 +34,7 @@ const IS_FREE_TEXT: &str =
     r#"count(DISTINCT v) > 100 OR bool_or(length(v) > 64 OR v::text COLLATE "C" ~ '@|\d{5}| .* ')"#;
 /// Values such as `unread` or `timeline.days`.
 const IS_IDENTIFIER: &str = r#"count(DISTINCT v) <= 100 AND bool_and(v COLLATE "C" ~ '^([a-z_.-]\d?\d?)*$')"#;
-const SENSITIVE: &str = "its name suggests sensitive data, so use \"null\" or a constant, unless it may be kept";
+const SENSITIVE: &str = "a name suggests sensitive data, so use \"null\" or a constant, unless it may be kept";
 const NO_RULE: &str = "no built-in rule fits its type and constraints; use a constant or an expression";
 
 /// Answers questions about the source with yes or no, so that no value can reach the proposal.
@@ -153,14 +153,16 @@ impl<'a> Proposal<'a> {
                 .cloned()
                 .unwrap_or(Choice { rule: None, reason: Some(NO_RULE) });
         };
+        // The ID of a row in a list of diagnoses reveals as much as its name.
+        let target = self.referenced((table, column)).map_or(parent, |(target, _)| target);
+        let is_sensitive = names::is_sensitive(&column.name) || names::is_sensitive(&target.name);
+        let kept = Choice { rule: (!is_sensitive).then_some(Rule::Keep), reason: is_sensitive.then_some(SENSITIVE) };
         match self.choices.get(&(parent.oid, key.number)) {
-            Some(Choice { rule: Some(rule), .. }) => {
-                let is_sensitive = *rule == Rule::Keep && names::is_sensitive(&column.name);
-                Choice::of(rule.clone(), is_sensitive.then_some(SENSITIVE))
-            }
+            Some(Choice { rule: Some(Rule::Keep), .. }) => kept,
+            Some(Choice { rule: Some(rule), .. }) => Choice::of(rule.clone(), None),
             Some(_) => Choice { rule: None, reason: Some("it needs the rule of the column that it references") },
             // The key is generated, belongs to an extension, or is part of a cycle.
-            None if matches!(key.kind, Kind::Integer | Kind::Uuid) => Choice::of(Rule::Keep, None),
+            None if matches!(key.kind, Kind::Integer | Kind::Uuid) => kept,
             None => Choice { rule: None, reason: Some("it references a column that has no rule") },
         }
     }
@@ -471,6 +473,7 @@ impl Facts<'_> {
             _ => return None,
         }
         let stem = stem?;
+        let reason = |usual| Some(if names::is_sensitive(&column.name) { SENSITIVE } else { usual });
         let has_sibling = |words: Vec<String>| table.columns.iter().any(|one| names::words(&one.name) == words);
         let is_polymorphic = has_sibling([&stem[..], &["type".into()]].concat())
             || stem == ["object"] && has_sibling(names::words("content_type_id"));
@@ -478,9 +481,9 @@ impl Facts<'_> {
             && !names::is_personal_identifier(&stem)
             && !self.holds(sample, r"bool_or(v::text !~ '^(\d+|[0-9a-f-]{36})$')")
         {
-            return Some(Some("with the type beside it, it looks like a reference to one of several tables"));
+            return Some(reason("with the type beside it, it looks like a reference to one of several tables"));
         }
         let is_unused = self.names_key && column.kind != Kind::Text && !self.holds(sample, "count(*) > 0");
-        is_unused.then_some(Some("it is named like a reference, and has no values yet"))
+        is_unused.then(|| reason("it is named like a reference, and has no values yet"))
     }
 }

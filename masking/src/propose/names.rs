@@ -118,6 +118,15 @@ pub fn is_birth_date(column: &str) -> bool {
     words(column).iter().any(|word| word.starts_with("birth") || is_in("born dob dateofbirth", word))
 }
 
+/// Whether the name or the default of a date says that it is the time at which its row was inserted.
+pub fn is_creation_time(column: &str, default: Option<&str>) -> bool {
+    let has_word = |list| words(column).iter().any(|word| is_in(list, word));
+    let default = default.unwrap_or_default().to_lowercase();
+    let is_clock = ["now()", "current_", "localtimestamp", "_timestamp()"].iter().any(|call| default.contains(call));
+    has_word("create created createdat creation ctime inserted")
+        || is_clock && !has_word("changed edited last modified updated updatedat")
+}
+
 pub fn is_password(column: &str) -> bool {
     words(column).iter().any(|word| is_in("passwd password pwd pwhash", word))
 }
