@@ -86,6 +86,7 @@ def test_each_finding_has_the_sql_that_removes_it(project: Project) -> None:
     }
     text = project.run("advise")
     assert text.returncode == 0 and "Child" in text.stdout and "\x1b" not in text.stdout
+    assert [line for line in text.stdout.splitlines() if line.endswith(";") and "Child" in line] == []
 
     # G2: a temporary copy has the statistics of a suspended compute. A key that can only read is enough.
     project.api.ask("POST", f"{project.endpoint_path()}/suspend")
@@ -106,6 +107,28 @@ def test_each_finding_has_the_sql_that_removes_it(project: Project) -> None:
 
 def follow(project: Project, advised: Iterable[dict[str, Any]]) -> None:
     run(project, *(sql for one in advised for sql in one["sql"]))
+
+
+def test_names_in_another_encoding_are_converted(project: Project) -> None:
+    create = "CREATE DATABASE {} ENCODING {} LOCALE_PROVIDER libc LOCALE 'C' TEMPLATE template0"
+    run(project, create.format("bücher", "LATIN1"), create.format("raw", "SQL_ASCII"))
+    run(project, "CREATE ROLE jörg; GRANT jörg TO CURRENT_USER")
+    ((owner,),) = project.sql("SELECT 'jörg'::regrole::oid")
+    with project.connect(dbname="bücher", client_encoding="UTF8") as latin:
+        (role,) = row(latin, f"SELECT {owner}::regrole::text")
+        latin.execute(f"""CREATE TABLE größe WITH (autovacuum_enabled = off)
+                AS SELECT i AS länge, repeat('x', 500) FROM generate_series(1, 700) i; ANALYZE größe;
+            GRANT CREATE ON SCHEMA public TO {role}; ALTER TABLE größe OWNER TO {role}""")
+        latin.execute("SELECT * FROM größe WHERE länge = 7")
+        report = project.ogel("advise", "--measure")
+        advised = report["findings"] + report["measurement"]["indexes"]
+        assert [one["database"] for one in advised] == ["bücher"] * 2, report
+        for one in advised:
+            latin.execute(one["sql"][0])
+    with project.connect(dbname="raw", client_encoding="SQL_ASCII") as raw:
+        raw.execute(b'CREATE TABLE "caf\xe9" () WITH (autovacuum_enabled = off)')
+    done = project.run("--json", "advise")
+    assert (done.returncode, json.loads(done.stdout)["findings"]) == (1, [])
 
 
 def test_g9_an_index_that_queries_need_is_not_dropped(project: Project) -> None:
@@ -148,11 +171,15 @@ def test_every_column_that_a_sequence_fills_is_widened(project: Project) -> None
            CREATE TABLE parent (id key PRIMARY KEY); CREATE TABLE child (id positive PRIMARY KEY REFERENCES parent);
            CREATE TABLE grandchild (id int REFERENCES child);
            CREATE TABLE filled (id int); ALTER SEQUENCE owned OWNED BY filled.id;
+           CREATE TABLE viewed (id int REFERENCES parent); CREATE VIEW shown AS TABLE viewed;
+           CREATE TABLE split (id int REFERENCES parent) PARTITION BY HASH (id);
            SELECT setval('by_domain', 2147483647), setval('owned', 2147483647)""",
     )
     found = findings(project)
     assert set(found) == {("sequence_exhaustion", "public.by_domain"), ("sequence_exhaustion", "public.owned")}
     follow(project, found.values())
+    evidence = found["sequence_exhaustion", "public.by_domain"]["evidence"]
+    assert "public.shown" in evidence and "public.split.id" in evidence
     run(
         project,
         "INSERT INTO parent DEFAULT VALUES; INSERT INTO child TABLE parent; INSERT INTO grandchild TABLE child",

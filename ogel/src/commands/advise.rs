@@ -77,8 +77,11 @@ fn print(lines: &[String]) {
     line(&lines.iter().map(|text| printable(text)).collect::<Vec<_>>().join("\n"));
 }
 
+/// With its control characters escaped, a name would denote another object.
 fn statements(sql: &[String]) -> impl Iterator<Item = String> {
-    sql.iter().map(|sql| format!("    {sql};"))
+    let is_printable = !sql.iter().any(|sql| sql.contains(char::is_control));
+    let omitted = (!is_printable).then(|| "    -- A name contains control characters; --json has the SQL.".to_owned());
+    sql.iter().filter(move |_| is_printable).map(|sql| format!("    {sql};")).chain(omitted)
 }
 
 fn findings(advice: &Advice) -> Vec<String> {

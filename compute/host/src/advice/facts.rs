@@ -28,6 +28,7 @@ pub struct Server {
 
 #[derive(Debug, Default, Deserialize)]
 pub struct Database {
+    #[serde(skip)]
     pub name: String,
     /// The time since any of its statistics were reset or lost.
     pub covered_s: f64,
@@ -122,6 +123,8 @@ pub struct NarrowColumn {
     pub bits: i32,
     /// Set if its type is a domain with constraints or a default, which the column must keep.
     pub domain: Option<Domain>,
+    /// An object, such as a view, because of which PostgreSQL refuses to change its type.
+    pub obstacle: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -17,6 +17,9 @@ use super::facts::{Database, Facts};
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 const SETTINGS: &str =
     "SET default_transaction_read_only = on; SET statement_timeout = '30s'; SET lock_timeout = '2s'; SET jit = off";
+/// The supervisor's sessions return the bytes of a database's encoding. With this setting, they convert them, and fail
+/// if that is impossible. It must not apply to the names of databases and roles, which have no defined encoding.
+pub const AS_UTF8: &str = "SET client_encoding = UTF8";
 
 const SERVER: &str = "
     SELECT current_setting('ogel.disposable')::bool AS is_copy, pg_is_in_recovery() AS is_replica,
@@ -31,8 +34,7 @@ const SERVER: &str = "
 
 /// A database has no time of reset if the server lost all statistics, but the archiver has one.
 const DATABASE: &str = "
-    SELECT datname AS name,
-        coalesce(CASE WHEN current_setting('track_counts')::bool THEN extract(epoch FROM now() - greatest(
+    SELECT coalesce(CASE WHEN current_setting('track_counts')::bool THEN extract(epoch FROM now() - greatest(
             pg_stat_get_db_stat_reset_time(oid), (SELECT stats_reset FROM pg_stat_archiver))) END, 0) AS covered_s,
         (SELECT count(*) FROM pg_stat_get_backend_idset() AS number
          JOIN pg_stat_activity AS client ON pid = pg_stat_get_backend_pid(number)
@@ -118,7 +120,15 @@ const SEQUENCES: &str = "
         SELECT sequence, json_agg(json_build_object(
             'table', attrelid::regclass::text, 'name', quote_ident(attname), 'bits', attlen * 8,
             'domain', CASE WHEN has_rules THEN json_build_object('names', domains,
-                'wide_name', format('%s.%I', typnamespace::regnamespace, left(typname, 50) || '_bigint')) END)
+                'wide_name', format('%s.%I', typnamespace::regnamespace, CASE WHEN octet_length(typname::text) <= 56
+                    THEN typname::text ELSE 'domain_' || type::text END || '_bigint')) END,
+            'obstacle', coalesce(
+                (SELECT min(pg_describe_object(classid, objid, 0)) FROM pg_depend
+                 WHERE (refclassid, refobjid, refobjsubid, deptype) = (pg_class.tableoid, attrelid, attnum, 'n')
+                    AND classid = ANY (
+                        '{pg_attrdef,pg_policy,pg_proc,pg_publication_rel,pg_rewrite,pg_trigger}'::regclass[])),
+                (SELECT 'the partition key' FROM pg_partitioned_table
+                 WHERE partrelid = attrelid AND attnum = ANY (partattrs))))
             ORDER BY attrelid, attnum) AS columns
         FROM receivers JOIN pg_attribute ON attrelid = relation AND attnum = number
         JOIN types ON type = atttypid JOIN pg_type ON pg_type.oid = type
@@ -174,9 +184,15 @@ fn is_shutdown(error: &WireError) -> bool {
 }
 
 async fn add_database(socket: &Path, name: &str, facts: &mut Facts) -> Result<(), WireError> {
-    let Some(mut client) = session::connect_to(socket, name).await? else { return Ok(()) };
-    client.simple_query(SETTINGS).await?;
+    let Some(mut client) = session::connect_to(socket, name).await? else {
+        if name.contains(char::REPLACEMENT_CHARACTER) {
+            facts.incomplete.push(format!("could not read database {name:?}, because its name is not valid UTF-8"));
+        }
+        return Ok(());
+    };
+    client.simple_query(&format!("{SETTINGS}; {AS_UTF8}")).await?;
     let mut database: Database = select(&mut client, DATABASE).await?.pop().unwrap_or_default();
+    database.name = name.to_owned();
     database.tables = select(&mut client, TABLES).await?;
     database.indexes = select(&mut client, INDEXES).await?;
     database.foreign_keys = select(&mut client, FOREIGN_KEYS).await?;

@@ -139,7 +139,12 @@ fn exhaustion(sequence: &Sequence) -> Option<AdviceFinding> {
     let origin = if start * direction > 0.0 && end * direction > 0.0 { 0.0 } else { *start };
     let used = |end: f64| (last - origin) / (end - origin);
     let narrow: Vec<_> = sequence.columns.iter().filter(|column| used(type_end(column.bits)) >= EXHAUSTED).collect();
-    let mut sql: Vec<String> = narrow.iter().flat_map(|column| widen(column)).collect();
+    let mut sql: Vec<String> =
+        narrow.iter().filter(|column| column.obstacle.is_none()).flat_map(|column| widen(column)).collect();
+    let blocked = narrow.iter().filter_map(|NarrowColumn { table, name, obstacle, .. }| {
+        let obstacle = obstacle.as_ref()?;
+        Some(format!(" Change {table}.{name} to bigint in a migration that recreates {obstacle}, which uses it."))
+    });
     let mut limits: Vec<(f64, String)> = narrow
         .iter()
         .map(|column| (used(type_end(column.bits)), format!("the column {}.{}", column.table, column.name)))
@@ -157,8 +162,9 @@ fn exhaustion(sequence: &Sequence) -> Option<AdviceFinding> {
     let text = Text {
         title: format!("{name} is running out of values"),
         evidence: format!(
-            "It has used {:.0}% of the range of {limit}. At 100%, inserts fail.",
-            (100.0 * share).floor()
+            "It has used {:.0}% of the range of {limit}. At 100%, inserts fail.{}",
+            (100.0 * share).floor(),
+            blocked.collect::<String>()
         ),
         remedy: "Widen the range. Changing the type of a column rewrites its table, and blocks reads and writes.",
     };

@@ -18,7 +18,10 @@ use super::{
     tables::{self, Table},
 };
 use crate::{
-    advice::{facts::PAGE_BYTES, read::select},
+    advice::{
+        facts::PAGE_BYTES,
+        read::{AS_UTF8, select},
+    },
     comparison::prepare_database,
 };
 
@@ -69,7 +72,14 @@ impl<'a> DatabaseCopy<'a> {
     pub async fn table(&mut self, schema: &str, name: &str) -> Result<Option<Arc<Table>>, Stop> {
         let key = (schema.to_owned(), name.to_owned());
         if !self.tables.contains_key(&key) {
-            let table = select(&mut self.supervisor, &tables::query(schema, name)).await?.pop();
+            self.supervisor.simple_query(AS_UTF8).await?;
+            let selected = select::<Table>(&mut self.supervisor, &tables::query(schema, name)).await;
+            self.supervisor.simple_query("RESET client_encoding").await?;
+            let mut table = selected?.pop();
+            if let Some(table) = &mut table {
+                let owner = format!("SELECT pg_get_userbyid(relowner) FROM pg_class WHERE oid = {}", table.oid);
+                table.owner = self.value(&owner).await?;
+            }
             self.tables.insert(key.clone(), table.map(Arc::new));
         }
         Ok(self.tables[&key].clone())
@@ -155,8 +165,8 @@ impl<'a> DatabaseCopy<'a> {
         let oids = format!(
             "SELECT array_agg(member) FROM pg_index JOIN pg_class ON oid = indexrelid,
                  LATERAL (SELECT oid UNION SELECT relid FROM pg_partition_tree(oid) WHERE relid > oid) AS _ (member)
-             WHERE relname = '{name}' AND indrelid = {}::regclass",
-            literal(&table.name)
+             WHERE relname = '{name}' AND indrelid = {}",
+            table.oid
         );
         let oids = format!("{}::oid[]", literal(&self.value(&oids).await?));
         let size = self.value(&format!("SELECT sum(pg_relation_size(id)) FROM unnest({oids}) AS id")).await?;

@@ -19,6 +19,9 @@ pub struct Table {
     pub name: String,
     /// Quoted.
     pub schema: String,
+    pub oid: u32,
+    /// The query omits it, because it must not be converted like the other names.
+    #[serde(skip)]
     pub owner: String,
     pub pages: f64,
     pub rows: f64,
@@ -152,7 +155,7 @@ pub fn query(schema: &str, table: &str) -> String {
     let columns = columns();
     format!(
         "SELECT root.oid::regclass::text AS name, relnamespace::regnamespace::text AS schema,
-            pg_get_userbyid(relowner) AS owner, pages, rows, partitions, oids,
+            root.oid::int8 AS oid, pages, rows, partitions, oids,
             (SELECT count(*) FROM pg_index WHERE indrelid = class.oid) AS index_count,
             ARRAY(WITH RECURSIVE readers (id) AS (
                     SELECT unnest(oids)::oid UNION SELECT reader FROM readers, LATERAL (

@@ -23,6 +23,9 @@ use super::{message, parameters, samples};
 use crate::upgrade::server::rows;
 
 const PREPARED: &str = "ogel_trial";
+/// Recorded statements are in UTF-8. `SQL_ASCII` has no conversion, so the setting would only reject values.
+const AS_UTF8: &str = "SELECT pg_catalog.set_config('client_encoding', 'UTF8', false)
+    WHERE pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.<>) 'SQL_ASCII'";
 /// The owners of the session's database, and of all in it that a name in a statement can stand for.
 const OWNERS: &str = "
     SELECT datdba FROM pg_database WHERE datname = current_database() UNION SELECT relowner FROM pg_class
@@ -76,6 +79,7 @@ impl RoleSession {
             WireError::Server(said) => Failure::Statement(said),
             lost => Failure::Compute(refused(lost)),
         })?;
+        client.simple_query(AS_UTF8).await?;
         let setup = format!(
             "SET statement_timeout = {}; SET standard_conforming_strings = on; SELECT pg_catalog.pg_backend_pid()",
             limits.statement.as_millis().max(1)
