@@ -215,7 +215,19 @@ def test_a_follower_hides_open_transactions_and_is_promoted_as_the_manual_says(s
             on_branch("COMMIT PREPARED 'later'")
             shop.ogel("compute", "kill", "leaving")
             shop.ogel("compute", "start", "leaving")
+            boot_id = follower.folder / "ogel.boot_id"
+            follower.stop("immediate")
+            follower.start()
+            # A crash of the machine can tear pages, which this WAL cannot repair.
+            follower.stop("immediate")
+            this_boot = Path("/proc/sys/kernel/random/boot_id").read_text()
+            boot_id.write_text("an earlier boot")
+            with pytest.raises(AssertionError, match="export the branch again"):
+                follower.start()
+            boot_id.write_text(this_boot)
+            follower.start()
             follower.stop("fast")
+            boot_id.write_text("an earlier boot")
             # It comes back to much WAL, which takes several messages.
             on_branch("INSERT INTO moves SELECT generate_series(5, 30000)")
             follower.start()

@@ -100,7 +100,10 @@ impl Folder {
 fn is_of_an_export(name: &str) -> bool {
     const NAMES: &str = "base global PG_VERSION pg_commit_ts pg_dynshmem pg_logical pg_multixact pg_notify pg_replslot pg_serial pg_snapshots pg_stat \
         pg_stat_tmp pg_subtrans pg_tblspc pg_twophase pg_wal pg_xact pg_hba.conf pg_ident.conf postgresql.conf postgresql.auto.conf standby.signal";
-    NAMES.split(' ').chain([UNFINISHED, inventory::NAME, settings::PASSWORD_FILE]).any(|ours| ours == name)
+    NAMES
+        .split(' ')
+        .chain([UNFINISHED, inventory::NAME, settings::PASSWORD_FILE, settings::CRASH_CHECK_FILE])
+        .any(|ours| ours == name)
 }
 
 /// Whether this call has made the folder. Only the system's word counts, since a failure removes such a folder:

@@ -12,6 +12,9 @@ use super::Config;
 /// Has the token of a follower, as libpq reads passwords.
 pub const PASSWORD_FILE: &str = "ogel.pgpass";
 
+/// Prevents the start of a follower whose machine has crashed.
+pub const CRASH_CHECK_FILE: &str = "ogel_crash_check.sh";
+
 const HEAD: &str = "\
 # Written by `ogel export`. Other parameters have PostgreSQL's defaults. If a parameter is set twice, the last value applies.
 
@@ -34,12 +37,27 @@ max_logical_replication_workers = 0
 ";
 
 const FOLLOWER: &str = "
-# The branch's WAL has no full-page images, so recovery cannot repair a torn page. Export again after a power failure or an operating
-# system crash, unless the file system writes 8 KB atomically. A promoted server is safe after its first CHECKPOINT.
+# The branch's WAL has no full-page images, so recovery cannot repair a torn page. restore_command prevents a start after a power
+# failure or an operating system crash. A promoted server is safe after its first CHECKPOINT.
 # After SELECT pg_promote(), remove these lines.
+restore_command = 'sh ogel_crash_check.sh'
 wal_receiver_timeout = '15s'
 wal_retrieve_retry_interval = '1s'
 ";
+
+/// PostgreSQL first runs `restore_command` before it updates `pg_control`, whose state is at offset 16.
+const CRASH_CHECK: &str = r#"# The restore_command of this standby. Status 1 reports that there is no archived WAL, and 126 aborts the start.
+boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null)
+[ "$boot" = "$(cat ogel.boot_id 2>/dev/null)" ] && exit 1
+# The state 2 is "shut down in recovery".
+if [ "$(od -An -j16 -N4 -tu4 global/pg_control | tr -d ' ')" != 2 ]; then
+    echo "this standby was running when its machine stopped, so it may have torn pages: export the branch again," \
+        "or remove restore_command if the file system writes 8 kB atomically" >&2
+    exit 126
+fi
+echo "$boot" >ogel.boot_id
+exit 1
+"#;
 
 const HBA: &str = "\
 # Only the owner of this directory can use the Unix socket (unix_socket_permissions).
@@ -62,7 +80,7 @@ pub fn files(
     if config.follow {
         conf += FOLLOWER;
         conf += &line("primary_conninfo", &primary_conninfo(config));
-        files.push(("standby.signal", String::new()));
+        files.extend([("standby.signal", String::new()), (CRASH_CHECK_FILE, CRASH_CHECK.to_owned())]);
         files.extend(config.follower_token.iter().map(|token| (PASSWORD_FILE, format!("*:*:*:*:{token}\n"))));
     }
     files.push(("postgresql.conf", conf));
