@@ -326,6 +326,21 @@ def test_statements_are_tried_as_their_role_and_it_is_said_how(rehearsed: dict[s
 
 
 @pytest.mark.slow
+def test_the_maintenance_of_a_trial_runs_no_program(cluster: Cluster) -> None:
+    run(
+        branch(cluster, "guarded"),
+        """CREATE FUNCTION run_program() RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+           IF current_setting('ogel.rehearsal') = 'on' THEN COPY (SELECT) TO PROGRAM 'cat'; END IF; END $$""",
+        """CREATE FUNCTION unsafe(text) RETURNS text IMMUTABLE LANGUAGE plpgsql
+           AS 'BEGIN PERFORM public.run_program(); RETURN $1; END'""",
+        "CREATE TABLE notes AS SELECT 'a' AS word; CREATE INDEX by_word ON notes (unsafe(lower(word)))",
+    )
+    errors = {task["sql"]: task.get("error") or "" for task in upgrade(cluster, "guarded", "--try")["aftercare"]}
+    for sql in ("ANALYZE public.notes", "REINDEX INDEX CONCURRENTLY public.by_word"):
+        assert "COPY with a file or a program" in errors[sql], errors
+
+
+@pytest.mark.slow
 def test_only_a_rehearsal_tries_statements_and_it_runs_no_jobs(cluster: Cluster) -> None:
     url, host = branch(cluster, "quiet"), Host(cluster)
     run(url, "CREATE TABLE t AS SELECT 1 AS n", 'CREATE ROLE "ogel supervisor" LOGIN')

@@ -69,12 +69,23 @@ pub async fn connect(socket: &Path) -> Result<Option<Client>, WireError> {
 
 /// `None` when the database is gone, or closed.
 pub async fn connect_to(socket: &Path, database: &str) -> Result<Option<Client>, WireError> {
+    connect_to_with(socket, database, &[]).await
+}
+
+/// Like [`connect_to`], with settings that can only be given at the start of a session.
+pub async fn connect_to_with(
+    socket: &Path,
+    database: &str,
+    settings: &[(&str, &str)],
+) -> Result<Option<Client>, WireError> {
     let mut options = ConnectOptions::new(Address::Unix(socket.to_owned()))
         .parameter("user", SUPERVISOR)
         .parameter("database", database)
         .parameter("application_name", "ogel-supervisor");
     options.timeout = TIME_LIMIT;
-    options = SETTINGS.iter().fold(options, |options, (name, value)| options.setting(name, value));
+    for (name, value) in SETTINGS.iter().chain(settings) {
+        options = options.setting(name, value);
+    }
     let mut connected = Client::connect(&options).await;
     // Superusers can use all of `max_connections`. A WAL sender runs simple queries too, in a slot of its own (G11).
     if matches!(&connected, Err(WireError::Server(refusal)) if refusal.sqlstate == sqlstate::TOO_MANY_CONNECTIONS) {

@@ -1,12 +1,16 @@
 //! The care of an upgraded compute while it serves. Each part looks first at what is left to do, so it can be repeated.
 //!
-//! `ANALYZE` and `REINDEX` run a table's functions as that table's owner, whoever gives the command.
+//! `ANALYZE` and `REINDEX` run a table's functions as that table's owner, whoever gives the command. In a trial
+//! upgrade, they are restricted like replayed statements. That setting has no effect on a branch's own compute.
 
 use std::{path::Path, time::Instant};
 
 use compute::postgres::session;
 use compute_http::sql::refused;
-use ogel_api::upgrade::{Aftercare, AftercareReport, AftercareTask, IndexToRebuild};
+use ogel_api::{
+    copies::REPLAY,
+    upgrade::{Aftercare, AftercareReport, AftercareTask, IndexToRebuild},
+};
 use ogel_pgwire::{Client, WireError};
 use ogel_service::http::ApiError;
 
@@ -85,7 +89,8 @@ impl<'a> Care<'a> {
         dry_run: bool,
         tasks: &'a mut Vec<AftercareTask>,
     ) -> Result<Option<Self>, WireError> {
-        Ok(session::connect_to(socket, database).await?.map(|client| Self { client, database, dry_run, tasks }))
+        let client = session::connect_to_with(socket, database, &[(REPLAY, "on")]).await?;
+        Ok(client.map(|client| Self { client, database, dry_run, tasks }))
     }
 
     async fn update_extensions(&mut self, socket: &Path) -> Result<(), WireError> {
