@@ -168,8 +168,8 @@ async fn update(
 
 async fn delete(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {
     let (asked, of) = (parts.clone(), project.clone());
-    let deleted = run_to_completion(async move { asked.endpoints.delete(&of, &id).await }).await?;
-    Ok(Json(done(&parts, &project, &deleted).await?))
+    let (deleted, warning) = run_to_completion(async move { asked.endpoints.delete(&of, &id).await }).await?;
+    Ok(Json(ChangedEndpoint { warning, ..done(&parts, &project, &deleted).await? }))
 }
 
 async fn start(State(parts): Server, Path((project, id)): Ids) -> Result<Json<ChangedEndpoint>, Problem> {

@@ -49,6 +49,8 @@ struct Plan {
     above: Option<String>,
     /// The computes that are stopped for it. The writer is first: the others are made from what it has then.
     endpoints: Vec<Endpoint>,
+    /// The ID of the branch's primary, also if that has a direct port.
+    primary: Option<String>,
 }
 
 impl Plan {
@@ -65,6 +67,7 @@ impl Plan {
         let query = "SELECT * FROM endpoint WHERE branch = ? ORDER BY is_read_only, id";
         let mut endpoints = Endpoint::all(tx, query, [&old.id])?;
         let project = find::project(tx, &old.project)?;
+        let primary = endpoints.iter().find(|endpoint| !endpoint.is_read_only).map(|endpoint| endpoint.id.clone());
         // A direct port is held instead, so that its clients wait.
         endpoints.retain(|endpoint| project.direct_ports.is_none() || endpoint.is_read_only);
         if let Some(name) = &wanted.preserve_under_name {
@@ -78,7 +81,7 @@ impl Plan {
         // A branch's own child cannot be its parent.
         let stays = project.has_fixed_parents || source.id == old.id || lineage::lies_below(tx, &source, &old.id)?;
         let above = if stays { old.parent.clone() } else { Some(source.id.clone()) };
-        Ok(Self { project, old, source, state, above, endpoints })
+        Ok(Self { project, old, source, state, above, endpoints, primary })
     }
 }
 
@@ -159,7 +162,11 @@ impl Restorer {
         let plan = plan.await?;
         let is_of_the_past = at.is_some();
         self.prepare(&plan, is_of_the_past).await?;
-        let Plan { project, old, source, state, above, endpoints } = plan;
+        let Plan { project, old, source, state, above, endpoints, primary } = plan;
+        let deletion = || self.deletions.deletion(&project, DeletedKind::Branch, (&old.id, &old.name), manner);
+        if let Some(primary) = primary.filter(|_| wanted.preserve_under_name.is_some() || deletion().is_kept()) {
+            self.hosts.permit_stop(&primary, false).await?;
+        }
         let replacement = Replacement::prepare(&self.store, &self.starter.launcher.vault, &source, &old).await?;
         let kept = wanted.preserve_under_name.map(|name| previous_state(&old, name, began_at));
         let pending = self.pending.begin(project.tenant, None).await?;
@@ -181,7 +188,7 @@ impl Restorer {
             ..old.clone()
         };
         let entered = branch.clone();
-        let unnamed = self.deletions.deletion(&project, DeletedKind::Branch, (&old.id, &old.name), manner);
+        let unnamed = deletion();
         let operation = self.store.with(move |tx| {
             let (mut kept, mut deletion) = (kept, None);
             if kept.is_none() && unnamed.is_kept() {

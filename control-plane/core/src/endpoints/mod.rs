@@ -158,13 +158,16 @@ impl Endpoints {
         started
     }
 
-    /// Stops an endpoint's compute and forgets the endpoint.
-    pub async fn delete(&self, project_id: &str, id: &str) -> Result<Started, Problem> {
+    /// Stops an endpoint's compute and forgets the endpoint. Also returns a warning if the stop has lost data.
+    pub async fn delete(&self, project_id: &str, id: &str) -> Result<(Started, Option<String>), Problem> {
         let _guard = self.locks.take(project_id).await;
+        let (project, named) = (project_id.to_owned(), id.to_owned());
+        self.store.with(move |tx| find::endpoint(tx, &project, &named)).await?;
         if self.hosts.is_door(id) {
             let project = project_id.to_owned();
             self.store.with(move |tx| restrictions::check(tx, &project, Restricted::DeletePrimary)).await?;
         }
+        let stop = self.hosts.permit_stop(id, false).await?;
         let Started { endpoint, operation } = self.stopper.suspend(project_id, id).await?;
         let (project_id, deleted) = (project_id.to_owned(), endpoint.clone());
         let removed = self.store.with(move |tx| {
@@ -176,7 +179,7 @@ impl Endpoints {
         });
         removed.await?;
         self.pending.request_cleanup();
-        Ok(Started { endpoint, operation })
+        Ok((Started { endpoint, operation }, self.hosts.warn_of_loss(stop)))
     }
 
     /// Stops the compute of a branch. Whoever connects is told so until somebody starts it.
