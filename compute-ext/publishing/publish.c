@@ -15,6 +15,7 @@
 
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
+#include "aux_file.h"
 #include "guc.h"
 #include "publish.h"
 #include "replication/slot.h"
@@ -23,11 +24,45 @@
 #include "storage/standby.h"
 #include "utils/guc.h"
 
-/* The WAL of the archive of unlogged tables that this server has extracted */
-static uint64 exempt_bytes = 0;
+/*
+ * The positions of the archives of unlogged tables that slots may retain,
+ * oldest first.  Also read by compute/src/life/archive_wal.rs.
+ */
+#define ARCHIVE_WAL_PATH	"pg_logical/ogel_archive_wal"
+
+typedef struct WalRange
+{
+	XLogRecPtr	begin;
+	XLogRecPtr	end;
+} WalRange;
 
 static bool owners_publish = false;
 static int	keep_size_mb = -1;
+
+/* Returns the number of archives. */
+static int
+read_archives(WalRange **archives)
+{
+	StringInfoData content;
+
+	if (!aux_files_read(ARCHIVE_WAL_PATH, &content))
+		initStringInfo(&content);
+	*archives = (WalRange *) content.data;
+	return content.len / sizeof(WalRange);
+}
+
+/* The size of the archives within the last keep_bytes of other WAL before end */
+static uint64
+archive_bytes_within(uint64 keep_bytes, XLogRecPtr end)
+{
+	WalRange   *archives;
+	uint64		bytes = 0;
+
+	for (int i = read_archives(&archives) - 1; i >= 0 && end < archives[i].end + keep_bytes + bytes; i--)
+		bytes += archives[i].end - archives[i].begin;
+	pfree(archives);
+	return bytes;
+}
 
 /*
  * Hazard H71.  max_slot_wal_keep_size would do this, but to the supervisor's
@@ -42,6 +77,7 @@ publish_bound_slots(void)
 	XLogSegNo	own_segment;
 	XLogSegNo	last_segment;
 	uint64		keep_segments;
+	XLogRecPtr	end = GetXLogWriteRecPtr();
 
 	if (keep_size_mb < 0 || (own = SearchNamedReplicationSlot(quorum_slot_name, true)) == NULL)
 		return;
@@ -50,15 +86,9 @@ publish_bound_slots(void)
 	SpinLockRelease(&own->mutex);
 
 	XLByteToSeg(own_lsn, own_segment, wal_segment_size);
-	XLByteToSeg(GetXLogWriteRecPtr(), last_segment, wal_segment_size);
+	XLByteToSeg(end, last_segment, wal_segment_size);
 	keep_segments = XLogMBVarToSegs(keep_size_mb, wal_segment_size);
-
-	/*
-	 * The archive of unlogged tables lies just before this server's WAL, and
-	 * does not count.
-	 */
-	if (last_segment <= ogel_start_lsn / wal_segment_size + keep_segments)
-		keep_segments += (exempt_bytes + wal_segment_size - 1) / wal_segment_size;
+	keep_segments += (archive_bytes_within((uint64) keep_size_mb << 20, end) + wal_segment_size - 1) / wal_segment_size;
 	if (last_segment > keep_segments)
 		InvalidateObsoleteReplicationSlots(RS_INVAL_WAL_REMOVED,
 										   Min(last_segment - keep_segments, own_segment),
@@ -102,9 +132,48 @@ publish_install(void)
 	publish_tables_install();
 }
 
-/* Adds WAL that ends at this server's start, and does not count toward the limit of slots. */
-void
-publish_exempt_wal(uint64 bytes)
+static bool
+is_retained(WalRange range)
 {
-	exempt_bytes += bytes;
+	bool		retained = false;
+
+	LWLockAcquire(ReplicationSlotControlLock, LW_SHARED);
+	for (int i = 0; i < max_replication_slots; i++)
+	{
+		ReplicationSlot *slot = &ReplicationSlotCtl->replication_slots[i];
+
+		SpinLockAcquire(&slot->mutex);
+		retained |= slot->in_use && slot->data.invalidated == RS_INVAL_NONE &&
+			slot->data.restart_lsn != InvalidXLogRecPtr && slot->data.restart_lsn < range.end;
+		SpinLockRelease(&slot->mutex);
+	}
+	LWLockRelease(ReplicationSlotControlLock);
+	return retained;
+}
+
+/*
+ * Logs the position of this shutdown's archive of unlogged tables, which does
+ * not count toward the limit of slots.  Each call replaces the previous one.
+ */
+void
+publish_exempt_wal(XLogRecPtr begin, XLogRecPtr end)
+{
+	WalRange	current = {begin, end};
+	WalRange   *archives;
+	int			count = read_archives(&archives);
+	StringInfoData content;
+	StringInfoData record;
+
+	initStringInfo(&content);
+	for (int i = 0; i < count; i++)
+	{
+		if (is_retained(archives[i]))
+			appendBinaryStringInfo(&content, &archives[i], sizeof(WalRange));
+	}
+	appendBinaryStringInfo(&content, &current, sizeof(WalRange));
+	aux_files_begin(&record);
+	aux_files_put(&record, ARCHIVE_WAL_PATH, content.data, content.len);
+	aux_files_log(&record);
+	pfree(content.data);
+	pfree(archives);
 }

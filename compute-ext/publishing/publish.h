@@ -8,10 +8,12 @@
 #ifndef OGEL_PUBLISH_H
 #define OGEL_PUBLISH_H
 
+#include "access/xlogdefs.h"
+
 /* publish.c */
 extern void publish_define(void);
 extern void publish_install(void);
-extern void publish_exempt_wal(uint64 bytes);
+extern void publish_exempt_wal(XLogRecPtr begin, XLogRecPtr end);
 extern void publish_bound_slots(void);
 extern void publish_let_slots_move(void);
 

@@ -18,6 +18,7 @@
 #include <unistd.h>
 #include <zstd.h>
 
+#include "access/xlog.h"
 #include "aux_file.h"
 #include "local_pages.h"
 #include "publish.h"
@@ -45,6 +46,7 @@ StaticAssertDecl(sizeof(SavedPage) == 24 + BLCKSZ, "the format has no padding");
 
 typedef struct Archive
 {
+	XLogRecPtr	begin;
 	uint32		nparts;
 	int			npages;
 	SavedPage	pages[PART_PAGES];
@@ -105,7 +107,7 @@ end_part(Archive *archive)
 	release_reserve(sizeof(archive->compressed));
 	aux_files_begin(&record);
 	aux_files_put_raw(&record, psprintf(PART_PATH, archive->nparts++), archive->compressed, size);
-	aux_files_log(&record);
+	publish_exempt_wal(archive->begin, aux_files_log(&record));
 	archive->npages = 0;
 }
 
@@ -149,6 +151,7 @@ unlogged_archive_write(List *relations)
 {
 	Archive    *archive = palloc(sizeof(Archive));
 
+	archive->begin = GetXLogInsertRecPtr();
 	archive->nparts = archive->npages = 0;
 	foreach_ptr(RelFileLocator, relation, relations)
 	{
@@ -191,8 +194,6 @@ read_part(const char *path, SavedPage *pages)
 	if (!aux_files_read(path, &content) || truncate(path, 0) != 0)
 		fail_extraction(path);
 	size = ZSTD_decompress(pages, PART_BYTES, content.data, content.len);
-	/* An upper estimate, with the headers of WAL pages */
-	publish_exempt_wal(content.len + content.len / 64);
 	pfree(content.data);
 	errno = EBADMSG;
 	if (ZSTD_isError(size) || size % sizeof(SavedPage) != 0)

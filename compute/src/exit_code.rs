@@ -9,6 +9,8 @@ pub const BAD_CONFIGURATION: i32 = 2;
 /// A newer compute of the branch has taken over. Starting this one again would depose that one in turn (hazard H18):
 /// only a person or a controller that knows which one is wanted may do it.
 pub const FENCED: i32 = 41;
+/// The storage lacks WAL of the branch. Starting again helps only after that is repaired.
+pub const REFUSED: i32 = 42;
 
 /// How the last line of one that has failed begins, before the reason.
 pub const LAST_WORDS: &str = "error: compute has failed: ";
@@ -19,6 +21,7 @@ pub const HELP: &str = "Exit codes:
    1  failed; the last log line gives the cause, and a restart may succeed
    2  invalid configuration
   41  fenced: a newer compute of this branch has taken over; do not restart this one automatically
+  42  refused: the safekeepers lack the branch or some of its WAL; a restart fails until that is repaired
 
 Environment variables are named in square brackets; a TOML file given by --config has the flags' names as keys.";
 

@@ -130,6 +130,7 @@ def assert_stops_are_refused(project: Project) -> None:
         refused = project.run(*command)
         assert refused.returncode == 1 and "--accept-loss" in refused.stderr, refused.stderr
     assert "--accept-loss" in project.api.refusal("POST", f"{project.endpoint_path()}/suspend")
+    assert "--accept-loss" in project.api.refusal("DELETE", project.endpoint_path())
     assert not project.api.ask("GET", f"/projects/{project.id}")["project"]["settings"]["enable_logical_replication"]
 
 
@@ -148,6 +149,17 @@ def test_a_compute_without_a_quorum_keeps_running(project: Project) -> None:
         wait_until(project.is_suspended, "the compute is suspended after the outage")
         assert session.execute(f"SELECT ({COUNT}), count(*) FROM t").fetchall() == [(1000, 3)]
     assert "last_loss" not in why(project)
+
+
+def test_a_stop_is_refused_if_the_tables_cannot_be_measured(project: Project) -> None:
+    project.sql(UNLOGGED.format(1000))
+    postmaster = int(pid_file(project).read_text().split()[0])
+    freeze(postmaster)
+    try:
+        assessment = project.cluster.http("host", f"/v1/computes/{project.endpoint()}/suspension")
+    finally:
+        os.kill(postmaster, signal.SIGCONT)
+    assert assessment["obstacle"] and assessment["stop_obstacle"]
 
 
 @pytest.mark.slow
@@ -186,6 +198,8 @@ def test_computes_do_not_count_on_the_same_disk_space(small_disk: Path, make_pro
     assert obstacle_of(suspend_on_host(projects[0])) == "disk_space"
     wait_for_obstacle(projects[0], "disk_space")
     assert_stops_are_refused(projects[0])
+    reset = projects[0].run("branch", "reset", "main", "--to", "now", "--keep", "yes")
+    assert reset.returncode == 1 and "--accept-loss" in reset.stderr, reset.stderr
     # A shutdown that stays blocked for ten seconds is forced, so neither request may have to wait for the proxy.
     wait_until(lambda: all(map(has_no_client, projects)), "the proxy releases both computes")
     leave_free(small_disk, 28)
@@ -208,6 +222,26 @@ def test_a_stop_needs_no_space_for_a_second_copy(small_disk: Path, make_project:
     assert "warning" not in project.api.ask("POST", f"{project.endpoint_path()}/suspend")
     leave_free(small_disk, 1024)
     assert project.sql(COUNT) == [(600_000,)]
+
+
+@pytest.mark.slow
+def test_no_slot_is_lost_because_the_saved_tables_do_not_fit(small_disk: Path, make_project: MakeProject) -> None:
+    project = make_project(**{"ogel.file_cache_size": "0", "wal_level": "logical"})
+    project.sql(UNLOGGED.format(140_000))
+    project.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    leave_free(small_disk, 100)
+    refused = project.run("compute", "stop")
+    leave_free(small_disk, 1024)
+    project.ogel("compute", "stop")
+    wait_until(lambda: shutil.disk_usage(small_disk).used < 1 << 20, "the compute's directory is deleted")
+    leave_free(small_disk, 150)
+    failed = project.run("compute", "start")
+    leave_free(small_disk, 1024)
+    project.ogel("compute", "start")
+    assert project.sql(f"SELECT ({COUNT}), wal_status FROM pg_replication_slots WHERE slot_name = 'feed'") == [
+        (140_000, "reserved")
+    ]
+    assert (refused.returncode, failed.returncode) == (1, 1)
 
 
 @pytest.mark.slow

@@ -96,6 +96,14 @@ def assert_refused(project: Project) -> None:
     wait_until(lambda: ("rollback", "shop/main") in failures(project.cluster), "the status reports the rollback")
 
 
+def assert_start_fails_at_once(project: Project, branch: str) -> None:
+    """A start holds the project's lock, so other commands would wait for every further attempt."""
+    log = project.cluster.dir / f"host/logs/{project.endpoint(branch)}.log"
+    done = project.run("compute", "start", branch)
+    assert (done.returncode, "ogel recover" in done.stderr) == (1, True), done.stderr
+    assert log.read_text().count("compute has failed") == 1
+
+
 def archive_tail(project: Project) -> dict[str, Any]:
     tails = project.cluster.http("safekeeper-1", "/v1/tails", "POST")["timelines"]
     return next(tail for tail in tails if tail["timeline"] == project.timeline())
@@ -132,6 +140,8 @@ def test_h140_a_rolled_back_machine_refuses_writes_until_it_is_recovered(
     copy(tmp_path / "snapshot", cluster.dir)
     start(shop)
 
+    for branch in ("main", "dev"):
+        assert_start_fails_at_once(shop, branch)
     assert_refused(shop)
     timeline = shop.timeline()
     causes = {name: one["cause"] for name, one in recover(cluster, "--dry-run", status=1).items()}
@@ -239,8 +249,8 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
     shop.ogel("branch", "reset", "main", "--to", position)
     add_rows(shop, 10)
     ((xid,),) = shop.sql("WITH d AS (DELETE FROM t WHERE a > 50) SELECT pg_current_xact_id()::text", branch="archived")
-    # Otherwise every command would wait while the control plane tries to start these computes again.
-    for name in ("main", "archived", "parent", "child", "saved", "restarted"):
+    # The control plane keeps trying to start the other two.
+    for name in ("archived", "parent", "saved", "restarted"):
         suspend(shop, name)
     for name in SAFEKEEPERS:
         cluster.http(name, "/v1/tails", "POST")

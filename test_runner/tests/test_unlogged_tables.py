@@ -1,10 +1,15 @@
 """Unlogged tables survive a clean stop, as on stock PostgreSQL, and never revert to an earlier state."""
 
+import os
+import signal
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
+import psycopg
 import pytest
 
-from harness.cluster import Cluster, wait_until
+from harness.cluster import Cluster, process_status, wait_until
 from harness.project import MakeProject, Project
 from harness.servers import Servers
 from test_kept_cache import endpoint_path, suspend
@@ -51,6 +56,31 @@ def test_a_crash_without_any_write_empties_the_tables(project: Project) -> None:
     assert project.sql(CONTENTS) == EMPTY
 
 
+def test_rows_survive_a_stop_during_a_start(make_project: MakeProject) -> None:
+    project = make_project(wal_level="logical")
+    project.sql(f"{TABLE}; {INSERT.format(10, 1)}")
+    expected, path, directory = project.sql(CONTENTS), endpoint_path(project), project.compute_dir()
+    suspend(project)
+    # This delays the sessions with which the supervisor completes the start.
+    project.api.ask("PATCH", path, {"endpoint": {"pg_settings_changes": {"post_auth_delay": "1"}}})
+
+    def use_tables() -> int | None:
+        """Acts as a background worker, which makes PostgreSQL delete the archive. Returns the supervisor's ID."""
+        for socket in directory.glob("lives/*/*/.s.PGSQL.*[0-9]"):
+            conninfo = f"host={socket.parent} port={socket.suffix[1:]} dbname={project.name} user={project.name}"
+            with suppress(psycopg.OperationalError), psycopg.connect(conninfo, options="-c post_auth_delay=0") as early:
+                return int(process_status(int(process_status(early.info.backend_pid)["PPid"]))["PPid"])
+        return None
+
+    with ThreadPoolExecutor() as pool:
+        started = pool.submit(project.api.ask, "POST", f"{path}/start")
+        os.kill(wait_until(use_tables, "PostgreSQL accepts connections"), signal.SIGTERM)
+        # The host starts the supervisor again. If the signal came late, it ends a running compute.
+        started.exception()
+    project.api.ask("POST", f"{path}/start")
+    assert project.sql(CONTENTS) == expected
+
+
 def test_indexes_stay_correct_across_suspensions(project: Project) -> None:
     project.sql(TABLE)
     for total in (3000, 6000, 9000):
@@ -85,15 +115,22 @@ def test_tables_above_the_limit_prevent_an_idle_suspension_and_survive_other_sto
     assert large.sql(CONTENTS) == expected
 
 
-def test_the_saved_tables_do_not_invalidate_a_slot(make_project: MakeProject) -> None:
+@pytest.mark.parametrize("restarts", [1, pytest.param(2, marks=pytest.mark.slow)])
+def test_the_saved_tables_do_not_invalidate_a_slot(make_project: MakeProject, restarts: int) -> None:
     settings = {"wal_level": "logical", "max_slot_wal_keep_size": "16MB", "ogel.state_save_interval": "1"}
-    project = make_project(**settings)
+    project = make_project(**settings, **{"ogel.unlogged_save_limit": "64MB"})
     project.sql("""
         CREATE TABLE t (id int); CREATE UNLOGGED TABLE u (body bytea); ALTER TABLE u ALTER body SET STORAGE PLAIN;
         INSERT INTO u SELECT string_agg(sha512(int4send(i)), '') FROM generate_series(1, 600000) i GROUP BY i / 60""")
     project.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
     project.sql("INSERT INTO t VALUES (1)")
-    project.ogel("compute", "restart")
+    for _ in range(restarts):
+        project.ogel("compute", "restart")
+    if restarts > 1:
+        # Each further suspension would add to the WAL that a wake downloads.
+        assessment = project.cluster.http("host", f"/v1/computes/{project.endpoint()}/suspension")
+        assert (assessment["obstacle"]["kind"], assessment.get("stop_obstacle")) == ("unlogged_tables", None)
+        project.restart_compute("kill")
 
     def insert_and_await_save() -> None:
         ((written,),) = project.sql("INSERT INTO t VALUES (2) RETURNING pg_current_wal_insert_lsn()::text")
@@ -105,6 +142,17 @@ def test_the_saved_tables_do_not_invalidate_a_slot(make_project: MakeProject) ->
     insert_and_await_save()
     inserts = "SELECT count(*) FROM pg_logical_slot_get_changes('feed', NULL, NULL) WHERE data ~ 'INSERT'"
     assert project.sql(inserts) == [(3,)]
+
+
+@pytest.mark.slow
+def test_a_start_does_not_assemble_the_large_messages_of_a_slot(make_project: MakeProject) -> None:
+    project = make_project(wal_level="logical")
+    project.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    project.sql("SELECT pg_logical_emit_message(true, 'large', repeat('x', 100 << 20))")
+    project.ogel("compute", "restart")
+    (pid_file,) = project.compute_dir().glob("lives/*/pgdata/postmaster.pid")
+    supervisor = int(process_status(int(pid_file.read_text().split()[0]))["PPid"])
+    assert int(process_status(supervisor)["VmHWM"].split()[0]) < 100 << 10
 
 
 @pytest.mark.slow

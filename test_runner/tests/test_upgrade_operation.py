@@ -383,7 +383,8 @@ def test_a_slot_that_is_made_after_the_last_check_refuses_the_upgrade(cluster: C
         late.begin()
         late.until_step("stop")
         late.sql("SELECT pg_create_logical_replication_slot('just_made', 'pgoutput')")
-        late.sql("INSERT INTO ledger VALUES (-1)")
+        # Only the beginning of a record of this size is kept in memory.
+        late.sql("SELECT pg_logical_emit_message(false, 'large', repeat('x', 100000))")
     refused = late.until_ended()
     assert refused["state"] == "refused" and "slot just_made" in refused["problem"], refused
     assert ask(late.url, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'") == "just_made"

@@ -15,6 +15,7 @@ use compute::{
         data_dir::DataDir,
         gate::{ClientSocket, Gate},
         preflight,
+        start::StartRefused,
         stop::Stop,
         supervisor::{Outcome, Supervisor},
         suspension::Suspension,
@@ -114,7 +115,11 @@ fn run(arguments: &[OsString]) -> i32 {
             eprintln!("{}{text}", exit_code::LAST_WORDS);
             // Another start with the same PostgreSQL, or in the same cluster, would end the same way.
             let is_final = branch_version_in(&text).is_some() || error.is::<compute::propose::WritesDisabled>();
-            if is_final { exit_code::BAD_CONFIGURATION } else { exit_code::FAILED }
+            match error.is::<StartRefused>() {
+                true => exit_code::REFUSED,
+                false if is_final => exit_code::BAD_CONFIGURATION,
+                false => exit_code::FAILED,
+            }
         }
     }
 }

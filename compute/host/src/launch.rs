@@ -1,9 +1,12 @@
 //! Starts the supervisor of a compute.
 
-use std::{ffi::OsString, path::PathBuf, sync::atomic::Ordering, time::Instant};
+use std::{
+    ffi::OsString, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, sync::atomic::Ordering,
+    time::Instant,
+};
 
 use anyhow::Context;
-use compute::config::TICKET_SECRET;
+use compute::{config::TICKET_SECRET, exit_code};
 use ogel_api::{copies::DISPOSABLE, endpoint_cache::shell_settings};
 use ogel_process::{
     node::{NotReady, Phase},
@@ -47,7 +50,10 @@ impl Host {
     /// Returns when clients can connect.
     pub async fn wait_until_ready(&self, entry: &Entry) -> Result<(), NotReady> {
         let address = entry.address();
-        entry.node.wait_until_ready(|| self.http.ready_soon(&address)).await?;
+        tokio::select! {
+            ready = entry.node.wait_until_ready(|| self.http.ready_soon(&address)) => ready?,
+            Some(refusal) = until_refused(entry) => return Err(refusal),
+        }
         if let (Ok(installation), Some(pid)) = (self.installations.get(entry.spec.pg_version), entry.pid()) {
             installation.note_run();
             entry.counter.begin(pid, Instant::now());
@@ -103,6 +109,16 @@ impl Host {
         durable_file::replace_secret(&file, token.as_bytes()).context("could not write the compute's token")?;
         Ok(Some(file))
     }
+}
+
+/// Returns when the storage has refused the start. The caller may hold a project's lock, which a recovery needs, so
+/// it must not wait for further attempts.
+async fn until_refused(entry: &Entry) -> Option<NotReady> {
+    let (mut changes, exit) = (entry.node.changes(), Some(ExitStatus::from_raw(exit_code::REFUSED << 8).to_string()));
+    let state = changes.wait_for(|state| state.phase == Phase::Restarting && state.last_exit == exit).await.ok()?;
+    let last_words = state.last_words.clone().unwrap_or_default();
+    drop(state);
+    Some(NotReady { has_ended: true, exit, last_words })
 }
 
 /// Temporary copies have no activity history, nor has a masked project while it is filled from its source (G3).

@@ -5,7 +5,7 @@
 //! - [`data_dir`]: the folder of each life; [`leftovers`] deletes the old ones.
 //! - [`start`]: from the won election to the first connection, by the next four.
 //! - [`local_wal`]: the WAL segments that a start needs.
-//! - [`slots`]: the users' replication slots, within [`slot_limit`].
+//! - [`slots`]: the users' replication slots, within [`slot_limit`], from which `archive_wal` is exempt.
 //! - [`start_checkpoint`]: the record that Postgres starts from.
 //! - [`first_connection`]: the supervisor's own, which sets a password; then [`missing_extensions`] are looked for.
 //! - [`fork`]: pauses the jobs that a new branch or a restored state has inherited.
@@ -19,6 +19,7 @@
 //! - [`switch`]: another pageserver for the running Postgres.
 //! - [`stop`]: the wish to stop; [`headway`] says how long a stop may take.
 
+mod archive_wal;
 pub mod board;
 pub mod data_dir;
 pub mod first_connection;

@@ -6,7 +6,7 @@ use std::fmt;
 use ogel_ids::Lsn;
 
 /// Of the folder's free space, what is left for the server itself: its first segments of WAL, and the files of its sessions.
-const FOR_POSTGRES_BYTES: u64 = 128 << 20;
+pub(super) const FOR_POSTGRES_BYTES: u64 = 128 << 20;
 
 /// What decides.
 #[derive(Debug, Clone, Copy)]
@@ -15,7 +15,7 @@ pub struct SlotLimit {
     pub end: Lsn,
     /// Of the timeline.
     pub segment_size_bytes: u64,
-    /// `max_slot_wal_keep_size` plus the archive of unlogged tables; `None` is unlimited.
+    /// `max_slot_wal_keep_size` plus the archives of unlogged tables; `None` is unlimited.
     pub keep_bytes: Option<u64>,
     /// Free on the disk of the compute's folder.
     pub free_bytes: u64,

@@ -12,18 +12,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use ogel_ids::Lsn;
 use wal_decoder::{
     Version,
     pg::rmgr::{self, heap2},
     record::ParsedRecord,
-    stream::{Record, StreamDecoder},
+    stream::{Payload, Record, StreamDecoder, rmid_of},
 };
 
 use crate::{
-    life::slot_limit::{SlotLimit, TooFarBehind},
-    postgres::{run_user::RunUser, slot_file},
+    life::{
+        archive_wal::ArchiveWal,
+        slot_limit::{SlotLimit, TooFarBehind},
+    },
+    postgres::{run_user::RunUser, slot_file, tenant_file},
 };
 
 /// `LogicalRewriteMappingData`.
@@ -31,11 +34,33 @@ const MAPPING_BYTES: u64 = 36;
 /// WAL is read in pieces of this size.
 const CHUNK_BYTES: u64 = 1 << 20;
 
+/// The saved positions of the users' slots that are not lost.
+pub(super) fn restart_lsns(pgdata: &Path) -> impl Iterator<Item = Lsn> {
+    let slots = fs::read_dir(pgdata.join("pg_replslot")).into_iter().flatten().flatten();
+    slots
+        .filter(|slot| slot.file_name() != slot_file::SLOT_NAME)
+        .filter_map(|slot| slot_file::restart_lsn(&tenant_file::read(&slot.path().join("state"), CHUNK_BYTES).ok()?))
+}
+
 /// Whether some slot would be lost for nothing but disk space.
 pub fn lack_room(pgdata: &Path, limit: &SlotLimit) -> bool {
-    let slots = fs::read_dir(pgdata.join("pg_replslot")).into_iter().flatten().flatten();
-    let mut needed = slots.filter_map(|slot| slot_file::restart_lsn(&fs::read(slot.path().join("state")).ok()?));
-    needed.any(|lsn| matches!(limit.excess(lsn), Some(TooFarBehind::Disk { .. })))
+    restart_lsns(pgdata).any(|lsn| matches!(limit.excess(lsn), Some(TooFarBehind::Disk { .. })))
+}
+
+/// Fails if a slot would be lost only because the archives of unlogged tables in its WAL do not fit on the disk.
+pub fn check_room_for_archives(pgdata: &Path, limit: &SlotLimit) -> anyhow::Result<()> {
+    let archives = ArchiveWal::read(pgdata).context("could not read the positions of archives")?;
+    for lsn in restart_lsns(pgdata) {
+        let without_archives = SlotLimit { end: Lsn(limit.end.0.saturating_sub(archives.bytes_after(lsn))), ..*limit };
+        if matches!(limit.excess(lsn), Some(TooFarBehind::Disk { .. })) && without_archives.excess(lsn).is_none() {
+            bail!(
+                "a replication slot retains {} MB of saved unlogged tables, which do not fit on the host's disk; \
+                 hint: free disk space, or give up the slot by starting once with max_slot_wal_keep_size=0",
+                archives.bytes_after(lsn).div_ceil(1 << 20)
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Puts the slots' snapshots where PostgreSQL looks for them. Returns from where on WAL is needed. A slot beyond the limit is marked as
@@ -141,6 +166,11 @@ fn scan(
     let mut decoder = StreamDecoder::new(version, begin, segment_size, None)
         .context("invalid restart_lsn in the oldest replication slot")?;
     let (mut at, mut is_first) = (begin, true);
+    // A logical message can have 1 GB.
+    let mut decide = |prefix: &[u8], _: usize| match rmid_of(prefix) {
+        rmgr::HEAP2 => Payload::Keep,
+        _ => Payload::Discard,
+    };
     while at < end {
         let offset = at.segment_offset(segment_size_bytes);
         let length = CHUNK_BYTES.min(segment_size_bytes - offset).min(end.bytes_since(at));
@@ -150,7 +180,7 @@ fn scan(
             .and_then(|file| file.read_exact_at(&mut chunk, offset))
             .with_context(|| format!("reading {}", path.display()))?;
         decoder.feed_slice(&chunk);
-        while let Some(record) = decoder.next_record().transpose() {
+        while let Some(record) = decoder.next_record_with(&mut decide).transpose() {
             let record = match record {
                 // The position lies inside a no-op record.
                 Err(_) if is_first => return Ok(false),

@@ -1,6 +1,7 @@
 //! One start of Postgres, from the won election to the first connection.
 
 use std::{
+    cell::Cell,
     fs,
     path::Path,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -19,6 +20,7 @@ use crate::{
     basebackup::{self, BasebackupRequest, Manifest},
     config::{Config, SqlListen},
     life::{
+        archive_wal::ArchiveWal,
         board::{Board, State},
         data_dir::{DataDir, Life, SOCKET_DIR},
         first_connection,
@@ -75,6 +77,11 @@ const LOADED_FOR: Duration = Duration::from_secs(1);
 )]
 pub struct StartOver(Victory);
 
+/// The storage lacks WAL of the timeline. No start can succeed until that is repaired.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct StartRefused(pub String);
+
 /// PostgreSQL was launched, but did not accept clients.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
@@ -104,6 +111,8 @@ pub struct Starter<'a> {
     pub reign: &'a Reign,
     /// The fresh folder.
     pub life: &'a Life,
+    /// Whether PostgreSQL's WAL may have reached the safekeepers. Until then, killing it loses nothing.
+    pub sends_wal: Cell<bool>,
 }
 
 /// A Postgres that was started, and waits for its folder.
@@ -210,6 +219,7 @@ impl Starter<'_> {
             // An earlier life may still take it.
             self.data_dir.tidy().await;
             limit = self.slot_limit(manifest.lsn, segment_size_bytes)?;
+            slots::check_room_for_archives(&self.life.pgdata, &limit)?;
         }
         self.adopt_cache(&manifest, victory, &control);
         if !plan.append.is_empty() {
@@ -284,9 +294,10 @@ impl Starter<'_> {
     fn slot_limit(&self, end: Lsn, segment_size_bytes: u64) -> anyhow::Result<SlotLimit> {
         let free_bytes =
             disk_space::free_bytes(&self.life.pgdata).context("could not determine the free disk space")?;
-        // A shutdown logs the archive after it has saved the slots, so no slot can be past it.
-        let keep_bytes = settings::slot_wal_keep_bytes(&self.config.pg_settings)?
-            .map(|bytes| bytes.saturating_add(unlogged_archive::wal_bytes(&self.life.pgdata)));
+        let archives = ArchiveWal::read(&self.life.pgdata).context("could not read the positions of archives")?;
+        let keep_bytes = settings::slot_wal_keep_bytes(&self.config.pg_settings)?.map(|bytes| {
+            bytes.saturating_add(archives.bytes_within(bytes, end).min(end.0).next_multiple_of(segment_size_bytes))
+        });
         Ok(SlotLimit { end, segment_size_bytes, keep_bytes, free_bytes })
     }
 
@@ -300,6 +311,7 @@ impl Starter<'_> {
     ) -> anyhow::Result<()> {
         self.board.phase(State::Starting, "first connection");
         let socket = self.life.socket_path(self.sql_listen.port);
+        self.sends_wal.set(true);
         self.reign.attach(socket.clone(), plan.end_lsn);
         let attached = self.reign.wait_for(|state| state.attached.then_some(()));
         let session =
@@ -400,7 +412,7 @@ impl Starter<'_> {
                 Err(error) => {
                     if let Some(refusal) = basebackup::outdated_wal(&error) {
                         tokio::time::sleep(FENCED_WITHIN).await;
-                        bail!("{refusal}");
+                        bail!(StartRefused(refusal));
                     }
                     self.board.waiting(format!(
                         "waiting for a base backup at {} from pageserver {}: {error:#}",

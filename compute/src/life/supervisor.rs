@@ -1,6 +1,7 @@
 //! Lives, one after the other, until a stop or a fence.
 
 use std::{
+    cell::Cell,
     path::Path,
     time::{Duration, Instant},
 };
@@ -19,7 +20,7 @@ use crate::{
         gate::{ClientSocket, Gate},
         headway::{Headway, Seen, Stuck},
         savers::Savers,
-        start::{StartOver, Starter},
+        start::{StartOver, StartRefused, Starter},
         status_file::StatusFile,
         stop::{Stop, StopMode},
         unlogged_archive,
@@ -146,6 +147,8 @@ impl Supervisor {
                 LifeEnd::Reign(ReignEnd::Failed(reason)) => {
                     bail!("PostgreSQL was stopped because the WAL proposer failed: {reason}")
                 }
+                LifeEnd::Reign(ReignEnd::UnknownTimeline(reason)) if !ever_ran => bail!(StartRefused(reason)),
+                LifeEnd::Reign(ReignEnd::UnknownTimeline(reason)) => reason,
                 LifeEnd::NotStarted(error) if self.retry_with_other_settings(&error) => continue,
                 LifeEnd::NotStarted(error) if !ever_ran => return Err(error),
                 LifeEnd::NotStarted(error) => format!("{error:#}"),
@@ -191,6 +194,7 @@ impl Supervisor {
             board: &self.board,
             reign: &reign,
             life: &life,
+            sends_wal: Cell::new(false),
         };
         let mut postmaster = None;
         let end = tokio::select! {
@@ -223,15 +227,24 @@ impl Supervisor {
         ever_ran: &mut bool,
     ) -> LifeEnd {
         let started = tokio::select! {
-            started = starter.start(postmaster) => started,
-            never = unlogged_archive::report_progress(&starter.life.pgdata, &self.data_dir) => match never {},
-            () = self.stop.wait(StopMode::Fast) => return LifeEnd::Stopped,
+            started = starter.start(postmaster) => started.map_err(|error| match error.is::<StartOver>() {
+                true => LifeEnd::Died(format!("{error:#}")),
+                false => LifeEnd::NotStarted(error),
+            }),
+            never = unlogged_archive::report_progress(starter.life, &self.data_dir) => match never {},
+            () = self.stop.wait(StopMode::Fast) => Err(LifeEnd::Stopped),
         };
         let (manifest, postmaster) = match (started, postmaster) {
             (Ok(manifest), Some(postmaster)) => (manifest, postmaster),
             (Ok(_), None) => return LifeEnd::NotStarted(anyhow::anyhow!("PostgreSQL was not started")),
-            (Err(error), _) if error.is::<StartOver>() => return LifeEnd::Died(format!("{error:#}")),
-            (Err(error), _) => return LifeEnd::NotStarted(error),
+            (Err(end), Some(postmaster)) if starter.sends_wal.get() && !postmaster.has_ended() => {
+                // The archive of unlogged tables may no longer be valid (H19). A shutdown admits no WAL sender.
+                let attached = starter.reign.wait_for(|state| state.attached.then_some(()));
+                let _the_shutdown_reports_it = tokio::time::timeout(self.config.stop_timeout, attached).await;
+                self.stop_primary(postmaster).await;
+                return end;
+            }
+            (Err(end), _) => return end,
         };
         *ever_ran = true;
         let status_file = StatusFile {
@@ -247,12 +260,7 @@ impl Supervisor {
         }
         let cache = starter.kept_cache().filter(|_| self.stop.keeps_cache());
         let cache = cache.map(|cache| cache.request().map(|()| cache));
-        if self.stop_fast(postmaster).await {
-            if self.progress.commit_lsn() >= self.progress.flush_lsn()
-                && starter.life.pgdata.join(UNLOGGED_SAVED).exists()
-            {
-                self.data_dir.mark_clean_stop();
-            }
+        if self.stop_primary(postmaster).await {
             let kept =
                 cache.map(|cache| cache?.keep(&manifest, Some(self.progress.term()), self.progress.commit_lsn()));
             if let Some(Err(error)) = kept {
@@ -260,6 +268,18 @@ impl Supervisor {
             }
         }
         LifeEnd::Stopped
+    }
+
+    /// As [`Self::stop_fast`], and tells the host if the quorum has all of the compute's state.
+    async fn stop_primary(&self, postmaster: &mut Postmaster) -> bool {
+        let is_clean = self.stop_fast(postmaster).await;
+        if is_clean
+            && self.progress.commit_lsn() >= self.progress.flush_lsn()
+            && postmaster.pgdata().join(UNLOGGED_SAVED).exists()
+        {
+            self.data_dir.mark_clean_stop();
+        }
+        is_clean
     }
 
     /// Shows that Postgres runs, and keeps it within its limits until it ends. Says how it has.

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use nix::{
     errno::Errno,
     fcntl::{FallocateFlags, fallocate},
@@ -21,7 +21,7 @@ use ogel_service::disk_space;
 use quorum::proposer::NodeState;
 
 use crate::{
-    life::{board::Board, headway::Seen},
+    life::{archive_wal::ArchiveWal, board::Board, headway::Seen, slot_limit::FOR_POSTGRES_BYTES, slots},
     postgres::{conf_file::ConfFile, run_user::RunUser, session, settings::parse_size},
     propose::Progress,
 };
@@ -34,8 +34,8 @@ const MIN_MARGIN_BYTES: u64 = 16 << 20;
 const MAX_MARGIN_BYTES: u64 = 64 << 20;
 /// A quorum that takes longer to acknowledge WAL counts as unavailable.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
-/// Without a quorum, a session may not start either.
-const SIZE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Without a quorum, a session may not start either. The host waits five seconds for the whole assessment.
+const SIZE_TIMEOUT: Duration = Duration::from_secs(4);
 const QUORUM_POLL: Duration = Duration::from_millis(2);
 
 /// The checks of one compute.
@@ -82,14 +82,18 @@ struct Unlogged {
     bytes: u64,
     /// 0 if the user has chosen not to save the tables.
     limit_bytes: u64,
+    /// The WAL of earlier archives that replication slots retain. `None` if there is no slot.
+    retained_bytes: Option<u64>,
 }
 
 impl Unlogged {
-    async fn read(session: &mut Client) -> anyhow::Result<Self> {
+    async fn read(session: &mut Client, pgdata: &Path) -> anyhow::Result<Self> {
         let bytes = show(session, "ogel.unlogged_bytes").await?.parse().ok();
         let limit_bytes = parse_size(&show(session, "ogel.unlogged_save_limit").await?);
         let (bytes, limit_bytes) = bytes.zip(limit_bytes).context("could not parse the size of the unlogged tables")?;
-        Ok(Self { bytes, limit_bytes })
+        let archives = ArchiveWal::read(pgdata).context("could not read the positions of archives")?;
+        let retained_bytes = slots::restart_lsns(pgdata).min().map(|lsn| archives.bytes_after(lsn));
+        Ok(Self { bytes, limit_bytes, retained_bytes })
     }
 
     /// The WAL that the archive takes if its pages are incompressible.
@@ -101,12 +105,21 @@ impl Unlogged {
         if self.limit_bytes > 0 && self.bytes > self.limit_bytes {
             return Some(Obstacle::unlogged_tables(self.bytes.div_ceil(1 << 20)));
         }
+        if let Some(bytes) = self.retained_bytes.filter(|bytes| self.archive_bytes() > 0 && *bytes > self.limit_bytes) {
+            let because = format!(
+                "a replication slot retains {} MB of unlogged tables from earlier shutdowns, which exceeds \
+                 ogel.unlogged_save_limit",
+                bytes.div_ceil(1 << 20)
+            );
+            return Some(Obstacle { kind: ObstacleKind::UnloggedTables, because });
+        }
         (free_bytes < self.needed_bytes()).then(|| lack_of_space(self.needed_bytes(), free_bytes))
     }
 
     /// A requested stop reserves no space, and relies on PostgreSQL to free the tables' files as it saves them.
     fn stop_obstacle(self, has_quorum: bool, free_bytes: u64) -> Option<Obstacle> {
         let needed_bytes = self.bytes / 64 + self.bytes.clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES);
+        let needed_bytes = needed_bytes.max(self.needed_for_slots());
         match self.archive_bytes() {
             0 => None,
             _ if !has_quorum => Some(no_quorum()),
@@ -115,8 +128,29 @@ impl Unlogged {
     }
 
     fn needed_bytes(self) -> u64 {
-        self.archive_bytes() + self.archive_bytes().clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES)
+        let margin_bytes = self.archive_bytes().clamp(MIN_MARGIN_BYTES, MAX_MARGIN_BYTES);
+        (self.archive_bytes() + margin_bytes).max(self.needed_for_slots())
     }
+
+    /// If there is a slot, the next start needs space for both the tables and the WAL of their archive.
+    fn needed_for_slots(self) -> u64 {
+        match self.archive_bytes() {
+            bytes if bytes > 0 && self.retained_bytes.is_some() => bytes + FOR_POSTGRES_BYTES,
+            _ => 0,
+        }
+    }
+}
+
+/// Whether an unlogged relation may exist. This needs no session.
+fn has_init_forks(pgdata: &Path) -> bool {
+    let Ok(databases) = fs::read_dir(pgdata.join("base")) else { return true };
+    let mut files = databases.flatten().filter_map(|database| fs::read_dir(database.path()).ok()).flatten().flatten();
+    files.any(|file| file.file_name().as_encoded_bytes().ends_with(b"_init"))
+}
+
+fn unknown_size(error: &anyhow::Error) -> Obstacle {
+    let because = format!("PostgreSQL did not report the size of the unlogged tables ({error:#})");
+    Obstacle { kind: ObstacleKind::Other, because }
 }
 
 fn lack_of_space(needed_bytes: u64, free_bytes: u64) -> Obstacle {
@@ -143,11 +177,21 @@ impl Suspension {
         let Some((socket, pgdata)) = self.running_primary() else { return Ok(Assessment::default()) };
         let flush_lsn = self.progress.flush_lsn();
         let is_current = |commit_lsn| !Seen { commit_lsn, flush_lsn, saver_bytes: 0 }.lacks_quorum();
-        let has_quorum = self.has_streaming_quorum().await && self.commit_reaches(is_current).await;
-        let read = async { Unlogged::read(&mut session::connect_to_server(&socket).await?).await };
-        let unlogged = match has_quorum {
-            true => read.await?,
-            false => tokio::time::timeout(SIZE_TIMEOUT, read).await.ok().and_then(Result::ok).unwrap_or_default(),
+        let has_quorum = async { self.has_streaming_quorum().await && self.commit_reaches(is_current).await };
+        let read = async {
+            let directory = pgdata.clone();
+            if !ogel_service::task::spawn_blocking(move || has_init_forks(&directory)).await? {
+                return anyhow::Ok(Unlogged::default());
+            }
+            Unlogged::read(&mut session::connect_to_server(&socket).await?, &pgdata).await
+        };
+        let (has_quorum, unlogged) = tokio::join!(has_quorum, tokio::time::timeout(SIZE_TIMEOUT, read));
+        let unlogged = match unlogged.unwrap_or_else(|_| Err(anyhow!("the query timed out"))) {
+            Ok(unlogged) => unlogged,
+            Err(error) => {
+                let obstacle = Some(if has_quorum { unknown_size(&error) } else { no_quorum() });
+                return Ok(Assessment { stop_obstacle: obstacle.clone(), obstacle, unlogged_bytes: 0 });
+            }
         };
         let free_bytes = free_bytes(&pgdata)?;
         Ok(Assessment {
@@ -162,7 +206,7 @@ impl Suspension {
     pub async fn prepare(&self) -> anyhow::Result<Result<Prepared, Obstacle>> {
         let Some((socket, pgdata)) = self.running_primary() else { return Ok(Ok(Prepared::default())) };
         let mut session = session::connect_to_server(&socket).await?;
-        let (unlogged, owner) = (Unlogged::read(&mut session).await?, self.run_user);
+        let (unlogged, owner) = (Unlogged::read(&mut session, &pgdata).await?, self.run_user);
         // The disk comes first, because PostgreSQL panics if it cannot write the record.
         let prepared = match ogel_service::task::spawn_blocking(move || reserve(unlogged, &pgdata, owner)).await?? {
             Ok(prepared) => prepared,

@@ -1,12 +1,12 @@
 //! Feeds the proposer with what happens and carries out what it decides.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
-use ogel_api::storage::restore::NO_WRITES;
+use ogel_api::storage::{continuity::RECOVERY_HINT, restore::NO_WRITES};
 use ogel_ids::{CandidateId, Lsn, NodeId, Term};
 use ogel_pgwire::WireError;
 use quorum::{
@@ -84,6 +84,8 @@ struct Driver {
     /// The walsender has not heard the lowest of them.
     feedback_due: bool,
     load: ThreadLoad,
+    /// The safekeepers that do not have the timeline.
+    without_timeline: BTreeSet<NodeId>,
 }
 
 /// Runs until told to finish, or until the reign has ended by itself and the handle is dropped.
@@ -118,6 +120,7 @@ pub(super) async fn run(
         reserve: Reserve::default(),
         holds: Holds::default(),
         feedback_due: false,
+        without_timeline: BTreeSet::new(),
     };
     driver.tick();
     let mut tick = std::pin::pin!(tokio::time::sleep(TICK));
@@ -207,6 +210,15 @@ impl Driver {
             }
             LinkEvent::Message(message) => {
                 match &message {
+                    AcceptorMessage::Greeting(_) => self.without_timeline.retain(|node| *node != from.node),
+                    AcceptorMessage::Refused(refused) if refused.code == RefusalCode::UnknownTimeline => {
+                        self.without_timeline.insert(from.node);
+                        if self.without_timeline.len() > self.links.len() / 2 && self.state.borrow().victory.is_none() {
+                            let (text, hint) = (&refused.text, RECOVERY_HINT);
+                            let reason = format!("most safekeepers do not have the timeline ({text}); hint: {hint}");
+                            return self.end(ReignEnd::UnknownTimeline(reason));
+                        }
+                    }
                     AcceptorMessage::Vote(_) => link.works(),
                     AcceptorMessage::AppendAnswer(answer) => link.progresses(answer.flush_lsn),
                     AcceptorMessage::Refused(refused) if refused.code == RefusalCode::OutOfSpace => {

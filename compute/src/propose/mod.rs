@@ -58,6 +58,8 @@ pub enum ReignEnd {
     Failed(String),
     /// The safekeepers permanently refuse WAL, for this reason.
     WritesDisabled(String),
+    /// Too few safekeepers have the timeline for an election.
+    UnknownTimeline(String),
 }
 
 /// The error for [`ReignEnd::WritesDisabled`]. Another start would end the same way.

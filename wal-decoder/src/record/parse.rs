@@ -69,7 +69,7 @@ impl<'a> ParsedRecord<'a> {
     }
 
     /// Parses the headers in the first bytes of a record. Its data is truncated where `prefix` ends.
-    pub(crate) fn parse_prefix(prefix: &'a [u8]) -> Result<Self, RecordError> {
+    pub fn parse_prefix(prefix: &'a [u8]) -> Result<Self, RecordError> {
         let mut record = Self::empty();
         record.fill_from_prefix(prefix, ByteReader::new(prefix).u32()? as usize)?;
         Ok(record)

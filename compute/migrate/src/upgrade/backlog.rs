@@ -7,7 +7,7 @@ use wal_decoder::{
     Version,
     pg::rmgr::{self, xact},
     record::ParsedRecord,
-    stream::StreamDecoder,
+    stream::{Payload, StreamDecoder},
 };
 
 pub struct Backlog {
@@ -30,8 +30,12 @@ impl Backlog {
     pub fn feed(&mut self, wal: &[u8]) -> anyhow::Result<bool> {
         self.decoder.feed_slice(wal);
         self.position = Lsn(self.position.0 + wal.len() as u64);
-        while let Some(record) = self.decoder.next_record()? {
-            let data = ParsedRecord::parse(&record.bytes)?.main_data;
+        // A logical message can have 1 GB, and only the first bytes of a record's data are needed.
+        while let Some(record) = self.decoder.next_record_with(&mut |_, _| Payload::Discard)? {
+            let data = match record.rmid() {
+                rmgr::XACT | rmgr::LOGICALMSG => ParsedRecord::parse_prefix(&record.bytes)?.main_data,
+                _ => continue,
+            };
             if record.start >= self.confirmed_flush && is_sent(record.rmid(), record.info(), data, self.database) {
                 return Ok(true);
             }
