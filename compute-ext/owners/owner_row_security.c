@@ -10,6 +10,10 @@
  * instead, without the policy.  So does the initial copy of logical replication,
  * whose stream contains all rows anyway.
  *
+ * The refresh of a materialized view and the worker of a subscription do not pass
+ * through parse analysis.  They ignore FORCE ROW LEVEL SECURITY instead, as
+ * foreign keys do, which exempts only the owner of a table.
+ *
  * pg_cron's policies never apply to owners.  It records the jobs of all roles as
  * the owner of the extension, and expects that to be a superuser.
  *
@@ -28,6 +32,7 @@
 #include "catalog/pg_database.h"
 #include "commands/copy.h"
 #include "executor/executor.h"
+#include "fmgr.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -37,11 +42,14 @@
 #include "owner_row_security.h"
 #include "parser/analyze.h"
 #include "parser/parse_relation.h"
+#include "replication/logicalworker.h"
 #include "replication/walsender.h"
+#include "storage/proc.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/plancache.h"
 #include "utils/rel.h"
 #include "utils/rls.h"
 #include "utils/syscache.h"
@@ -50,11 +58,11 @@ static post_parse_analyze_hook_type next_analyze_hook = NULL;
 static planner_hook_type next_planner_hook = NULL;
 static ExecutorCheckPerms_hook_type next_permissions_hook = NULL;
 static ProcessUtility_hook_type next_utility_hook = NULL;
+static needs_fmgr_hook_type next_needs_fmgr_hook = NULL;
 
 /* Every table that this backend has marked.  A cached statement can keep its mark indefinitely. */
 static List *marked_tables = NIL;
 
-/* A function that the planner inlines would keep its marks, so it gets none. */
 static int	planner_depth = 0;
 
 /* The caller of an owner's SECURITY DEFINER function does not get the exemption. */
@@ -64,11 +72,19 @@ asks_for_all_rows(void)
 	return (!row_security || am_db_walsender) && GetUserId() == GetOuterUserId();
 }
 
+/* A function that the planner inlines would keep its marks, so it is either not inlined or not marked. */
+static bool
+prevents_inlining(Oid function)
+{
+	return (planner_depth > 0 && asks_for_all_rows() && get_func_retset(function) && is_project_owner(GetUserId())) ||
+		(next_needs_fmgr_hook != NULL && next_needs_fmgr_hook(function));
+}
+
 /* Keeps ordinary statements cheap. */
 static bool
 may_need_exemption(void)
 {
-	return IsTransactionState() && planner_depth == 0 && (asks_for_all_rows() || owner_cron_is_enabled());
+	return IsTransactionState() && (asks_for_all_rows() || (planner_depth == 0 && owner_cron_is_enabled()));
 }
 
 static bool
@@ -87,8 +103,12 @@ needs_exemption(Oid table)
 		 is_member_of_role(user, GetSysCacheOid1(DATABASEOID, Anum_pg_database_datdba, ObjectIdGetDatum(MyDatabaseId))));
 }
 
+/*
+ * The tables of a superuser's view are checked as that role too.  A mark therefore includes security_barrier, which
+ * PostgreSQL neither reads nor stores for the entry of a table.
+ */
 static void
-mark(RTEPermissionInfo *table)
+mark(RangeTblEntry *entry, RTEPermissionInfo *table)
 {
 	if (!OidIsValid(table->checkAsUser) && needs_exemption(table->relid))
 	{
@@ -97,14 +117,18 @@ mark(RTEPermissionInfo *table)
 		marked_tables = list_append_unique_oid(marked_tables, table->relid);
 		MemoryContextSwitchTo(previous);
 		table->checkAsUser = BOOTSTRAP_SUPERUSERID;
+		entry->security_barrier = true;
 	}
 }
 
 static void
-unmark(RTEPermissionInfo *table)
+unmark(RangeTblEntry *entry, RTEPermissionInfo *table)
 {
-	if (table->checkAsUser == BOOTSTRAP_SUPERUSERID && list_member_oid(marked_tables, table->relid))
+	if (entry->security_barrier)
+	{
 		table->checkAsUser = InvalidOid;
+		entry->security_barrier = false;
+	}
 }
 
 static bool
@@ -112,12 +136,17 @@ set_marks(Node *node, bool *marks)
 {
 	if (node == NULL || !IsA(node, Query))
 		return expression_tree_walker(node, set_marks, marks);
-	foreach_node(RTEPermissionInfo, table, ((Query *) node)->rteperminfos)
+	foreach_node(RangeTblEntry, entry, ((Query *) node)->rtable)
 	{
+		RTEPermissionInfo *table;
+
+		if (entry->rtekind != RTE_RELATION || entry->perminfoindex == 0)
+			continue;
+		table = getRTEPermissionInfo(((Query *) node)->rteperminfos, entry);
 		if (*marks)
-			mark(table);
+			mark(entry, table);
 		else
-			unmark(table);
+			unmark(entry, table);
 	}
 	return query_tree_walker((Query *) node, set_marks, marks, 0);
 }
@@ -236,6 +265,56 @@ exempt_table_of(Node *statement)
 	return table;
 }
 
+/* Does the statement fill a project owner's materialized view, for a caller that acts as that owner? */
+static bool
+fills_exempt_view(Node *statement)
+{
+	Oid			owner = GetUserId();
+
+	if (row_security)
+		return false;
+	if (IsA(statement, RefreshMatViewStmt))
+	{
+		Oid			view = RangeVarGetRelid(((RefreshMatViewStmt *) statement)->relation, NoLock, true);
+
+		owner = GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(view));
+	}
+	else if (!IsA(statement, CreateTableAsStmt) || ((CreateTableAsStmt *) statement)->objtype != OBJECT_MATVIEW)
+		return false;
+	return asks_for_all_rows() && is_project_owner(owner) && has_privs_of_role(GetUserId(), owner);
+}
+
+/* Returns the previous security context. */
+static int
+ignore_forced_row_security(void)
+{
+	Oid			user;
+	int			context;
+
+	GetUserIdAndSecContext(&user, &context);
+	SetUserIdAndSecContext(user, context | SECURITY_NOFORCE_RLS);
+	return context;
+}
+
+/*
+ * The first commit of a subscription's worker is that of its login.  No hook runs between the start of a later
+ * transaction and the worker's check, so the exemption lasts for the life of the process.  A server with assertions
+ * does not allow that.
+ */
+static void
+exempt_subscription(XactEvent event, void *arg)
+{
+#ifndef USE_ASSERT_CHECKING
+	static bool is_decided = false;
+
+	if (event != XACT_EVENT_PRE_COMMIT || is_decided || !IsLogicalWorker() || !OidIsValid(MyProc->roleId))
+		return;
+	is_decided = true;
+	if (is_project_owner(MyProc->roleId))
+		(void) ignore_forced_row_security();
+#endif
+}
+
 static void
 process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tree,
 				ProcessUtilityContext context, ParamListInfo params,
@@ -259,6 +338,28 @@ process_utility(PlannedStmt *pstmt, const char *query_string, bool read_only_tre
 		}
 		copy_by_query(copy, table);
 	}
+	else if (fills_exempt_view(pstmt->utilityStmt))
+	{
+		Oid			user = GetUserId();
+		int			previous = ignore_forced_row_security();
+
+		PG_TRY();
+		{
+			next_utility_hook(pstmt, query_string, read_only_tree, context, params, query_env, dest, qc);
+		}
+		PG_FINALLY();
+		{
+			SetUserIdAndSecContext(user, previous);
+
+			/*
+			 * The functions of the view have cached plans without the
+			 * policies.
+			 */
+			ResetPlanCache();
+		}
+		PG_END_TRY();
+		return;
+	}
 	next_utility_hook(pstmt, query_string, read_only_tree, context, params, query_env, dest, qc);
 }
 
@@ -273,4 +374,7 @@ owner_row_security_install(void)
 	ExecutorCheckPerms_hook = check_permissions;
 	next_utility_hook = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
 	ProcessUtility_hook = process_utility;
+	next_needs_fmgr_hook = needs_fmgr_hook;
+	needs_fmgr_hook = prevents_inlining;
+	RegisterXactCallback(exempt_subscription, NULL);
 }

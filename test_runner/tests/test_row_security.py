@@ -9,8 +9,8 @@ import psycopg
 import pytest
 from psycopg.errors import InsufficientPrivilege
 
-from harness.cluster import pg_bin, row
-from harness.project import Project
+from harness.cluster import pg_bin, row, wait_until
+from harness.project import MakeProject, Project
 
 SCHEMA = """
     CREATE TABLE docs (tenant text PRIMARY KEY, upper text GENERATED ALWAYS AS (upper(tenant)) STORED);
@@ -18,6 +18,17 @@ SCHEMA = """
     ALTER TABLE docs ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY own ON docs USING (tenant = current_setting('app.tenant', true))"""
 TENANTS = "SELECT string_agg(tenant, '' ORDER BY tenant) FROM docs"
+# Each materialized view reaches the table in another way.
+DERIVED = """SET check_function_bodies = off;
+    CREATE VIEW plain AS TABLE docs;
+    CREATE FUNCTION inlined() RETURNS SETOF docs STABLE LANGUAGE sql AS 'TABLE public.docs';
+    CREATE FUNCTION atomic() RETURNS SETOF docs STABLE BEGIN ATOMIC SELECT * FROM docs; END;
+    CREATE FUNCTION counted() RETURNS bigint SET row_security = on LANGUAGE plpgsql
+        AS $$BEGIN RETURN (SELECT count(*) FROM public.docs); END$$;
+    CREATE MATERIALIZED VIEW direct AS TABLE docs;
+    CREATE MATERIALIZED VIEW indirect AS
+        TABLE plain UNION ALL SELECT * FROM inlined() UNION ALL SELECT * FROM atomic() WHERE counted() >= 0"""
+SIZES = "SELECT (SELECT count(*) FROM direct), (SELECT count(*) FROM indirect)"
 
 
 def connect(project: Project, role: str) -> psycopg.Connection:
@@ -56,12 +67,38 @@ def test_a_cached_plan_does_not_pass_the_exemption_on(project: Project) -> None:
                 owner.execute("SET LOCAL ROLE visitor; SELECT tenants()")
 
 
+def test_only_the_owner_of_a_materialized_view_fills_it_with_all_rows(project: Project) -> None:
+    project.sql(f"""{SCHEMA}; SET row_security = off; {DERIVED}; CREATE ROLE keeper; GRANT keeper TO CURRENT_USER;
+        GRANT MAINTAIN ON direct TO keeper""")
+    with connect(project, project.name) as owner:
+        assert row(owner, SIZES) == (2, 6)
+        owner.execute("SET row_security = off; REFRESH MATERIALIZED VIEW indirect")
+        with pytest.raises(InsufficientPrivilege, match="row-level security"):
+            owner.execute("SET LOCAL ROLE keeper; REFRESH MATERIALIZED VIEW direct")
+        count = "SELECT count(*) FROM inlined()"
+        assert owner.execute(count, prepare=True).fetchone() == (2,)
+        owner.execute("SET row_security = on; REFRESH MATERIALIZED VIEW direct")
+        assert owner.execute(count, prepare=True).fetchone() == (1,)
+        assert row(owner, f"{SIZES}, counted()") == (1, 6, 1)
+
+
+def test_the_exemption_leaves_the_views_of_a_superuser_unchanged(project: Project) -> None:
+    project.sql(f"{SCHEMA}; CREATE ROLE visitor; GRANT visitor TO CURRENT_USER")
+    project.superuser_sql("""CREATE VIEW everything AS TABLE docs; ALTER VIEW everything OWNER TO postgres;
+        GRANT SELECT, UPDATE ON everything TO visitor""")
+    with connect(project, project.name) as owner:
+        owner.execute("BEGIN; SET row_security = off; TABLE docs; SET row_security = on; SET ROLE visitor")
+        assert owner.execute("TABLE everything").rowcount == 2
+        assert owner.execute("UPDATE everything SET tenant = tenant").rowcount == 2
+
+
 def test_the_exemption_keeps_the_callers_user_mappings(project: Project) -> None:
     project.sql("""CREATE EXTENSION postgres_fdw; CREATE SERVER remote FOREIGN DATA WRAPPER postgres_fdw;
         CREATE TABLE parts (a int) PARTITION BY LIST (a);
         CREATE FOREIGN TABLE part PARTITION OF parts DEFAULT SERVER remote;
         ALTER TABLE parts ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
-    for statement in ("TABLE parts", "INSERT INTO parts VALUES (1)"):
+    project.sql("CREATE FUNCTION inlined() RETURNS SETOF parts STABLE LANGUAGE sql AS 'TABLE parts'")
+    for statement in ("TABLE parts", "INSERT INTO parts VALUES (1)", "SELECT * FROM inlined()"):
         with pytest.raises(psycopg.errors.UndefinedObject, match=f'for user "{project.name}"'):
             project.sql(f"SET row_security = off; {statement}")
 
@@ -71,7 +108,7 @@ def test_dumps_imports_and_row_history_see_all_rows(project: Project, tmp_path: 
         with project.connect(dbname=database, options="-c row_security=off") as owner:
             return str(row(owner, TENANTS)[0])
 
-    project.sql(SCHEMA)
+    project.sql(f"{SCHEMA}; {DERIVED}")
     project.ogel("role", "create", "app")
     project.sql("GRANT CREATE ON SCHEMA public TO app")
     with connect(project, "app") as app:
@@ -84,6 +121,8 @@ def test_dumps_imports_and_row_history_see_all_rows(project: Project, tmp_path: 
         url = project.ogel("url", "--database", database)["connection_string"]
         subprocess.run([pg_bin("psql"), url, "-Xq", "-vON_ERROR_STOP=1"], input=dump.stdout, text=True, check=True)
         assert tenants(database) == "ab"
+        with project.connect(dbname=database) as restored:
+            assert row(restored, SIZES) == (2, 6)
 
     (tmp_path / "more.csv").write_text("tenant\nc\n")
     project.ogel("import", str(tmp_path / "more.csv"), "--table", "docs")
@@ -92,6 +131,21 @@ def test_dumps_imports_and_row_history_see_all_rows(project: Project, tmp_path: 
     assert tenants() == "a"
     project.ogel("undo", xid, "--yes")
     assert tenants() == "abc"
+
+
+def test_a_subscription_reads_and_writes_all_rows(make_project: MakeProject, project: Project) -> None:
+    def wait_for(tenants: str) -> None:
+        with project.connect(options="-c row_security=off") as owner:
+            wait_until(lambda: row(owner, TENANTS) == (tenants,), f"the subscriber has the rows {tenants}")
+
+    source = make_project(wal_level="logical")
+    source.sql(f"{SCHEMA}; CREATE PUBLICATION everything FOR TABLE docs")
+    project.sql(f"{SCHEMA}; TRUNCATE docs")
+    project.sql(f"CREATE SUBSCRIPTION feed CONNECTION '{source.url()}' PUBLICATION everything")
+    wait_for("ab")
+    source.sql("SET row_security = off; INSERT INTO docs VALUES ('c'); DELETE FROM docs WHERE tenant = 'a'")
+    wait_for("bc")
+    project.sql("DROP SUBSCRIPTION feed")
 
 
 def test_deleting_a_role_shows_its_view_no_more_rows(project: Project) -> None:

@@ -49,6 +49,7 @@ impl Restore<'_> {
         let can_recover = !statement.role_tokens().is_empty()
             || statement.is_optional("42501")
             || self.has_set_role
+            || statement.starts_with("REFRESH")
             || self.may_need_extension(&statement);
         let outcome = match can_recover && !statement.starts_with_any(&["COMMIT", "END", "ROLLBACK", "SAVEPOINT"]) {
             true => self.execute_with_repairs(&statement),
@@ -123,6 +124,13 @@ impl Restore<'_> {
                 continue;
             }
             let message = wire::refusal(&error).map(|refusal| refusal.message.as_str()).unwrap_or_default();
+            // A dump turns policies off, which PostgreSQL refuses for a view whose owner must obey them.
+            if statement.starts_with("REFRESH") && message.starts_with("query would be affected by row-level") {
+                let note = "this materialized view has only the rows that the policies show to its owner";
+                self.target.report.note(note, &statement.summary());
+                let parts: [&[u8]; 3] = [b"SET row_security = on;", &statement.text, b"\n; SET row_security = off"];
+                return attempt(self.session()?, &parts.concat());
+            }
             return match message.strip_prefix("permission denied for ") {
                 Some(container) => self.execute_with_create_privilege(statement, container).unwrap_or(Err(error)),
                 None => Err(error),

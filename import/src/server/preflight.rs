@@ -59,6 +59,24 @@ pub fn has_local_money(control: &mut Connection) -> anyhow::Result<bool> {
     Ok(control.column(query)? == ["t"])
 }
 
+/// With `row_security = off`, a statement fails instead of omitting rows. That of an OgelBase project's owner succeeds.
+fn first_unreadable<'a>(
+    tables: &'a [tables::Table],
+    control: &mut Connection,
+) -> anyhow::Result<Option<&'a tables::Table>> {
+    let query = "SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+                 WHERE relrowsecurity AND row_security_active(c.oid)";
+    let with_policies = control.column(query)?;
+    for table in tables.iter().filter(|table| !table.is_readable || with_policies.contains(&table.name)) {
+        match control.execute(format!("SELECT FROM ONLY {} LIMIT 0", table.name)) {
+            Ok(_) if table.is_readable => {}
+            Err(error) if !crate::wire::has_code(&error, &["42501"]) => return Err(error),
+            _ => return Ok(Some(table)),
+        }
+    }
+    Ok(None)
+}
+
 pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -> anyhow::Result<State> {
     let report = target.report;
     report.step("checking the source", 0);
@@ -71,7 +89,7 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     );
     let database = choose_database(source, target)?;
     let tables = tables::list(source, control)?;
-    if let Some(table) = tables.iter().find(|table| !table.is_readable) {
+    if let Some(table) = first_unreadable(&tables, control)? {
         bail!(
             "role {} cannot read all rows of table {}; hint: connect as a role with SELECT and BYPASSRLS, or use \
              --exclude-schema",

@@ -51,7 +51,7 @@ pub fn list(source: &Source<'_>, control: &mut Connection) -> anyhow::Result<Vec
              relreplident = 'f' OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
                  AND (relreplident = 'd' AND indisprimary OR relreplident = 'i' AND indisreplident)),
              relreplident, pg_has_role(relowner, 'USAGE'),
-             has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE') AND NOT row_security_active(c.oid),
+             has_table_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE'),
              config.oid IS NOT NULL, config.filter,
              EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> '' AND NOT EXISTS (
                  SELECT FROM pg_index WHERE indrelid = c.oid AND indimmediate AND attnum <> ALL (indkey)
