@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from pathlib import Path
 
 import psycopg
 import pytest
 
 from harness.api import read_url
+from harness.cluster import wait_until
+from harness.imports import run_import
 from harness.keys import create_key
 from harness.project import Project
 
@@ -64,12 +67,63 @@ def test_nothing_on_a_new_branch_opens_its_parent(project: Project) -> None:
 
     project.ogel("branch", "create", "twin", "--from", "dev", "--parent-passwords")
     assert accepts(project, "twin", printed)
+    project.ogel("branch", "create", "child", "--from", "dev")
+    again = ("branch", "create", "--from", "dev", "--if-not-exists", "--parent-passwords")
+    assert [project.run(*again, name).returncode for name in ("twin", "child")] == [0, 1]
     assert project.run("branch", "create", "dev", "--if-not-exists", "--parent-passwords").returncode == 1
 
-    for branch in ("twin", "dev"):
+    for branch in ("child", "twin", "dev"):
         project.ogel("branch", "delete", branch, "--yes")
     project.ogel("snapshot", "restore", "launch", "orphan")
     assert accepts(project, "orphan", printed) and password(project, "orphan") == printed
+
+
+def test_a_branch_with_the_passwords_of_a_test_branch_has_none_of_production(project: Project) -> None:
+    store_credentials(project)
+    project.api.ask("POST", f"/projects/{project.id}/branches", {"branch": {"name": "dev"}})
+    project.ogel("branch", "create", "twin", "--from", "dev", "--parent-passwords")
+    assert accepts(project, "twin", password(project, "dev"))
+    assert project.sql(CREDENTIALS, branch="twin") == ELSEWHERE
+    project.ogel("branch", "reset", "twin", "--from", "main")
+    assert project.sql(CREDENTIALS, branch="twin") == ELSEWHERE
+
+
+def test_an_imported_branch_gives_its_parent_only_the_imported_passwords(project: Project, tmp_path: Path) -> None:
+    (tmp_path / "roles.sql").write_text("CREATE ROLE app LOGIN PASSWORD 'imported'; CREATE TABLE t ();")
+    status, result = run_import(project.cluster, tmp_path / "roles.sql", "-p", project.name)
+    printed, before = read_url(result["connection_string"])[0]["password"], password(project, "main")
+    assert (status, accepts(project, "import-1", printed), accepts(project, "main", printed)) == (0, True, False)
+    project.ogel("branch", "reset", "main", "--from", "import-1")
+    assert [accepts(project, "main", secret) for secret in (before, printed)] == [True, False]
+    assert accepts(project, "main", "imported", "app")
+
+
+@pytest.mark.parametrize("end", ["revocation", pytest.param("expiry", marks=pytest.mark.slow)])
+def test_the_connection_strings_of_an_agent_end_with_its_key(project: Project, end: str) -> None:
+    name, expires = f"{project.name}-agent", "8s" if end == "expiry" else "1h"
+    key = create_key(project.api, name, "--own-branches", "--expires", expires, "-p", project.name)
+    branches, known = f"/api/v2/projects/{project.id}/branches", {}
+    for branch in ("task", "deleted", "adopted"):
+        key.ask("POST", branches, {"branch": {"name": branch}})
+        known[branch] = key.ask("GET", f"{branches}/{branch}/roles/{project.name}/reveal_password")["password"]
+    project.ogel("branch", "protect", "adopted")
+    project.ogel("branch", "delete", "deleted")
+    with project.connect("task") as session:
+        session.execute("CREATE ROLE spare LOGIN PASSWORD 'chosen'; CREATE TABLE work AS SELECT 1")
+        session.execute("BEGIN; SELECT")
+        if end == "revocation":
+            project.ogel("key", "revoke", name)
+        else:
+            wait_until(lambda: password(project, "task") != known["task"], "the key expires")
+        with pytest.raises(psycopg.OperationalError):
+            session.execute("SELECT")
+    project.ogel("compute", "start", "task")
+    assert not accepts(project, "task", known["task"]) and not accepts(project, "task", "chosen", "spare")
+    assert project.sql("TABLE work", branch="task") == [(1,)]
+    project.ogel("branch", "undelete", "deleted")
+    wait_until(lambda: password(project, "deleted") != known["deleted"], "the undeleted branch has a new password")
+    assert password(project, "adopted") == known["adopted"]
+    project.ogel("branch", "unprotect", "adopted")
 
 
 def test_a_branches_key_can_use_the_branch_that_a_neon_client_creates(project: Project) -> None:
@@ -110,7 +164,8 @@ def test_a_copy_of_a_branch_that_never_ran_has_no_credentials(project: Project, 
     ci = key.ask("POST", f"{v2}/branches", {"branch": {"name": "ci"}})["branch"]["id"]
     known = key.ask("GET", f"{v2}/branches/ci/roles/{project.name}/reveal_password")["password"]
     if source == "branch":
-        key.ask("POST", f"{v2}/branches", {"branch": {"name": "copy", "parent_id": ci, "own_passwords": False}})
+        assert project.run("branch", "create", "copy", "--from", "ci", "--parent-passwords").returncode == 1
+        key.ask("POST", f"{v2}/branches", {"branch": {"name": "copy", "parent_id": ci}})
     else:
         snapshot = key.ask("POST", f"{v2}/branches/ci/snapshot")["snapshot"]["id"]
         key.ask("DELETE", f"{v2}/branches/ci")

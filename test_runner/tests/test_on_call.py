@@ -146,6 +146,19 @@ def test_only_the_listed_transaction_of_a_client_is_signalled_and_no_compute_is_
     assert key.send("POST", f"{path}/{earlier}/terminate")[0] == 404
     assert project.is_suspended()
 
+    # The reason for which a compute ignores a setting can quote its value.
+    name = "pg_stat_statements.save"
+    assert project.run("compute", "restart", "main", f"--pg-setting={name}=secret").returncode == 1
+
+    def reasons(caller: Key) -> list[str]:
+        (endpoint,) = caller.ask("GET", f"/api/v2/projects/{project.id}/endpoints")["endpoints"]
+        problems = caller.ask("GET", "/ogel/v1/troubles")["settings"]
+        ignored = [*endpoint["ignored_settings"], *(one["setting"] for one in problems)]
+        return [endpoint["settings"]["pg_settings"][name], *(one["reason"] for one in ignored)]
+
+    assert (reasons(key), "(hidden)" in reasons(writer)) == (["(hidden)"] * 3, False)
+    project.ogel("compute", "restart", "main", f"--pg-setting={name}")
+
     # An earlier control plane refuses this scope, in a request and in its catalog.
     stored = project.api.catalog("SELECT scope || may FROM api_key WHERE name = 'careful'")
     assert stored == {'"on_call""read"'}

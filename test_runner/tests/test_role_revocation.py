@@ -130,3 +130,34 @@ def test_a_removed_role_stays_out_of_direct_ports(cluster: Cluster):
     cluster.sql(f"CREATE ROLE {ROLE} LOGIN")
     cluster.ogel("branch", "create", "later")
     assert can_log_in(cluster, "later") and not Api(cluster).catalog("SELECT branch FROM pending_revocation")
+
+
+@pytest.mark.parametrize("command", ["delete", pytest.param("password --new", marks=pytest.mark.slow)])
+def test_a_revocation_follows_a_renamed_role(project: Project, command: str) -> None:
+    def logs_in(branch: str, role: str, password: str) -> bool:
+        try:
+            project.connect(branch, user=f"{role}.{project.endpoint(branch)}", password=password).close()
+        except psycopg.OperationalError:
+            return False
+        return True
+
+    def run(sql: str, branch: str) -> None:
+        project.sql(sql, branch=branch)
+        project.ogel("role", "list", "--branch", branch)
+
+    known = {"main": project.ogel("role", "create", "first", "--read-only")["password"]}
+    before = position(project)
+    project.ogel("branch", "create", "dev")
+    known["dev"] = project.ogel("role", "password", "first", "--branch", "dev")["password"]
+    project.superuser_sql("ALTER ROLE first RENAME TO second")
+    project.ogel("role", "list")
+    run("CREATE ROLE first LOGIN PASSWORD 'successor'", "main")
+    assert logs_in("main", "second", known["main"]) and logs_in("dev", "first", known["dev"])
+
+    project.ogel("role", *command.split(), "second", "--all-branches")
+    assert not logs_in("main", "second", known["main"]) and not logs_in("dev", "first", known["dev"])
+    assert logs_in("main", "first", "successor")
+    run("DROP ROLE first", "main")
+    project.ogel("branch", "reset", "main", "--to", before)
+    project.sql("SELECT")
+    assert not logs_in("main", "first", known["main"])

@@ -63,8 +63,16 @@ impl StoredImport {
         Ok(())
     }
 
+    /// Whether an import has created the branch with this ID.
+    pub fn has_filled(tx: &Transaction<'_>, branch: &str) -> Result<bool, Problem> {
+        Ok(tx.prepare_cached("SELECT 1 FROM import WHERE shown ->> 'branch_id' = ?")?.exists([branch])?)
+    }
+
+    /// Keeps the imports that a reset needs for [`Self::has_filled`].
     pub fn prune(tx: &Transaction<'_>) -> Result<(), Problem> {
         let delete = "DELETE FROM import WHERE plan IS NULL
+                      AND shown ->> 'branch_id' NOT IN (SELECT id FROM branch WHERE has_own_passwords
+                          UNION ALL SELECT id FROM deleted_branch WHERE has_own_passwords)
                       AND id NOT IN (SELECT id FROM import WHERE plan IS NULL ORDER BY rowid DESC LIMIT ?)";
         Ok(tx.execute(delete, [KEPT]).map(drop)?)
     }

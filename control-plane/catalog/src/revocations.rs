@@ -86,28 +86,48 @@ pub fn finish(tx: &Transaction<'_>, branch: &str, applied: &Pending, change: Opt
     Ok(tx.execute(delete, params![applied.id, Text(applied.timeline)]).map(drop)?)
 }
 
+/// Defines `names`: the name `?2`, and all that renames have connected with it in the project `?1`.
+const WITH_NAMES: &str = "WITH names (name) AS (
+    SELECT ?2 UNION SELECT alias FROM role_alias JOIN names USING (name) WHERE project = ?1)";
+
 /// A role on each live or deleted branch of a project, with whether that branch has its own passwords.
+///
+/// A branch without a role of that name can have it under an earlier or later one. Names are reused, so such a copy
+/// must also have the role's password, or a creation time that identifies it.
 pub fn copies_of(tx: &Transaction<'_>, project: &str, role: &str) -> Result<Vec<(Role, bool)>, Problem> {
-    let mut all = Vec::new();
-    for prefix in ["", "deleted_"] {
-        let mut query = tx.prepare_cached(&format!(
-            "SELECT role.*, has_own_passwords FROM {prefix}role AS role JOIN {prefix}branch AS branch ON branch.id = role.branch
-             WHERE project = ? AND role.name = ?"
-        ))?;
-        for row in query.query_map([project, role], |row| Ok((Role::read(row)?, row.get("has_own_passwords")?)))? {
-            all.push(row?);
-        }
-    }
-    Ok(all)
+    let [live, deleted] = ["", "deleted_"].map(|prefix| {
+        format!(
+            "SELECT branch, role.name, verifier, password, privileges, role.created_at, role.updated_at, has_own_passwords
+             FROM {prefix}role AS role JOIN {prefix}branch AS branch ON branch.id = role.branch
+             WHERE project = ?1 AND role.name IN names"
+        )
+    });
+    let mut query = tx.prepare_cached(&format!(
+        "{WITH_NAMES}, candidate AS ({live} UNION ALL {deleted}), named AS (SELECT * FROM candidate WHERE name = ?2)
+         SELECT * FROM candidate WHERE name = ?2 OR branch NOT IN (SELECT branch FROM named)
+             AND (verifier IN (SELECT verifier FROM named) OR created_at IN (SELECT created_at FROM named
+                 EXCEPT SELECT created_at FROM candidate GROUP BY branch, created_at HAVING count(*) > 1))"
+    ))?;
+    let copies = query.query_map([project, role], |row| Ok((Role::read(row)?, row.get("has_own_passwords")?)))?;
+    Ok(copies.collect::<Result<_, _>>()?)
 }
 
 /// Removes a role from all branches.
 pub fn remove(tx: &Transaction<'_>, project: &str, role: &str) -> Result<(), Problem> {
-    for prefix in ["", "deleted_"] {
-        let branches = format!("SELECT id FROM {prefix}branch WHERE project = ?");
-        tx.execute(&format!("DELETE FROM {prefix}role WHERE name = ? AND branch IN ({branches})"), [role, project])?;
+    let copies = copies_of(tx, project, role)?;
+    for table in ["role", "deleted_role"] {
+        let mut delete = tx.prepare_cached(&format!("DELETE FROM {table} WHERE branch = ? AND name = ?"))?;
+        for (copy, _) in &copies {
+            delete.execute([&copy.branch, &copy.name])?;
+        }
     }
-    add(tx, (project, role), true, false)
+    for name in names(tx, project, role)? {
+        match name == role || copies.iter().any(|(copy, _)| copy.name == name) {
+            true => add(tx, (project, &name), true, false)?,
+            false => revoke_passwords(tx, project, &name)?,
+        }
+    }
+    Ok(())
 }
 
 /// Stores the new passwords of a role's [`copies_of`].
@@ -115,10 +135,22 @@ pub fn replace_passwords(tx: &Transaction<'_>, project: &str, role: &str, copies
     for table in ["role", "deleted_role"] {
         let update =
             format!("UPDATE {table} SET verifier = ?, password = ?, updated_at = ? WHERE branch = ? AND name = ?");
-        for Role { verifier, password, branch, .. } in copies {
-            tx.prepare_cached(&update)?.execute(params![verifier, password, Time(Timestamp::now()), branch, role])?;
+        for Role { verifier, password, branch, name, .. } in copies {
+            tx.prepare_cached(&update)?.execute(params![verifier, password, Time(Timestamp::now()), branch, name])?;
         }
     }
+    names(tx, project, role)?.iter().try_for_each(|name| revoke_passwords(tx, project, name))
+}
+
+/// Earlier data can have a role under any of these names.
+fn names(tx: &Transaction<'_>, project: &str, role: &str) -> Result<Vec<String>, Problem> {
+    let mut query = tx.prepare_cached(&format!("{WITH_NAMES} SELECT name FROM names"))?;
+    let names = query.query_map([project, role], |row| row.get(0))?;
+    Ok(names.collect::<Result<_, _>>()?)
+}
+
+/// Leaves a role of this name only the password that the catalog has.
+fn revoke_passwords(tx: &Transaction<'_>, project: &str, role: &str) -> Result<(), Problem> {
     let is_superuser = copies_of(tx, project, role)?.iter().any(|(copy, _)| copy.is_superuser());
     add(tx, (project, role), false, is_superuser)
 }

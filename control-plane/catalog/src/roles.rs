@@ -63,6 +63,9 @@ pub fn enter_only(
             catalog.roles.iter().find(|role| gone.verifier.is_some() && role.verifier == gone.verifier)
         {
             password_reads::note_rename(tx, branch, name, &renamed.name)?;
+            // `revocations::copies_of` recognizes the role by this time on branches with other passwords.
+            let update = "UPDATE role SET created_at = ?3 WHERE branch = ?1 AND name = ?2";
+            tx.execute(update, (branch, &renamed.name, gone.created_at.as_microsecond()))?;
         }
         tx.prepare_cached("DELETE FROM role WHERE branch = ? AND name = ?")?.execute([branch, name])?;
         lost_role_changes::note(tx, (branch, name), lost_role_changes::Change::Deletion, now)?;

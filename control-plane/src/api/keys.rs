@@ -7,6 +7,7 @@ use axum::{
     extract::{Path, State},
 };
 use control_plane_catalog::{ApiKey, Record, caller, find, problem::Problem, secrets};
+use control_plane_core::access::ended_keys::{self, EndedKeys};
 use control_plane_operations::Parts;
 use jiff::Timestamp;
 use ogel_api::v2::{
@@ -22,7 +23,7 @@ use tokio::time::timeout;
 use super::{Routes, Server, account::NAME, run_to_completion, view::USER};
 use crate::{audit, request::JsonBody};
 
-/// How long a revocation waits for the key's superuser sessions to end.
+/// How long a revocation waits for the key's sessions to end.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub fn routes() -> Routes {
@@ -182,6 +183,9 @@ async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json
             }
         }
         tx.execute("DELETE FROM api_key WHERE id = ?", [id])?;
+        if key.own_branches {
+            ended_keys::mark_branches(tx, key.id)?;
+        }
         // Not after the transaction: it also commits if the client disconnects or the object store is unavailable.
         let _entered = runtime.enter();
         temporary.revoke(key.id);
@@ -190,12 +194,17 @@ async fn revoke_key(State(parts): Server, Path(id): Path<String>) -> Result<Json
     });
     let key = revoked.await?;
     audit::note_object("key", &key.name);
-    let id = key.id;
-    let ended = run_to_completion(async move { parts.roles.end_superuser_sessions(Some(id)).await });
+    let (id, own_branches) = (key.id, key.own_branches);
+    let ended = run_to_completion(async move {
+        match own_branches {
+            true => EndedKeys::new(&parts).lock_out().await,
+            false => parts.roles.end_superuser_sessions(Some(id)).await,
+        }
+    });
     let ended = timeout(SESSIONS_TIMEOUT, ended).await.unwrap_or_else(|_| Err(Problem::not_now("timed out")));
     ended.map_err(|problem| {
         Problem::not_now(format!(
-            "revoked the key, but could not end its superuser sessions: {}; hint: the control plane retries, and `ogel \
+            "revoked the key, but could not end its sessions: {}; hint: the control plane retries, and `ogel \
              key passwords {id}` lists the passwords that the key has read",
             problem.message.split("; hint:").next().unwrap_or_default()
         ))

@@ -1,5 +1,7 @@
 //! Protection, expiration and own passwords of branches.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, bail, ensure};
 use jiff::{Span, Timestamp, tz::TimeZone};
 use reqwest::{Method, StatusCode};
@@ -75,6 +77,7 @@ pub async fn create(
     mut branch: Value,
     options: &CreateOptions,
 ) -> anyhow::Result<Outcome> {
+    let parent = branch["parent_id"].as_str().map(str::to_owned);
     branch["name"] = name.into();
     branch["expires_at"] = json!(options.expires.and_then(|expiration| expiration.0));
     if options.own_passwords || options.parent_passwords {
@@ -108,10 +111,12 @@ pub async fn create(
         !options.own_passwords || branch.keeps_credentials != Some(true),
         "branch {name:?} exists, but was not created with --own-passwords; hint: create a branch with a new name"
     );
-    ensure!(
-        !options.parent_passwords || branch.own_passwords != Some(true),
-        "branch {name:?} exists, but has its own passwords; hint: omit --parent-passwords"
-    );
+    if options.parent_passwords && branch.own_passwords == Some(true) {
+        // A branch that shares the passwords of such a parent is marked like that parent.
+        let is_shared = branch.keeps_credentials == Some(true)
+            && (uris.is_some() || have_same_password(project, [Some(branch.id.as_str()), parent.as_deref()]).await?);
+        ensure!(is_shared, "branch {name:?} exists, but has its own passwords; hint: omit --parent-passwords");
+    }
     let id = branch.id;
     let url = match &uris {
         Some(uris) => uris.first().map(|first| first.connection_uri.clone()),
@@ -121,6 +126,16 @@ pub async fn create(
         },
     };
     Ok(Outcome { id, is_new: uris.is_some(), url })
+}
+
+/// Compares the connection strings of two branches. `None` is the default branch.
+async fn have_same_password(project: &Project, branches: [Option<&str>; 2]) -> anyhow::Result<bool> {
+    let mut passwords = BTreeSet::new();
+    for branch in branches {
+        let url = reqwest::Url::parse(&project.reach(branch, false).await?.connection_string)?;
+        passwords.insert(url.password().map(str::to_owned));
+    }
+    Ok(passwords.len() == 1)
 }
 
 fn is_any(error: &anyhow::Error, statuses: [StatusCode; 2]) -> bool {

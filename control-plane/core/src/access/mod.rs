@@ -3,6 +3,7 @@
 
 pub mod audit_log;
 pub(crate) mod bootstrap_keys;
+pub mod ended_keys;
 pub(crate) mod superusers;
 
 use std::collections::HashSet;

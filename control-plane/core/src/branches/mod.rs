@@ -215,7 +215,10 @@ impl Branches {
         };
         let endpoints: Vec<Endpoint> = computes.iter().map(|options| new_endpoint(&branch.id, options)).collect();
         let ids: Vec<String> = endpoints.iter().map(|one| one.id.clone()).collect();
-        let replacement = Replacement::for_child(&self.store, &self.starter.launcher.vault, &parent, &branch).await?;
+        let replacement = match wanted.own_passwords {
+            Some(false) => Replacement::default(),
+            _ => Replacement::for_child(&self.store, &self.starter.launcher.vault, &parent, &branch).await?,
+        };
         let operation = self.enter((&branch, replacement), &parent, endpoints, is_of_the_past).await?;
         drop(pending);
         if let Some(last_id) = applied.filter(|_| !is_of_the_past) {

@@ -17,6 +17,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 use self::runner::{JobRunner, every, every_or};
 use crate::{
     Core,
+    access::ended_keys::EndedKeys,
     branches::expiry::Expiry,
     computes::{
         failed_cron_jobs::WatchCronJobs,
@@ -86,6 +87,7 @@ pub fn spawn(
         runner.spawn(every(SECOND), WakeForJobs::new(core));
         runner.spawn(every(core.config.minutes(1).unsigned_abs()), WatchCronJobs::new(&core.store, &core.hosts));
         runner.spawn(every(SECOND), EndSuperuserSessions(core.roles.clone()));
+        runner.spawn(every(SECOND), EndedKeys::new(core));
         runner.spawn(every(10 * SECOND), LogPurge::new(core));
         runner.spawn(polls(), RecordArchitectures::new(core));
     }

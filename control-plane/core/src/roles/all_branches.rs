@@ -1,6 +1,6 @@
 //! Removes a role, or replaces its password, on all branches of a project. See [`revocations`].
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use control_plane_catalog::{
     Branch, Record, Role, default_roles,
@@ -49,20 +49,22 @@ fn with_new_passwords(vault: &Vault, copies: Vec<(Role, bool)>, requested: Optio
 impl Roles {
     pub async fn remove_everywhere(&self, project: &str, name: &str) -> Result<RevokedRole, Problem> {
         let _guard = self.locks.take(project).await;
-        let branches: HashSet<_> =
-            self.copies_of(project, name).await?.into_iter().map(|(role, _)| role.branch).collect();
-        let (id, role, is_unknown) = (project.to_owned(), name.to_owned(), branches.is_empty());
+        let branches: HashMap<_, _> =
+            self.copies_of(project, name).await?.into_iter().map(|(role, _)| (role.branch, role.name)).collect();
+        let (id, role, names) = (project.to_owned(), name.to_owned(), branches.clone());
         let removed = self.store.with(move |tx| {
             let branch = find::default_branch(tx, &id)?.id;
-            default_roles::check_removable(tx, &branch, &role)?;
+            let there = names.get(&branch).unwrap_or(&role);
+            default_roles::check_removable(tx, &branch, there)?;
             let database = find::first_database(tx, &branch)?;
-            if role == POSTGRES || database.is_some_and(|database| database.owner == role) {
+            let is_built_in = role == POSTGRES || names.values().any(|name| name == POSTGRES);
+            if is_built_in || database.is_some_and(|database| database.owner == *there) {
                 return Err(Problem::rule(format!(
                     "cannot remove role {role}, which is built in or owns the project's first database; hint: replace \
                      its password instead"
                 )));
             }
-            if is_unknown && !revocations::exists(tx, &id, Some(&role))? {
+            if names.is_empty() && !revocations::exists(tx, &id, Some(&role))? {
                 return Err(Problem::not_found("role", &role));
             }
             revocations::remove(tx, &id, &role)
@@ -78,10 +80,10 @@ impl Roles {
         let (of, role) = (branch.clone(), name.to_owned());
         self.store.with(move |tx| revocations::check_not_disabled(tx, &of.project, &of.id, &role)).await?;
         let copies = self.with_new_passwords(copies, Some(branch.id.clone())).await?;
-        let requested = copies.iter().find(|role| role.branch == branch.id);
+        let requested = copies.iter().find(|role| role.branch == branch.id && role.name == name);
         let password = requested.and_then(|role| self.vault.reveal(role.password.as_ref()?));
         let password = password.ok_or_else(|| Problem::not_found("role", name))?;
-        let branches = copies.iter().map(|role| role.branch.clone()).collect();
+        let branches = copies.iter().map(|role| (role.branch.clone(), role.name.clone())).collect();
         let (project, role) = (branch.project.clone(), name.to_owned());
         self.store.with(move |tx| revocations::replace_passwords(tx, &project, &role, &copies)).await?;
         self.apply_and_report(&branch.project, name, branches, Some(password)).await
@@ -160,12 +162,12 @@ impl Roles {
         self.store.with(move |tx| roles::enter(tx, &id, &catalog, Timestamp::now())).await
     }
 
-    /// Without a `password`, the role was removed.
+    /// `affected` has the role's name by branch ID. Without a `password`, the role was removed.
     async fn apply_and_report(
         &self,
         project: &str,
         name: &str,
-        affected: HashSet<String>,
+        affected: HashMap<String, String>,
         password: Option<String>,
     ) -> Result<RevokedRole, Problem> {
         let mut errors = self.synchronize_all(project).await?;
@@ -173,15 +175,16 @@ impl Roles {
         let report = self.store.with(move |tx| {
             let mut branches = Vec::new();
             for branch in Branch::all(tx, "SELECT * FROM branch WHERE project = ? ORDER BY rowid", [project])? {
+                let there = affected.get(&branch.id);
                 let state = if revocations::is_pending(tx, &branch.id)? {
                     RevocationState::Pending
-                } else if password.is_none() && find::role(tx, &branch.id, &name).is_ok() {
+                } else if password.is_none() && find::role(tx, &branch.id, there.unwrap_or(&name)).is_ok() {
                     RevocationState::Disabled
                 } else {
                     RevocationState::Applied
                 };
                 let error = errors.remove(&branch.id);
-                if error.is_some() || affected.contains(&branch.id) {
+                if error.is_some() || there.is_some() {
                     branches.push(RevokedOnBranch { branch: branch.name, state, error });
                 }
             }

@@ -8,7 +8,9 @@
 use std::{collections::HashMap, sync::Arc};
 
 use control_plane_catalog::{
-    Branch, Record, Role, Store, passwords,
+    Branch, Record, Role, Store,
+    imports::StoredImport,
+    passwords,
     problem::Problem,
     roles::POSTGRES,
     secrets::{self, Vault},
@@ -32,14 +34,23 @@ pub fn choose(tx: &Transaction<'_>, parent: &Branch, wanted: Option<bool>) -> Re
     // Until its first start, a branch's data has the inherited credentials. A child that shared its passwords would
     // keep those credentials, and so reveal them to anyone who knows the passwords.
     let is_limited = !access::has(Right::Write);
-    if access::has_only_own_branches() || parent.is_redacted() || parent.has_own_passwords && is_limited {
-        return Ok((true, false));
-    }
-    if let Some(own) = wanted {
-        return Ok((own, false));
+    let must_redact = access::has_only_own_branches() || parent.is_redacted() || parent.has_own_passwords && is_limited;
+    match wanted {
+        Some(false) if must_redact => {
+            let cause = if parent.is_redacted() { "it was created with --own-passwords" } else { "the key is limited" };
+            return Err(Problem::rule(format!(
+                "cannot give a new branch the passwords of branch {}, because {cause}; hint: omit --parent-passwords \
+                 or own_passwords, and update an earlier release of ogel, which always sends that field",
+                parent.name
+            )));
+        }
+        // The child must be isolated from the branches that its parent is isolated from.
+        Some(false) => return Ok((parent.has_own_passwords, parent.has_own_passwords)),
+        Some(true) => return Ok((true, false)),
+        None => {}
     }
     // A key below `write` could not use the branch otherwise.
-    if is_limited {
+    if must_redact || is_limited {
         return Ok((true, false));
     }
     // Replacing passwords starts a branch with a direct port, which is needless while no role has one.
@@ -54,29 +65,44 @@ pub struct Replacement(Option<Vec<Role>>);
 
 impl Replacement {
     /// For a `target` that is about to inherit the roles of `source`. Roles that the target already has keep their
-    /// passwords. The others get new ones if the target has its own passwords, and none otherwise.
+    /// passwords. The others get new ones if the target has its own passwords, and none otherwise. Only the branch of
+    /// an import gives its parent those roles with their passwords.
     pub async fn prepare(store: &Store, vault: &Arc<Vault>, source: &Branch, target: &Branch) -> Result<Self, Problem> {
         if source.id == target.id || !(source.has_own_passwords || target.has_own_passwords) {
             return Ok(Self(None));
         }
         let (source_id, target_id) = (source.id.clone(), target.id.clone());
         let query = "SELECT * FROM role WHERE branch = ?";
-        let found = store.with(move |tx| Ok((Role::all(tx, query, [source_id])?, Role::all(tx, query, [target_id])?)));
-        let (inherited, existing) = found.await?;
+        let is_child = source.has_own_passwords && !source.is_default && source.parent.as_ref() == Some(&target.id);
+        let found = store.with(move |tx| {
+            let is_imported = is_child && StoredImport::has_filled(tx, &source_id)?;
+            Ok((Role::all(tx, query, [source_id])?, Role::all(tx, query, [target_id])?, is_imported))
+        });
+        let (inherited, existing, is_imported) = found.await?;
         let mut existing: HashMap<_, _> = existing.into_iter().map(|role| (role.name.clone(), role)).collect();
         let (vault, generates) = (vault.clone(), target.has_own_passwords);
-        let replace = move |role: Role| {
-            existing.remove(&role.name).filter(|own| passwords::may_pass_on(own, &role)).or_else(|| {
-                let password = (generates && role.verifier.is_some()).then(secrets::password)?;
-                Some(Role {
-                    verifier: Some(secrets::verifier(&password)),
-                    password: Some(vault.close(&password)),
-                    ..role
-                })
-            })
-        };
-        // Deriving a verifier is slow by design.
-        let roles = ogel_service::task::spawn_blocking(move || inherited.into_iter().filter_map(replace).collect());
+        Self::compute(inherited, move |role| match existing.remove(&role.name) {
+            Some(own) if passwords::may_pass_on(&own, &role) => Some(own),
+            None if is_imported => Some(role),
+            _ if generates => with_new_password(&vault, role),
+            _ => None,
+        })
+        .await
+    }
+
+    /// New passwords for all roles of a branch that have one.
+    pub async fn renew(store: &Store, vault: &Arc<Vault>, branch: &str) -> Result<Self, Problem> {
+        let (id, vault) = (branch.to_owned(), vault.clone());
+        let roles = store.with(move |tx| Role::all(tx, "SELECT * FROM role WHERE branch = ?", [id])).await?;
+        Self::compute(roles, move |role| with_new_password(&vault, role)).await
+    }
+
+    /// Deriving a verifier is slow by design.
+    async fn compute(
+        roles: Vec<Role>,
+        replace: impl FnMut(Role) -> Option<Role> + Send + 'static,
+    ) -> Result<Self, Problem> {
+        let roles = ogel_service::task::spawn_blocking(move || roles.into_iter().filter_map(replace).collect());
         Ok(Self(Some(roles.await.map_err(Problem::internal)?)))
     }
 
@@ -108,6 +134,12 @@ impl Replacement {
         tx.execute("INSERT OR REPLACE INTO password_due (branch, is_exclusive) VALUES (?, 1)", [branch])?;
         Ok(())
     }
+}
+
+/// Returns none for a role without a password.
+fn with_new_password(vault: &Vault, role: Role) -> Option<Role> {
+    let password = role.verifier.is_some().then(secrets::password)?;
+    Some(Role { verifier: Some(secrets::verifier(&password)), password: Some(vault.close(&password)), ..role })
 }
 
 /// [`Branch::is_redacted`] for the branch with this ID.

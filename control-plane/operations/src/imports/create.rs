@@ -152,8 +152,8 @@ impl Imports {
             Ok((project, parent, free))
         });
         let (project, parent, free_name) = found.await?;
-        // A reset from a branch with its own passwords would bring the imported roles without theirs.
-        let own_passwords = (!parent.has_own_passwords).then_some(false);
+        // With direct ports, a reset from a branch with its own passwords would remove those that SQL has set.
+        let own_passwords = (project.direct_ports.is_some() && !parent.has_own_passwords).then_some(false);
         let (name, parent_id) = (wanted.branch.clone().or(free_name), Some(parent.id));
         let branch = NewBranch { name, parent_id, own_passwords, ..NewBranch::default() };
         let endpoints = vec![NewEndpointOptions::of(EndpointType::ReadWrite)];
