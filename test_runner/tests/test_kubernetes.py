@@ -296,6 +296,7 @@ def exposed(url: str) -> list[bool]:
 
 def test_reinstallation_keeps_the_data_and_only_tls_hides_it(url: str) -> None:
     assert exposed(url) == [False] * 3
+    sql(url, "CREATE UNLOGGED TABLE scratch AS SELECT 42")
     before = sql(url, CONTENTS)
     follow("kubernetes-uninstall")
     assert k8s.pods("proxy") == []
@@ -304,6 +305,7 @@ def test_reinstallation_keeps_the_data_and_only_tls_hides_it(url: str) -> None:
     assert k8s.ENV["BUCKET"] in shell("kubectl logs job/ogel-setup -c pods; helm uninstall ogel")
     shell("helm install ogel $CHART -f values.yaml --wait --set tls.mode=off")
     assert sql(url, CONTENTS) == before
+    assert sql(url, "TABLE scratch") == [(42,)]
     assert exposed(url) == [True] * 3
 
 
