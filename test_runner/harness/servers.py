@@ -198,7 +198,9 @@ class Servers:
             answer = response.read()
         return json.loads(answer) if answer and "/json" in response.headers.get("content-type", "") else answer.decode()
 
-    def run(self, *args: str, plane: str = "control-plane-1") -> subprocess.CompletedProcess[str]:
+    def run(
+        self, *args: str, plane: str = "control-plane-1", timeout_s: float = 180
+    ) -> subprocess.CompletedProcess[str]:
         """Runs `ogel` beside a control plane and returns what it printed, whatever its exit code."""
         env = dict(
             os.environ, OGEL_API=self.http_address(plane), OGEL_API_KEY_FILE=f"{self.keys}/control-plane/api.key"
@@ -208,7 +210,7 @@ class Servers:
             env["OGEL_API_CERT"] = f"{self.dir}/proxy-1/proxy.crt"
         command = [str(RELEASE / "ogel"), *args]
         return subprocess.run(
-            command, env=env, cwd=self.dir, capture_output=True, text=True, timeout=180, stdin=subprocess.DEVNULL
+            command, env=env, cwd=self.dir, capture_output=True, text=True, timeout=timeout_s, stdin=subprocess.DEVNULL
         )
 
     def ogel(self, *args: str, plane: str = "control-plane-1") -> Any:

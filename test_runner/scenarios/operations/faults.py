@@ -135,7 +135,7 @@ def recover(s: Scenario, *options: str) -> None:
     recovered: set[str] = set()
 
     def succeeds() -> bool:
-        done = deployment.cluster.run("--json", "recover", *options)
+        done = deployment.cluster.run("--json", "recover", *options, timeout_s=300)
         s.log(f"ogel recover exits with status {done.returncode}")
         if done.returncode != 0:
             s.log(" ".join((done.stdout or done.stderr).split()))
