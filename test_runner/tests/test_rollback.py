@@ -218,10 +218,15 @@ def test_h140_a_crash_and_a_rollback_lose_no_position_that_is_referred_to(
     shop: Project, store: Path, tmp_path: Path
 ) -> None:
     cluster = shop.cluster
-    for name in ("parent", "saved", "restarted", "archived"):
-        shop.ogel("branch", "create", name, "--parent-passwords")  # new passwords would start its compute
+    # Without endpoints at first, which saves a start of each compute.
+    requests = [{"branch": {"name": name}} for name in ("parent", "saved", "restarted", "archived")]
+    branches = [shop.api.ask("POST", f"/projects/{shop.id}/branches", one)["branch"]["id"] for one in requests]
     suspend(shop)
     save_machine(shop, tmp_path / "snapshot")
+    for branch in branches:
+        shop.api.ask(
+            "POST", f"/projects/{shop.id}/endpoints", {"endpoint": {"branch_id": branch, "type": "read_write"}}
+        )
 
     add_rows(shop, 1, "parent")
     shop.ogel("branch", "create", "child", "--from", "parent")
