@@ -172,10 +172,31 @@ def test_a_project_is_exported_as_it_was_before_a_reset(shop: Cluster):
         assert copy.sql("SELECT a, current_setting('work_mem') FROM t", database=database) == [(1, "9MB")]
 
 
-def cut_over(cluster: Cluster, branch: str, follower: Exported) -> subprocess.CompletedProcess[str]:
+# Commits a row just before the branch stops. The standby receives it only once the script has found that it lags.
+LATE_COMMIT = """
+standby() { command psql "$FOLLOWER" -XAtqc "$1" -c "${2:-}"; }
+ogel() {
+  if [ "$1 $2" = "compute stop" ]; then
+    end=$(command ogel psql "$BRANCH" -- -XAtc "SELECT pg_logical_emit_message(true, 'end', '')")
+    until [ "$(standby "SELECT pg_last_wal_replay_lsn() >= '$end'")" = t ]; do sleep 0.1; done
+    standby "ALTER SYSTEM SET primary_conninfo = ''" "SELECT pg_reload_conf()"
+    while [ "$(standby "SELECT pid FROM pg_stat_wal_receiver")" ]; do sleep 0.1; done
+    command ogel psql "$BRANCH" -- -Xc "INSERT INTO moves VALUES (8)"
+  fi
+  command ogel "$@"
+}
+psql() {
+  result=$(command psql "$@") || return
+  [ "$result" != f ] || standby "ALTER SYSTEM RESET primary_conninfo" "SELECT pg_reload_conf()" >&2
+  echo "$result"
+}
+"""
+
+
+def cut_over(cluster: Cluster, branch: str, follower: Exported, setup: str = "") -> subprocess.CompletedProcess[str]:
     path = f"{RELEASE}:{pg_manifest()['stock']}/bin:{os.environ['PATH']}"
     env = os.environ | {"PATH": path, "OGEL_DIR": str(cluster.dir), "BRANCH": branch, "FOLLOWER": follower.conninfo}
-    steps = runbooks.blocks(ROOT / "docs/export.md")["cut-over"]
+    steps = setup + runbooks.blocks(ROOT / "docs/export.md")["cut-over"]
     return subprocess.run(["bash", "-euc", steps], env=env, cwd="/", capture_output=True, text=True, timeout=120)
 
 
@@ -234,10 +255,10 @@ def test_a_follower_hides_open_transactions_and_is_promoted_as_the_manual_says(s
             follower.catch_up(shop, "leaving")
             assert "incorrect resource manager data checksum" not in follower.log()
             on_branch("DELETE FROM moves WHERE a > 6")
-            done = cut_over(shop, "leaving", follower)
+            done = cut_over(shop, "leaving", follower, LATE_COMMIT)
             assert done.returncode == 0, done.stderr
             follower.sql("INSERT INTO moves VALUES (7); INSERT INTO scratch VALUES (1)")
-            assert follower.sql("SELECT array_agg(a ORDER BY a) FROM moves") == [([1, 2, 3, 4, 5, 6, 7],)]
+            assert follower.sql("SELECT array_agg(a ORDER BY a) FROM moves") == [([1, 2, 3, 4, 5, 6, 7, 8],)]
             follower.check()
     secret = follower.folder / "ogel.pgpass"
     assert secret.stat().st_mode & 0o077 == 0 and (shop.dir / "auth/admin.token").read_text() not in secret.read_text()
