@@ -10,6 +10,7 @@ import pytest
 from psycopg.errors import InsufficientPrivilege
 
 from harness.cluster import pg_bin, row, wait_until
+from harness.imports import run_import
 from harness.project import MakeProject, Project
 
 SCHEMA = """
@@ -133,6 +134,18 @@ def test_dumps_imports_and_row_history_see_all_rows(project: Project, tmp_path: 
     assert tenants() == "abc"
 
 
+def test_an_import_fills_the_materialized_views_of_a_dump(project: Project, tmp_path: Path) -> None:
+    (tmp_path / "dump.sql").write_text(f"""{SCHEMA}; CREATE POLICY public ON docs USING (tenant = 'a');
+        ALTER TABLE docs OWNER TO postgres;
+        CREATE MATERIALIZED VIEW direct AS TABLE docs WITH NO DATA; ALTER MATERIALIZED VIEW direct OWNER TO postgres;
+        CREATE ROLE reports LOGIN PASSWORD 'imported'; GRANT SELECT ON docs TO reports;
+        CREATE MATERIALIZED VIEW indirect AS TABLE docs WITH NO DATA; ALTER MATERIALIZED VIEW indirect OWNER TO reports;
+        SET row_security = off; REFRESH MATERIALIZED VIEW indirect; REFRESH MATERIALIZED VIEW direct;""")
+    status, result = run_import(project.cluster, tmp_path / "dump.sql", "-p", project.name)
+    assert status == 0, result
+    assert project.sql(SIZES, branch=result["branch"]) == [(2, 1)]
+
+
 def test_a_subscription_reads_and_writes_all_rows(make_project: MakeProject, project: Project) -> None:
     def wait_for(tenants: str) -> None:
         with project.connect(options="-c row_security=off") as owner:
@@ -146,6 +159,21 @@ def test_a_subscription_reads_and_writes_all_rows(make_project: MakeProject, pro
     source.sql("SET row_security = off; INSERT INTO docs VALUES ('c'); DELETE FROM docs WHERE tenant = 'a'")
     wait_for("bc")
     project.sql("DROP SUBSCRIPTION feed")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wal_level", ["logical", "replica"])
+def test_an_import_from_another_project_copies_all_rows(make_project: MakeProject, wal_level: str) -> None:
+    source = make_project(**({"wal_level": wal_level} if wal_level == "logical" else {}))
+    source.sql(f"{SCHEMA}; SET row_security = off; {DERIVED}")
+    name = f"{source.name}_copy"
+    status, result = run_import(source.cluster, source.url(), "-p", name)
+    assert status in (0, 3), result  # the attribute REPLICATION is left out
+    status, result = run_import(source.cluster, "cutover", "-p", name, "--yes")
+    assert status in (0, 3), result
+    with psycopg.connect(result["connection_string"], options="-c row_security=off") as copy:
+        assert row(copy, f"{SIZES}, ({TENANTS})") == (2, 6, "ab")
+    source.cluster.ogel("project", "delete", name, "--yes")
 
 
 def test_deleting_a_role_shows_its_view_no_more_rows(project: Project) -> None:

@@ -125,7 +125,7 @@ impl<'a> Restore<'a> {
 
     /// Runs statements that were taken from the output of `pg_dump`.
     pub fn run_saved(&mut self, statement: &str) -> anyhow::Result<()> {
-        self.run(format!("SET search_path = ''; {statement}").as_bytes())
+        self.run(format!("SET search_path = ''; SET row_security = off; {statement}").as_bytes())
     }
 
     /// Runs the statements for which `filter` returns true.
