@@ -11,3 +11,6 @@ ALTER TABLE deleted_password_due ADD COLUMN is_exclusive INTEGER NOT NULL DEFAUL
 
 -- See passwords_key.rs.
 CREATE TABLE passwords_key (id INTEGER PRIMARY KEY CHECK (id = 1), sealed BLOB NOT NULL) STRICT;
+
+-- A job looks for the branches of ended keys every second.
+CREATE INDEX branch_of_key ON branch (created_by_key) WHERE created_by_key IS NOT NULL;
