@@ -433,8 +433,7 @@ def test_h140_a_safekeeper_that_returns_during_a_recovery_moves_no_branch_point(
     assert shop.sql(COUNT, branch="dev") == [(101,)]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("defect", ["slow", "corrupt"])
+@pytest.mark.parametrize("defect", [pytest.param("slow", marks=pytest.mark.slow), "corrupt"])
 def test_h140_force_gives_up_no_wal_that_the_last_safekeeper_can_send(
     make_cluster: Callable[..., Cluster], store: Path, defect: str
 ) -> None:
