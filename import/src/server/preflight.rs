@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail, ensure};
 
-use super::{password_file, source::Source, state::State, tables};
+use super::{fence, password_file, source::Source, state::State, tables};
 use crate::{
     sql::{array, identifier, literal},
     target::{Target, importable_name},
@@ -59,6 +59,24 @@ pub fn has_local_money(control: &mut Connection) -> anyhow::Result<bool> {
     Ok(control.column(query)? == ["t"])
 }
 
+/// With `row_security = off`, a statement fails instead of omitting rows. That of an OgelBase project's owner succeeds.
+fn first_unreadable<'a>(
+    tables: &'a [tables::Table],
+    control: &mut Connection,
+) -> anyhow::Result<Option<&'a tables::Table>> {
+    let query = "SELECT format('%I.%I', nspname, relname) FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+                 WHERE relrowsecurity AND row_security_active(c.oid)";
+    let with_policies = control.column(query)?;
+    for table in tables.iter().filter(|table| !table.is_readable || with_policies.contains(&table.name)) {
+        match control.execute(format!("SELECT FROM ONLY {} LIMIT 0", table.name)) {
+            Ok(_) if table.is_readable => {}
+            Err(error) if !crate::wire::has_code(&error, &["42501"]) => return Err(error),
+            _ => return Ok(Some(table)),
+        }
+    }
+    Ok(None)
+}
+
 pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -> anyhow::Result<State> {
     let report = target.report;
     report.step("checking the source", 0);
@@ -71,7 +89,7 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     );
     let database = choose_database(source, target)?;
     let tables = tables::list(source, control)?;
-    if let Some(table) = tables.iter().find(|table| !table.is_readable) {
+    if let Some(table) = first_unreadable(&tables, control)? {
         bail!(
             "role {} cannot read all rows of table {}; hint: connect as a role with SELECT and BYPASSRLS, or use \
              --exclude-schema",
@@ -100,6 +118,9 @@ pub fn run(source: &Source<'_>, control: &mut Connection, target: &Target<'_>) -
     }
     for (note, query) in NOTES {
         control.column(query)?.iter().for_each(|object| report.note(note, object));
+    }
+    if !fence::has_other_database(source) {
+        report.note(fence::CANNOT_CLOSE, fence::CANNOT_CLOSE_HINT);
     }
     if has_local_money(control)? {
         let note = "amounts of type money keep their stored value, but the target's lc_monetary determines their \
