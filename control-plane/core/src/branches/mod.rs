@@ -182,12 +182,11 @@ impl Branches {
         });
         let (project, state, parent) = found.await?;
         // The branch gets the passwords that are known: those that SQL has set a moment ago are among them.
-        let is_of_the_past = at.is_some();
+        let (is_of_the_past, of) = (at.is_some(), parent.clone());
         match is_of_the_past {
             true => self.known_roles.settle_passwords(project_id, &parent.id).await?,
             false => self.known_roles.refresh_unless_hung(project_id, &parent.id).await?,
         }
-        let of = parent.clone();
         let found = self.store.with(move |tx| {
             Ok((revocations::last_applied(tx, state)?, own_passwords::choose(tx, &of, wanted.own_passwords)?))
         });
