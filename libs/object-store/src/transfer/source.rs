@@ -47,7 +47,7 @@ impl ObjectStore {
             match tasks::run(size_bytes, Box::pin(async move { store.get(&name, size_bytes).await })).await {
                 Ok(bytes) if bytes.len() as u64 == size_bytes => return Ok(bytes.into()),
                 // The object may be shorter or longer than expected.
-                Ok(_) | Err(StoreError::Refused { .. }) => {}
+                Ok(_) | Err(StoreError::TooLarge { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
