@@ -13,6 +13,7 @@ from harness.levels import DEEP_TREE, DEEP_TREE_WITH_LATE_FLUSHES, check_levels
 from scenarios.checks import SCHEMA, check_catalog
 from scenarios.deployments import DEPLOYMENTS
 from scenarios.operations.backups import restore_all_backups
+from scenarios.operations.crashes import flush
 from scenarios.operations.data import check_slot, write_to
 from scenarios.operations.rollbacks import roll_back_after_wal_removal
 from scenarios.registry import OPERATIONS
@@ -73,6 +74,7 @@ def set_up(scenario: Scenario, names: list[str]) -> None:
         if setup:
             setup(scenario)
     write_to(scenario, main)
+    flush(scenario, main)
     deployment = scenario.deployment
     timelines = {one["name"]: one["timeline"] for one in deployment.in_project("branch", "list")["branches"]}
     check_levels(deployment.cluster, timelines[main.name], deployment.pageservers)
