@@ -489,6 +489,30 @@ def test_h140_archived_wal_that_cannot_be_decoded_is_given_up_only_by_force(
     assert shop.sql(COUNT) == [(101,)]
 
 
+@pytest.mark.slow
+def test_h140_force_keeps_the_wal_of_a_shorter_object_beside_a_corrupt_one(
+    make_cluster: Callable[..., Cluster], store: Path, tmp_path: Path
+) -> None:
+    cluster = make_cluster()
+    shop = create_plain_shop(cluster, store)
+    save_machine(shop, tmp_path / "snapshot")
+
+    def archive_rows(count: int) -> dict[Path, bytes]:
+        add_rows(shop, count)
+        wait_for_commits(shop, "safekeeper-1")
+        archive_tail(shop)
+        return {tail: tail.read_bytes() for tail in store.glob(f"tenants/*/timelines/{shop.timeline()}/tails/*.zst")}
+
+    earlier, later = archive_rows(1), archive_rows(10)
+    crash_and_roll_back(shop, tmp_path / "snapshot")
+    for tail, content in ({tail: content[:-9] for tail, content in later.items()} | earlier).items():
+        tail.write_bytes(content)
+
+    assert not recover(cluster, status=1)["main"]["is_recovered"]
+    assert recover(cluster, "--force")["main"]["discarded_lsn"] is not None
+    assert shop.sql(COUNT) == [(101,)]
+
+
 def test_h140_wal_of_two_histories_is_not_mixed_in_a_store(shop: Project, store: Path, tmp_path: Path) -> None:
     """The store is rolled back too, so nothing proves the first history until its objects return."""
     cluster = shop.cluster

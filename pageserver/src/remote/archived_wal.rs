@@ -21,6 +21,8 @@ pub struct ArchivedWal {
     segment_size_bytes: u64,
     /// For each segment, the end and the key of the object that has most of it.
     objects: BTreeMap<u64, (Lsn, String)>,
+    /// The other objects, such as tails that are not deleted yet, with their segment numbers. Ordered by their ends.
+    spares: Vec<(u64, (Lsn, String))>,
 }
 
 impl ArchivedWal {
@@ -32,15 +34,21 @@ impl ArchivedWal {
         // In this order, because a tail is deleted after its segment has been uploaded.
         let mut listed = store.list_all(&Item::Tail.of_timeline(tenant, timeline)).await?;
         listed.extend(store.list_all(&Item::Segment.of_timeline(tenant, timeline)).await?);
+        let mut found = Vec::from_iter(listed.into_iter().filter_map(|object| {
+            extent(&object.key, segment_size_bytes).map(|(number, end)| (number, (end, object.key)))
+        }));
+        found.sort_unstable();
         let mut objects = BTreeMap::new();
-        for key in listed.into_iter().map(|object| object.key) {
-            let Some((number, end)) = extent(&key, segment_size_bytes) else { continue };
-            let found = (end, key);
-            if objects.get(&number).is_none_or(|known| *known < found) {
-                objects.insert(number, found);
-            }
-        }
-        Ok(Self { segment_size_bytes, objects })
+        let spares = found.into_iter().filter_map(|(number, object)| Some((number, objects.insert(number, object)?)));
+        Ok(Self { segment_size_bytes, spares: spares.collect(), objects })
+    }
+
+    /// Replaces the object that contains `lsn` with the longest other one that does. Returns false if there is none.
+    pub fn use_spare(&mut self, lsn: Lsn) -> bool {
+        let wanted = lsn.segment_number(self.segment_size_bytes);
+        let index = self.spares.iter().rposition(|(number, (end, _))| *number == wanted && *end > lsn);
+        self.objects.extend(index.map(|index| self.spares.remove(index)));
+        index.is_some()
     }
 
     /// The end of the last object, regardless of gaps; 0 if there is none. It can lie within a record.

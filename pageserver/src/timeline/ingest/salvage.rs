@@ -164,7 +164,8 @@ pub(super) async fn serve(timeline: &Arc<Timeline>) -> Result<(), FollowError> {
 async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Result<Unreadable, FollowError> {
     let mut position = timeline.last_record_lsn();
     let mut decoder = Decoder::new(timeline.clone(), position)?;
-    let mut downloaded = Vec::new().into_iter();
+    let (archived_lsn, mut archive) = (archive.end(), archive.clone());
+    let (mut downloaded, mut defect) = (Vec::new().into_iter(), None);
     while position < archive.end() {
         let Some(wal) = downloaded.next() else {
             downloaded = archive.read_several(timeline.store().store(), position).await.into_iter();
@@ -173,7 +174,17 @@ async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Resu
         let mut wal = match wal {
             Ok(wal) => wal,
             Err(error) if is_outage(&error) => return Err(FollowError::Disk(error)),
-            Err(error) => return Ok(Some(format!("{error:#}"))),
+            Err(error) => {
+                // After a shorter object, the corrupt one is the cause of the gap.
+                if archive.key_at(position).is_some() || defect.is_none() {
+                    defect = Some(format!("{error:#}"));
+                }
+                if !archive.use_spare(position) {
+                    break;
+                }
+                downloaded = Vec::new().into_iter();
+                continue;
+            }
         };
         while !wal.is_empty() {
             let chunk = wal.split_to(wal.len().min(MAX_CHUNK_BYTES));
@@ -191,5 +202,5 @@ async fn ingest_archive(timeline: &Arc<Timeline>, archive: &ArchivedWal) -> Resu
             }
         }
     }
-    Ok(None)
+    Ok(defect.filter(|_| position < archived_lsn))
 }
